@@ -10,11 +10,12 @@ use tonic::Status;
 use super::status;
 use crate::replica::Unreadable;
 
-/// Reads of one kind: a few run at the same time, the others wait.
+/// Limits how many reads of one kind run at the same time. Further reads wait for a permit.
 #[derive(Debug)]
 pub struct ReadPool(Arc<Semaphore>);
 
-/// A read that waits for a permit or runs. Dropping it aborts the read, unless that has begun.
+/// A read that is running or waiting for a permit. Dropping this value cancels the read if it has
+/// not started yet.
 #[derive(Debug)]
 pub struct PendingRead<T>(JoinSet<Result<T, Status>>);
 
@@ -23,8 +24,8 @@ impl ReadPool {
         Self(Arc::new(Semaphore::new(permits)))
     }
 
-    /// Waits for a permit, then reads on a pool thread. The wait ends when the client cancels the
-    /// call, and at its deadline.
+    /// Waits for a permit, then runs `read` on a pool thread. The wait ends at `deadline`, or when
+    /// the future is dropped because the client has cancelled the call.
     pub async fn read<T: Send + 'static>(
         &self,
         deadline: Option<Instant>,
@@ -48,8 +49,7 @@ impl ReadPool {
                 None => waiting.await,
             };
             on_pool_thread(move || {
-                // The permit is held until the read ends, even if the client cancels the call
-                // before.
+                // The permit is held until the read ends, even if the client cancels the call.
                 let _permit = permit;
                 read()
             })
@@ -65,8 +65,9 @@ impl ReadPool {
 }
 
 impl<T: Send + 'static> PendingRead<T> {
-    /// Runs `read` in a separate task. The caller may be a stream that is not polled while its
-    /// client does not read, and would block other calls that wait for the read or its permit.
+    /// Runs `read` in a separate task, so that it proceeds even if the caller is not polled. A
+    /// stream is not polled while its client does not read, and would otherwise block other calls
+    /// that wait for the same read or for its permit.
     pub fn spawn(read: impl Future<Output = Result<T, Status>> + Send + 'static) -> Self {
         let mut task = JoinSet::new();
         task.spawn(read);

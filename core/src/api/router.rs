@@ -1,5 +1,8 @@
-//! The client port's table of handlers: one line for each RPC that is served. Other requests are
-//! plain HTTP.
+//! Routes the requests on the client port.
+//!
+//! A gRPC call is charged to the memory budget, refused if this member cannot serve it in its
+//! current state, and otherwise passed to its handler in `dispatch`. All other requests are served
+//! as plain HTTP, whose JSON gateway calls back into `start`.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -38,8 +41,8 @@ const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 
 pub use super::grpc::counted::CountedBody;
 
-/// Serves one request on the client port. Not `async`: the future would have room for the request
-/// several times, in the task of each call.
+/// Serves one request on the client port. This is not an `async fn`, whose future would contain
+/// several copies of the request and so enlarge the task of every call.
 pub fn serve(
     worker: Arc<Worker>,
     remote: Arc<Remote>,
@@ -58,6 +61,8 @@ fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>)
         let body = RequestBody::new(&worker, &remote.connection, source);
         return start(worker, remote, rpc, head, body);
     }
+    // The request is either plain HTTP, or a gRPC call of a method that is unknown or not served on
+    // this listener.
     let (response, memory): (ResponseFuture, _) =
         match CallMemory::of_request(&worker.context, &remote, &mut head) {
             Err(refused) if is_grpc => (refuse(refused.into()), None),
@@ -119,6 +124,7 @@ fn start(
         Ok(_) => match refusal(&call) {
             None => dispatch(call, body),
             Some(_) if is_catching_up => Box::pin(after_catching_up(call, body)),
+            // The refusal is delayed to slow down the client's retries.
             Some(refused) if is_renewal(rpc.rpc) => {
                 Box::pin(sleep(lease::RETRY_DELAY).map(|()| refused.into_http()))
             }
@@ -132,26 +138,31 @@ fn start(
 async fn after_catching_up(call: Call, body: RequestBody) -> Response<Body> {
     let context = &call.worker.context;
     let _is_late = timeout(CATCH_UP_WAIT, context.until(|state| !state.is_catching_up())).await;
-    // The caller was identified without the users that this member has applied since.
+    // The caller is identified again, because this member may have applied changes of users during
+    // the wait.
     match refusal(&call).or_else(|| call.identify_again().err()) {
         Some(refused) => refused.into_http(),
         None => dispatch(call, body).await,
     }
 }
 
-/// The error for a call that this member does not serve in its present state.
+/// Returns the error for a call that this member does not serve in its current state, or `None` if
+/// the call may proceed.
 fn refusal(call: &Call) -> Option<Status> {
     let context = &call.worker.context;
     let member = &context.replica.status;
     let rpc = call.record.rpc.rpc;
     let withheld = || match member.withholds_data()? {
-        // The leader answers renewals.
+        // The leader answers lease renewals, so this member's old data matters only if it might
+        // contain outdated rights.
         Withheld::CatchingUp if is_renewal(rpc) && !member.may_have_old_rights() => None,
         why => refusal_when_withheld(rpc, why),
     };
     if context.serves_as_learner() && !is_for_learners(rpc) {
         Some(status::NOT_FOR_LEARNER.into())
     } else if is_renewal(rpc) && lease::expects_to_renew(context) {
+        // A renewal is not refused for a missing leader, because a client may give up its leases
+        // after an error.
         withheld()
     } else if call.needs_leader() && lacks_leader(context, rpc) {
         Some(status::NO_LEADER.into())
@@ -164,7 +175,8 @@ fn is_renewal(rpc: &Rpc) -> bool {
     (rpc.service, rpc.method) == (LEASE, "LeaseKeepAlive")
 }
 
-/// Whether a call that requires a leader is refused.
+/// Whether this member counts as leaderless for this RPC. For a watch, that includes a standby (a
+/// live copy of another cluster) that no longer receives its source's revisions.
 fn lacks_leader(context: &Context, rpc: &Rpc) -> bool {
     let is_watch = matches!((rpc.service, rpc.method), (WATCH, _) | (ELECTION, "Observe"));
     context.lacks_leader() || (is_watch && context.is_stale())
@@ -176,8 +188,9 @@ fn is_for_learners(rpc: &Rpc) -> bool {
     matches!((rpc.service, rpc.method), (KV, "Range") | (MAINTENANCE, "Status" | "Snapshot"))
 }
 
-/// The error for an RPC that a member does not serve while it is unfit. The others need no other
-/// member, or let an operator inspect and repair the member. A linearizable read is refused at its
+/// Returns the error for an RPC while this member is *unfit*: it is still joining, or its disk is
+/// full or hangs. It still serves the RPCs that need no other member, and those with which an
+/// operator inspects and repairs it. A linearizable read passes here, and is refused later, at its
 /// ReadIndex request.
 fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     match (rpc.service, rpc.method) {
@@ -189,8 +202,9 @@ fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
     }
 }
 
-/// The error for an RPC while this member withholds its data. It serves only the RPCs that return
-/// no keys, leases or users, and that an operator needs to inspect it or free space.
+/// Returns the error for an RPC while this member withholds its data, for example because it has
+/// not caught up since its start. It serves only the RPCs that return no keys, leases or users, and
+/// that an operator needs to inspect it or to free space.
 fn refusal_when_withheld(rpc: &Rpc, why: Withheld) -> Option<Status> {
     match (rpc.service, rpc.method) {
         (HEALTH, _) | (CLUSTER, "MemberList") | (MAINTENANCE, "Status" | "Defragment") => None,
@@ -279,7 +293,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// A thousand puts in flight should fit into the cache of a core.
+    /// A thousand puts in flight should fit into the cache of one CPU core.
     #[test]
     fn a_put_in_flight_takes_little_memory() {
         let task = bytes(|(worker, remote), request| serve(worker, remote, request));

@@ -1,5 +1,9 @@
-//! What `server/standby/` and the servers exchange: the lag and the failures of a standby, the
-//! operator's requests for a take-over, and the sentences about its newest attempt.
+//! The state that a standby's background tasks (`server/standby/`) share with the request handlers.
+//!
+//! A standby is a live copy of another cluster, its *source*, and may forward its clients' requests
+//! there. [`Following`] records the lag and the failures of the copying. A *take-over* fences the
+//! source and makes the standby writable in its place. [`TakeOverCalls`] carries the operator's
+//! requests for a take-over, and the progress notes of the newest attempt.
 
 use std::collections::BTreeMap;
 
@@ -24,10 +28,12 @@ pub const NEW_COPY: &str = "to make a new copy, stop all members, move their dat
 
 pub const NO_URLS: &str = "METASTORE_FOLLOW is not set; list the source's client URLs in it";
 
-/// A standby that forwards, and lags by more, must apply a revision every second.
+/// A forwarding member counts as stuck if it lags by more than this and has applied no revision in
+/// the last second.
 const LAG_MAX_MS: i64 = 3000;
 
-/// The parts of following. Every member runs the first two, and only the leader the others.
+/// The background tasks of a standby. Every member runs `Lag` and `Forwarding`, and only the leader
+/// runs the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
     Lag,
@@ -64,15 +70,17 @@ impl Task {
     }
 }
 
+/// How well this member follows the source.
 #[derive(Debug, Default)]
 pub struct Following {
     /// The connection over which requests are forwarded.
     pub link: Link,
-    /// The token of the last connection that has worked.
+    /// The source's auth token from the last connection that worked.
     pub token: Mutex<Option<Token>>,
     lag: Mutex<Lag>,
     pub forwarded: Mutex<Forwarded>,
-    /// The warning of a primary whose setting names another primary.
+    /// The warning to show if this cluster is a primary and `METASTORE_FOLLOW` names another
+    /// primary.
     pub second_primary: Mutex<Option<String>>,
     failures: watch::Sender<BTreeMap<Task, String>>,
     successes: Mutex<BTreeMap<Task, u64>>,
@@ -102,17 +110,24 @@ impl Following {
         self.failures.borrow().contains_key(&task)
     }
 
-    /// Returns when [`Self::is_failing`] has this result.
-    pub async fn until_failing_is(&self, task: Task, fails: bool) {
+    /// Waits until the task is failing.
+    pub async fn until_failing(&self, task: Task) {
         let mut failures = self.failures.subscribe();
-        drop(failures.wait_for(|failures| failures.contains_key(&task) == fails).await);
+        drop(failures.wait_for(|failures| failures.contains_key(&task)).await);
     }
 
-    /// A number that changes whenever the task is found to work.
+    /// Waits until the task is not failing.
+    pub async fn until_working(&self, task: Task) {
+        let mut failures = self.failures.subscribe();
+        drop(failures.wait_for(|failures| !failures.contains_key(&task)).await);
+    }
+
+    /// How often [`Self::succeed`] has been called for the task.
     pub fn successes(&self, task: Task) -> u64 {
         self.successes.lock().get(&task).copied().unwrap_or_default()
     }
 
+    /// Records that the task works, and clears its failure.
     pub fn succeed(&self, task: Task) {
         *self.successes.lock().entry(task).or_default() += 1;
         if self.failures.send_if_modified(|failures| failures.remove(&task).is_some()) {
@@ -120,9 +135,12 @@ impl Following {
         }
     }
 
-    /// Whether this member of a standby does not learn of the source's new revisions. Without
-    /// forwarding it promises no recent data, so that is so only if it can never catch up.
-    /// `has_advanced`: it has applied a revision in the last second.
+    /// Whether this member of a standby is cut off from the source's new revisions.
+    ///
+    /// That is always the case if following has stopped for good, or if the source's URLs are not
+    /// set. A temporary problem counts only if the member forwards requests, because only then does
+    /// it promise recent data. `has_advanced` says whether it has applied a revision in the last
+    /// second.
     pub fn misses_revisions(
         &self,
         status: &MemberStatus,
@@ -136,14 +154,15 @@ impl Following {
         standby.stopped.is_some() || settings.urls.is_empty() || (settings.forward && refuses_reads)
     }
 
-    /// Forgets an earlier time as a standby.
+    /// Resets the state when this member begins to run as a standby.
     pub fn begin(&self) {
         *self.lag.lock() = Lag::since(clock::monotonic_ms());
         *self.forwarded.lock() = Forwarded::default();
         self.failures.send_modify(BTreeMap::clear);
     }
 
-    /// This member no longer copies the source.
+    /// Clears the failures of the tasks that copy the source. Call this when this member stops
+    /// copying.
     pub fn resign(&self) {
         self.failures.send_modify(|failures| {
             failures
@@ -151,7 +170,7 @@ impl Following {
         });
     }
 
-    /// Returns `None` for a primary.
+    /// Returns the standby's status for the admin API, or `None` if this cluster is a primary.
     pub(crate) fn report(&self, status: &MemberStatus, forwards: bool) -> Option<pb::Standby> {
         let standby = status.standby()?;
         let applied = status.visible_revision();
@@ -188,7 +207,7 @@ pub fn stopped(reason: Stop, revision: i64) -> String {
     format!("following has stopped at revision {revision}: {why}; {NEW_COPY}")
 }
 
-/// The metrics in the Prometheus text format. Only a standby has them.
+/// Renders the report as metrics in the Prometheus text format.
 pub(crate) fn metrics_text(report: &pb::Standby) -> prometheus::Result<String> {
     let mut families = Vec::new();
     for (name, help, value) in [
@@ -239,18 +258,20 @@ const NOTES_MAX: usize = 100;
 const WAITING_MAX: usize = 8;
 const BUSY: &str = "this member is carrying out another take-over or check; run the command again";
 
+/// What the operator's `take-over` command asks of the standby's task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     Check {
         is_thorough: bool,
     },
-    /// This request has no effect if this attempt has begun meanwhile.
+    /// Begins a take-over. The request has no effect if the attempt with this number has already
+    /// begun.
     Begin {
         attempt: u64,
     },
 }
 
-/// The error is a sentence for the operator.
+/// Receives the result of a [`Request`]. The error is a sentence for the operator.
 pub type Reply = oneshot::Sender<Result<pb::TakeOverPlan, String>>;
 
 #[derive(Debug)]
@@ -262,7 +283,7 @@ pub struct TakeOverCalls {
     notes: Mutex<Notes>,
 }
 
-/// The sentences for the command about one attempt.
+/// The progress messages of one attempt, which the `take-over` command prints.
 #[derive(Debug, Default)]
 struct Notes {
     attempt: u64,
@@ -282,7 +303,8 @@ impl Default for TakeOverCalls {
 }
 
 impl TakeOverCalls {
-    /// Dropping the future cancels a request that has not begun its attempt.
+    /// Sends a request to the standby's task, and waits for the reply. Dropping the future cancels
+    /// the request, unless its attempt has begun.
     pub(crate) async fn ask(&self, request: Request) -> Result<pb::TakeOverPlan, Status> {
         let (reply, replied) = oneshot::channel();
         self.sender.try_send((request, reply)).map_err(|_full| Status::unavailable(BUSY))?;
@@ -290,7 +312,7 @@ impl TakeOverCalls {
         replied.map_err(Status::failed_precondition)
     }
 
-    /// Records a sentence for the command. Returns `false` if it is the same as the last one.
+    /// Records a progress message of `attempt`. Returns `false` if it repeats the previous message.
     pub fn note(&self, attempt: u64, sentence: &str) -> bool {
         let mut notes = self.notes.lock();
         if notes.attempt != attempt {
@@ -303,8 +325,9 @@ impl TakeOverCalls {
         is_new
     }
 
+    /// Returns the state of the newest take-over, with its progress messages.
     pub(crate) fn state(&self, status: &MemberStatus) -> pb::TakeOverState {
-        // After a hand-over, the take-over before it is of no interest.
+        // A successful take-over is not reported if this cluster has since become a standby again.
         let newest =
             status.state().take_over.filter(|newest| !newest.serves() || !status.is_standby());
         let Some(take_over) = newest else { return pb::TakeOverState::default() };

@@ -1,4 +1,5 @@
-//! The errors for clients: those of `rpc/status.rs`, and those for the failures of this member.
+//! Converts this member's failures into gRPC errors for clients. The fixed errors are defined in
+//! `rpc/status.rs`, and re-exported here.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,8 +20,9 @@ pub fn password(error: PasswordError) -> Status {
     }
 }
 
-/// The error for a request that this member cannot serve now. `TimedOut` has a text after which
-/// etcd's clients do not repeat a write by themselves: it may yet be applied.
+/// The error for a request that this member cannot serve now. etcd's clients do not automatically
+/// retry a write after the text of `TIMED_OUT`, which matters because the write may still be
+/// applied.
 pub fn unavailable(unavailable: Unavailable) -> Status {
     let known = match unavailable {
         Unavailable::NoLeader => NO_LEADER,
@@ -33,26 +35,28 @@ pub fn unavailable(unavailable: Unavailable) -> Status {
     known.into()
 }
 
-/// What an operator can do with a member that finds no leader, and therefore serves no data.
+/// Advice for the operator of a member that serves no data because it finds no leader.
 pub const EXPORT_ADVICE: &str =
     "if the other members are lost, stop this one and read its data with `metastore-core export`";
 
-/// The error for a call at a member that withholds its data.
+/// The error for a call to a member that refuses to serve its data, because that data may be
+/// outdated or is not the data that clients expect.
 pub fn withheld(why: Withheld) -> Status {
     match why {
         Withheld::CatchingUp => unfit(why),
         Withheld::OldRights => Status::unavailable(format!(
             "metastore: {why}; ask another member, or, {EXPORT_ADVICE}"
         )),
-        // No retry helps, and clients show only an error that they do not retry.
+        // Retrying cannot help, so this uses a code that clients do not retry. Otherwise they would
+        // not show the message.
         Withheld::NeverWritten => Status::failed_precondition(format!(
             "metastore: {why}; send requests to the source, and see this member's log"
         )),
     }
 }
 
-/// The error for a call that exceeds a rate limit, or gets no permit. It tells gRPC's
-/// clients when to try again.
+/// The error for a call that exceeds a rate limit or gets no slot in the proposal queue. Its
+/// metadata tells gRPC clients when to retry.
 pub fn too_many(refused: TooMany) -> Status {
     let millis = refused.again_after.as_micros().div_ceil(1000);
     let mut metadata = MetadataMap::new();
@@ -66,7 +70,8 @@ pub fn overloaded() -> Status {
     too_many(TooMany { again_after: Duration::from_secs(1) })
 }
 
-/// The error for a call of this client that gets no memory.
+/// The error for a call that the memory budget has refused. A "too many requests" refusal is also
+/// counted for `client`.
 pub fn no_memory(client: &Client, refusal: StaticStatus) -> Status {
     if refusal != TOO_MANY_REQUESTS {
         return refusal.into();
@@ -75,7 +80,8 @@ pub fn no_memory(client: &Client, refusal: StaticStatus) -> Status {
     overloaded()
 }
 
-/// The error for a read that failed. The member stops because of it.
+/// Logs a failed read of the store, and returns the error for the client. Such a fault stops the
+/// member.
 pub fn fault(fault: &Fault) -> Status {
     tracing::error!("a read of the store failed: {fault}");
     Status::new(Code::Internal, format!("metastore: {fault}"))
@@ -92,8 +98,9 @@ pub fn unreadable(unreadable: &Unreadable) -> Status {
     }
 }
 
-/// The error for a failure to read the response of a write that was applied. "Compacted" or "too
-/// many requests" would tell the client that the write was refused.
+/// Converts an error that occurred while the response of an applied write was being read.
+/// "Compacted" and "too many requests" are replaced, because they would tell the client that the
+/// write was refused.
 pub fn after_write(status: Status) -> Status {
     match status.code() {
         code if code == COMPACTED.code => RESPONSE_COMPACTED.into(),
@@ -102,7 +109,7 @@ pub fn after_write(status: Status) -> Status {
     }
 }
 
-/// The replica returned the outcome of another kind of command: a bug.
+/// The error for a bug: the replica has returned the outcome of another kind of command.
 pub fn unexpected() -> Status {
     Status::internal("metastore: the outcome belongs to another command; please report this bug")
 }

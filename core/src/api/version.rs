@@ -1,5 +1,5 @@
-//! The versions of etcd that clients are told. Clients choose by them which parts of the API they
-//! use.
+//! The etcd versions that this member reports. Clients use them to decide which parts of the API
+//! are available.
 
 /// The release whose API is served.
 pub const SERVER: &str = metastore_messages::ETCD_VERSION;
@@ -12,6 +12,7 @@ pub const STORAGE: &str = "3.7.0";
 pub fn is_well_formed(text: &str) -> bool {
     let (numbers, labels) = text.split_once(['-', '+']).unwrap_or((text, ""));
     let is_label = |byte: u8| byte.is_ascii_alphanumeric() || b".-+".contains(&byte);
+    // The patch number may be omitted only if there is no pre-release or build label.
     let fewest = if numbers == text { 2 } else { 3 };
     (fewest..=3).contains(&numbers.split('.').count())
         && numbers.split('.').all(|number| number.parse::<i64>().is_ok())

@@ -1,5 +1,9 @@
-//! What one member of a standby reports to `take-over --check`: its settings, its limits, and the
-//! writes that it has forwarded. `server/standby/take_over/warnings.rs` asks all members.
+//! Builds one member's report for `take-over --check`.
+//!
+//! A standby is a live copy of another cluster, its source. A take-over makes the standby writable
+//! in place of the source. The check asks every member of the standby
+//! (`server/standby/take_over/warnings.rs`) for its limits, for the writes that it has forwarded to
+//! the source, and for warnings about its settings.
 
 use std::time::Duration;
 
@@ -21,11 +25,12 @@ pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and t
     user root, so the first restart after a take-over turns auth on, and locks out every client \
     that does not log in; remove the setting, or set auth.rbac.create=false in the chart";
 
+/// Returns this member's report. This connects to every configured URL of the source.
 pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspection {
     let settings = context.settings().clone();
     let status = &context.replica.status;
     let mut warnings = Vec::new();
-    if let Some(why) = try_source(context, &settings, &request.source_voters).await {
+    if let Some(why) = find_source_problem(context, &settings, &request.source_voters).await {
         warnings.push(format!("it could not continue a take-over: {why}"));
     }
     let forwarded = context.following.forwarded.lock().record(clock::monotonic_ms());
@@ -43,8 +48,13 @@ pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspectio
     }
 }
 
-/// Why this member does not reach all `voters` of the source with its own settings.
-async fn try_source(context: &Context, settings: &Settings, voters: &[u64]) -> Option<String> {
+/// Tests whether this member's own settings let it reach all `voters` of the source. Returns the
+/// reason if they do not, and `None` if they do or if this cluster is not a standby.
+async fn find_source_problem(
+    context: &Context,
+    settings: &Settings,
+    voters: &[u64],
+) -> Option<String> {
     let urls = &settings.follow.urls;
     if urls.is_empty() {
         return Some(NO_URLS.to_owned());
@@ -75,17 +85,19 @@ async fn try_source(context: &Context, settings: &Settings, voters: &[u64]) -> O
     missing.map(|id| format!("METASTORE_FOLLOW lacks a URL of the source's member {id:x}"))
 }
 
-/// The settings with which this member would refuse clients that the source accepts. `users` are
-/// those of the source.
+/// Returns a warning for each setting that would make this member refuse clients that the source
+/// accepts. `users` are the users that were copied from the source.
 fn login_warnings(settings: &Settings, users: &Tables) -> impl Iterator<Item = String> + use<> {
     let tls = &settings.tls.client;
     let follow = &settings.follow;
     let has_certificate = follow.tls.client_cert_file.is_some();
     let requires_certificates = tls.serves_tls
         && (tls.trusted_ca_file.is_some() || (tls.client_cert_auth && !tls.auto_tls));
+    // Clients of the source probably log in with certificates if the standby itself does so, or if
+    // it needs a certificate and some user has no password.
     let has_certificate_users = has_certificate
         && (follow.login.is_none() || users.users().any(|(_, user)| user.password.is_none()));
-    let only_verifies = settings.auth.jwt.as_ref().is_some_and(|jwt| jwt.priv_key.is_none());
+    let cannot_sign_tokens = settings.auth.jwt.as_ref().is_some_and(|jwt| jwt.priv_key.is_none());
     let findings = [
         (
             settings.auth.root_password.is_some() && users.user(ROOT).is_none(),
@@ -102,7 +114,7 @@ fn login_warnings(settings: &Settings, users: &Tables) -> impl Iterator<Item = S
              METASTORE_CLIENT_CERT_AUTH=true",
         ),
         (
-            users.is_enabled() && only_verifies,
+            users.is_enabled() && cannot_sign_tokens,
             "METASTORE_AUTH_TOKEN has no priv-key, so no client can log in with a password there",
         ),
     ];

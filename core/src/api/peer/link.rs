@@ -1,4 +1,6 @@
-//! The connection to one other member, kept for as long as it is a member, and its log lines.
+//! Maintains the *link* to one other member: the connection on which this member sends its raft
+//! packets. The link reconnects after a failure, pings the peer with the `Meet` RPC, and logs
+//! outages. A peer's *boot id* is a random number that identifies its current process.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,11 +36,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often a link checks whether packets were dropped, and whether the peer is still a member.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a link measures the round trip. This also tells followers that their peers are alive.
-const MEASURE: Duration = Duration::from_secs(2);
+/// How often a link pings the peer to measure the round trip. The pings also tell a follower that
+/// the other followers are alive.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Connects to the member, sends what is in its outbox, and connects again when the connection
-/// breaks. Returns when the member was removed, or has other URLs.
+/// Connects to `peer`, sends the packets in its outbox, and reconnects whenever the connection
+/// breaks. Returns when the peer has been removed or its URLs have changed.
 pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
     let context = Arc::clone(&worker.context);
     let mut attempts = Attempts::default();
@@ -49,9 +52,10 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
         let url = peer.urls.get(attempt % peer.urls.len().max(1)).cloned().unwrap_or_default();
         let ended = tokio::select! {
             ended = stream_packets(&context, &peer, &url, &mut log) => ended,
-            () = watch(&context, &peer) => break,
+            () = report_dropped_packets(&context, &peer) => break,
         };
-        // The URL may belong to another member by now, which refuses this one.
+        // After a refusal, the next URL is tried, because this URL may now belong to another
+        // member.
         let is_refused = matches!(ended.code(), Code::PermissionDenied | Code::FailedPrecondition);
         let has_worked = peer.is_linked() && peer.has_accepted() && !is_refused;
         peer.was_rejected.store(is_refused, Ordering::Relaxed);
@@ -61,11 +65,11 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
         let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
         let why = peer_errors::for_log(&ended);
         let reason = peer_errors::reason(&ended);
-        if reason == Reason::Removed && is_known(&context, peer.id, &url) {
+        if reason == Reason::Removed && is_trusted_url(&context, peer.id, &url) {
             context.replica.status.update(|state| state.is_removed = true);
         }
-        if reason == Reason::Duplicate && is_known(&context, peer.id, &url) {
-            // The first reason stays.
+        if reason == Reason::Duplicate && is_trusted_url(&context, peer.id, &url) {
+            // Only the first refusal is recorded.
             drop(context.peers.duplicate.set(why.clone()));
             context.replica.status.notify();
         }
@@ -87,8 +91,9 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
     }
 }
 
-/// Asks the member at `url` whether this one was removed, without opening a link. The handshake
-/// names no receiver, so every member refuses it, and the refusal tells.
+/// Asks the member at `url` whether this member was removed, and records the removal if so. No link
+/// is opened: the handshake names no receiver, so it is always refused, and the reason for the
+/// refusal is the answer.
 pub async fn ask_if_removed(context: Arc<Context>, url: String) {
     let Ok(mut client) = dial(&url).await else { return };
     let cluster_id = context.identity.cluster_id;
@@ -101,20 +106,24 @@ pub async fn ask_if_removed(context: Arc<Context>, url: String) {
     }
 }
 
+/// Whether `peer` is still in the table of peers. It is dropped from the table when the member is
+/// removed, and replaced when the member's URLs change.
 fn is_current(context: &Context, peer: &Arc<Peer>) -> bool {
     context.peers.get(peer.id).is_some_and(|current| Arc::ptr_eq(&current, peer))
 }
 
-/// Whether the list of members or the settings have this URL. A URL that only a caller has named is
-/// not trusted.
-fn is_known(context: &Context, id: u64, url: &String) -> bool {
+/// Whether `url` is the URL of member `id` in the member list, or appears in the settings. A URL
+/// that only a caller has named is not trusted to report that this member is removed or a
+/// duplicate.
+fn is_trusted_url(context: &Context, id: u64, url: &String) -> bool {
     let listed = &context.settings().member.cluster;
     context.replica.status.members().iter().any(|it| it.id == id && it.peer_urls.contains(url))
         || listed.iter().any(|it| it.peer_urls.contains(url))
 }
 
-/// Tells raft of dropped packets. Returns when the member was removed, or has other URLs.
-async fn watch(context: &Context, peer: &Arc<Peer>) {
+/// Reports the peer to raft as unreachable whenever its outbox has dropped packets. Returns when
+/// the peer has been removed or its URLs have changed.
+async fn report_dropped_packets(context: &Context, peer: &Arc<Peer>) {
     while is_current(context, peer) {
         sleep(POLL_INTERVAL).await;
         if peer.outbox.take_dropped() {
@@ -123,8 +132,9 @@ async fn watch(context: &Context, peer: &Arc<Peer>) {
     }
 }
 
-/// Measures round trips, and asks what has arrived. Returns when the member takes no packets.
-async fn measure(
+/// Pings the peer periodically, and records each response, which includes the number of frames that
+/// the peer has received. Returns an error when the peer has restarted or accepts no more packets.
+async fn ping_until_failure(
     context: &Context,
     peer: &Peer,
     mut client: PeersClient<Channel>,
@@ -134,18 +144,19 @@ async fn measure(
     let mut delivery = Delivery::new(Instant::now());
     let mut shortest = Duration::MAX;
     loop {
-        sleep(MEASURE).await;
+        sleep(PING_INTERVAL).await;
         let sent = peer.outbox.sent();
         let since = Instant::now();
         let sent_unix_ms = clock::unix_ms();
         let response = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await;
         peer.facts.lock().record_ping(since.elapsed(), clock::monotonic_ms());
         if let Ok(response) = response {
-            // A process that was still starting could not be checked.
+            // The boot id changes if the peer was still starting when the link connected. Such a
+            // process could not be verified, so the link reconnects.
             if response.boot != peer.boot() {
                 return Status::unavailable("the member has started since the connection was made");
             }
-            record(context, peer, &response);
+            record_response(context, peer, &response);
             candidates::record(context, peer, &response, since);
             if let Some(facts) = &response.facts {
                 peer.facts.lock().record_clock(facts.unix_ms, sent_unix_ms..=clock::unix_ms());
@@ -154,13 +165,14 @@ async fn measure(
                 context.readiness.note_overload();
             }
             context.peers.learn_addresses(&response.addresses);
-            // Its member list may be newer.
+            // The peer's member list may be newer, so the URLs to dial must be recomputed.
             context.peers.set_due();
             context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
             shortest = shortest.min(since.elapsed());
             peer.set_round_trip(shortest);
-            delivery.acknowledged(response.frames_taken, sent.frames, Instant::now());
-            // A member that is starting, or refuses this one, accepts a connection and no frame.
+            delivery.record_taken(response.frames_taken, sent.frames, Instant::now());
+            // A peer that is starting, or that refuses this member, accepts the connection but no
+            // frames. That does not count as connected.
             if response.frames_taken != Some(0) {
                 log.connected(&context.replica.status, peer.id);
             }
@@ -173,7 +185,7 @@ async fn measure(
     }
 }
 
-fn record(context: &Context, peer: &Peer, response: &Introduction) {
+fn record_response(context: &Context, peer: &Peer, response: &Introduction) {
     peer.record_introduction(response);
     // The address may belong to a member of another cluster by now.
     if response.member_id == peer.id && response.cluster_id == context.identity.cluster_id {
@@ -183,15 +195,17 @@ fn record(context: &Context, peer: &Peer, response: &Introduction) {
     context.replica.status.notify();
 }
 
-/// `None` if this member listens on all addresses: then the source of its connections is one.
+/// The first address on which this member listens for peers. Returns `None` for a wildcard address;
+/// the peer then uses the source address of the connection instead.
 fn listen_address(context: &Context) -> Option<IpAddr> {
     let settings = context.settings();
     let mut addresses = settings.listen.peer_urls.iter().flat_map(ListenUrl::addresses);
     addresses.next().map(|it| it.ip()).filter(|it| !it.is_unspecified())
 }
 
-/// Refuses a process that has the peer's id, but does not count as that member. Any other process
-/// refuses the handshake, and gives the reason.
+/// Refuses a process that has the peer's id but must not be accepted as that member, such as a copy
+/// of its data directory. A process with another id passes this check, because it will refuse the
+/// handshake itself and give the reason.
 fn check_reached(
     context: &Context,
     peer: &Peer,
@@ -213,8 +227,9 @@ async fn stream_packets(
     log: &mut LinkLog,
 ) -> Status {
     if url.is_empty() {
-        // Usually the replay of the log ends first, and with it this link.
-        sleep(MEASURE).await;
+        // No URL may be dialed yet. URLs usually become available when the log has been replayed,
+        // which replaces this link during the sleep, so that no error is logged.
+        sleep(PING_INTERVAL).await;
         let why = if context.peers.is_unconfirmed() { UNCONFIRMED } else { MOVED };
         return Status::unavailable(why);
     }
@@ -225,9 +240,10 @@ async fn stream_packets(
     if let Err(refusal) = check_reached(context, peer, url, &response) {
         return refusal;
     }
-    record(context, peer, &response);
+    record_response(context, peer, &response);
     url.clone_into(&mut peer.url.lock());
-    // A member that has just begun to listen does not know its incarnation yet.
+    // `volume` is the random id of the peer's data directory. It is still 0 if the peer has just
+    // begun to listen, and a missing cluster id then proves nothing.
     if response.volume != 0 && response.cluster_id == 0 {
         return Status::unavailable("the member has no data yet");
     }
@@ -258,7 +274,7 @@ async fn stream_packets(
         sent: context.telemetry.metrics.peers.sent(id),
     };
     tokio::select! {
-        stalled = measure(context, peer, client.clone(), log) => stalled,
+        stalled = ping_until_failure(context, peer, client.clone(), log) => stalled,
         ended = client.packets(frames) => match ended {
             Ok(_end) => Status::unavailable("the member has closed the connection"),
             Err(status) => with_cause(status),
@@ -266,7 +282,7 @@ async fn stream_packets(
     }
 }
 
-/// Longer than the restart of a member usually takes.
+/// An outage that lasts this long is logged as a warning. A restart usually takes less.
 const OUTAGE_LONG: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -282,14 +298,15 @@ enum Severity {
 #[derive(Debug, Default)]
 pub(super) struct LinkLog {
     has_connected: bool,
-    /// Since when there is no connection.
+    /// When the current outage began.
     lost_at: Option<Instant>,
     /// The reason of the last warning of this outage.
     warned: Option<String>,
 }
 
 impl LinkLog {
-    /// The member `id` has accepted the handshake. May be called again for the same connection.
+    /// Logs that member `id` has accepted the handshake. Repeated calls for one connection log
+    /// nothing.
     pub(super) fn connected(&mut self, status: &MemberStatus, id: u64) {
         if let Some(message) = self.end_outage() {
             let name = status.name_of(id);
@@ -298,9 +315,10 @@ impl LinkLog {
         }
     }
 
-    /// A connection to the member `id` has ended, or an attempt has failed.
+    /// Logs that a connection to member `id` has ended or could not be opened, unless the outage
+    /// has already been logged.
     pub(super) fn ended(&mut self, status: &MemberStatus, id: u64, url: &str, ended: &Status) {
-        let Some(severity) = self.severity(ended, Instant::now()) else { return };
+        let Some(severity) = self.record_failure(ended, Instant::now()) else { return };
         let name = status.name_of(id);
         let member = format!("{id:x}");
         let reason = peer_errors::for_log(ended);
@@ -314,7 +332,8 @@ impl LinkLog {
         }
     }
 
-    /// The message, unless the log has it already.
+    /// Marks the link as connected. Returns the message to log, or `None` if it was already
+    /// connected.
     fn end_outage(&mut self) -> Option<&'static str> {
         let before = std::mem::replace(self, Self { has_connected: true, ..Self::default() });
         if !before.has_connected {
@@ -326,9 +345,10 @@ impl LinkLog {
         }
     }
 
-    /// `None`: the log has reported this outage, and there is nothing to add.
-    fn severity(&mut self, ended: &Status, now: Instant) -> Option<Severity> {
-        // The removal of this member has a line of its own.
+    /// Records a failure, and returns the severity with which to log it. Returns `None` if there is
+    /// nothing new to log.
+    fn record_failure(&mut self, ended: &Status, now: Instant) -> Option<Severity> {
+        // The removal of this member is logged elsewhere.
         if peer_errors::reason(ended) == Reason::Removed {
             return None;
         }
@@ -370,7 +390,11 @@ mod tests {
                 (32, "no route to host", Some(Severity::Warning)),
             ] {
                 let now = start + Duration::from_secs(seconds);
-                assert_eq!(log.severity(&Status::unavailable(why), now), expected, "{seconds} s");
+                assert_eq!(
+                    log.record_failure(&Status::unavailable(why), now),
+                    expected,
+                    "{seconds} s"
+                );
             }
             assert_eq!(log.end_outage(), Some("connected again to another member"));
         }
@@ -380,8 +404,8 @@ mod tests {
     fn a_refusal_is_a_warning_at_once() {
         let refused = Status::permission_denied("another cluster");
         let mut log = LinkLog::default();
-        assert_eq!(log.severity(&refused, Instant::now()), Some(Severity::Warning));
-        assert_eq!(log.severity(&refused, Instant::now()), None);
+        assert_eq!(log.record_failure(&refused, Instant::now()), Some(Severity::Warning));
+        assert_eq!(log.record_failure(&refused, Instant::now()), None);
     }
 
     #[test]

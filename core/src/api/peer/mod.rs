@@ -1,8 +1,9 @@
-//! The peer protocol (`proto/metastore/peer/v1/peer.proto`): the service that other members call,
-//! the links to them, the sending of snapshots, and what a standby reports to `take-over --check`.
+//! Implements the peer protocol (`proto/metastore/peer/v1/peer.proto`): the service that other
+//! members call, the outgoing connections to them (*links*), the sending of snapshots, and the
+//! report of a standby for `take-over --check`.
 //!
-//! Each member opens one stream to each other member, and sends its packets only on that stream. So
-//! the packets of each direction stay in order.
+//! Each member opens one stream to each other member, and sends its packets only on that stream, so
+//! the packets in each direction stay in order.
 
 mod callers;
 mod disks;

@@ -1,5 +1,10 @@
-//! The leader lists a member at the URLs that its process claims, if no process of that member
-//! responds at the known ones. `domain/src/cluster/links/` has the rule.
+//! Updates the member list when a member has moved to new peer URLs.
+//!
+//! A process that calls this member states a *claim*: its peer URLs and its boot id, a random
+//! number that identifies the process. If the link (this member's own connection) cannot reach that
+//! process at any known URL, the leader verifies the claimed URLs and proposes them. The process
+//! may run on a copy of the member's data directory; `domain/src/cluster/links/` contains the rules
+//! for that case.
 
 use std::net::SocketAddr;
 
@@ -15,22 +20,23 @@ use crate::api::transport::peers::Peer;
 use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::replica::Role;
 
-/// The most URLs of a claim that are tried.
+/// At most this many URLs of a claim are tried.
 const URLS_MAX: usize = 8;
 
-/// The attempts of one link to reach a caller.
+/// Counts the failed attempts of one link to reach a process that has called this member.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
-    /// The claim that was there when the attempts began.
+    /// The claim to which `failures` refers. A different claim resets the count.
     claim: Option<Claim>,
     failures: usize,
-    /// The last reason that the log has reported.
+    /// The last reason for a refusal that was logged. It is not logged again.
     logged: String,
 }
 
 impl Attempts {
-    /// To be called after each attempt of the link, which must stay closed until this returns: the
-    /// member must not take part in the commit.
+    /// Counts an attempt of the link. Once all known URLs have failed, the leader proposes the
+    /// claimed URLs. The link must stay closed until this returns, because the moved member must
+    /// not take part in committing its own move.
     pub(super) async fn after_attempt(&mut self, worker: &Worker, peer: &Peer) {
         let context = &worker.context;
         let mut view = context.view();
@@ -68,6 +74,7 @@ impl Attempts {
     }
 }
 
+/// Verifies that the claimed URLs lead to member `id`, and replicates them as its new peer URLs.
 /// Returns the URLs that the member list now contains.
 async fn admit(worker: &Worker, id: u64, claim: &Claim) -> Result<Vec<String>, String> {
     let context = &worker.context;
@@ -80,7 +87,8 @@ async fn admit(worker: &Worker, id: u64, claim: &Claim) -> Result<Vec<String>, S
         }
     }
     let found = found.ok_or("it does not respond there; check its peer URLs and the firewall")?;
-    // An entry that waits for a quorum could be committed by the original, when that returns.
+    // Propose only if the other members form a quorum. Otherwise the entry would stay in the log,
+    // and the original member could commit it when it returns.
     worker.read_index().await.map_err(|_late| "the other members have no quorum")?;
     let view = context.view();
     let first_urls = context.peers.first_urls.get().map_or(&[][..], Vec::as_slice);
@@ -95,9 +103,9 @@ async fn admit(worker: &Worker, id: u64, claim: &Claim) -> Result<Vec<String>, S
     Ok(peer_urls)
 }
 
-/// The process with this boot id, if `url` leads to it.
+/// Connects to `url`, and returns the process that answers if its boot id is `boot`.
 pub async fn reach_at(url: &str, boot: u64) -> Option<Process> {
-    // It would lead to the process only from its own host.
+    // An address such as 0.0.0.0 would lead to the process only from its own host.
     if is_wildcard(url) {
         return None;
     }

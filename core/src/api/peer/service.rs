@@ -1,12 +1,15 @@
-//! Calls of other members. Every program that reaches the port can call, so a caller names its
-//! cluster and its member first, and every packet is checked before raft sees it (`raft/wire.rs`).
+//! Serves the calls of other members.
+//!
+//! Any program that reaches the peer port can call. A caller therefore first states its cluster and
+//! its member id in a handshake (`Hello`), and every packet is checked before raft sees it
+//! (`raft/wire.rs`). `Meet` is the ping: it returns this member's identity and state.
 //!
 //! | call | allowed for |
 //! |---|---|
 //! | `Packets` | the process that this member reaches at a member's URL (`callers.rs`) |
 //! | `Files` | a caller that names this cluster and a member |
 //! | `Lease`, `Hash`, `Inspect`, changes of members | a connection with an open `Packets` or `Files` |
-//! | `Meet`, a request to join | every caller: it has no data yet |
+//! | `Meet`, a request to join | every caller, because a new member has no identity yet |
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -64,7 +67,8 @@ struct Shared {
     introduction: Mutex<pb::Introduction>,
     /// Set once the data is open.
     worker: OnceLock<Arc<Worker>>,
-    /// The newest `Packets` call of each member. An older one ends.
+    /// The newest `Packets` call of each member, by member id. An older call ends when it finds
+    /// that it has been replaced here.
     newest: Mutex<HashMap<u64, Inbound>>,
     transfers: Arc<Transfers>,
 }
@@ -72,9 +76,9 @@ struct Shared {
 /// A `Packets` call of another member.
 #[derive(Debug)]
 struct Inbound {
-    /// A random number that tells this call from the member's other calls.
-    number: u64,
-    /// The count includes the `Hello`.
+    /// A random number that distinguishes this call from the member's other calls.
+    call_id: u64,
+    /// The call_id of frames received, including the `Hello`.
     frames_taken: u64,
     peer_urls: Vec<String>,
 }
@@ -105,12 +109,14 @@ impl PeerService {
         *self.shared.introduction.lock() = introduction;
     }
 
-    /// The data is open: packets go to this member from now on.
+    /// Begins to serve the calls that need the store. Call this once, after the store has been
+    /// opened.
     pub fn connect(&self, introduction: pb::Introduction, worker: Arc<Worker>) {
-        // In one step: without its cluster id, a member would pass for one without data.
+        // The cluster id is set together with the rest. A response without it would make this
+        // member look like a member that has no data.
         let cluster_id = worker.context.identity.cluster_id;
         self.set_identity(pb::Introduction { cluster_id, ..introduction });
-        // It is called once.
+        // `set` fails only on a second call.
         drop(self.shared.worker.set(worker));
     }
 
@@ -120,7 +126,7 @@ impl PeerService {
     }
 
     /// Checks that the `Hello` of a caller is meant for this member.
-    fn check(&self, hello: &pb::Hello) -> Result<(), Status> {
+    fn check_hello(&self, hello: &pb::Hello) -> Result<(), Status> {
         let pb::Hello { protocol, cluster_id, from, to, peer_urls, .. } = hello;
         if !peer_urls.is_empty() {
             self.calls.record(Call::From(peer_urls.clone()));
@@ -139,15 +145,17 @@ impl PeerService {
                 identity.cluster_id
             )));
         }
-        // First, so that a removed member learns of it even if every address has a new member.
-        self.check_member(*from)?;
+        // This precedes the check of the receiver, so that a removed member learns of its removal
+        // even if all addresses that it knows now belong to new members.
+        self.check_not_removed(*from)?;
         if *to != identity.member_id {
             return Err(Status::permission_denied(format!(
                 "this is the member {:x}, not {to:x}: the address belongs to another one now",
                 identity.member_id
             )));
         }
-        // It would answer with the URL of its original, and lead other copies there.
+        // An unconfirmed member may run on a copied data directory. It would respond with the URL
+        // of the original member, and so direct other copies to the original cluster.
         if context.peers.is_unconfirmed() {
             return Err(Status::unavailable(UNCONFIRMED));
         }
@@ -155,18 +163,18 @@ impl PeerService {
     }
 
     /// Refuses only removed members. This member may not know yet that the caller was added.
-    fn check_member(&self, id: u64) -> Result<(), Status> {
+    fn check_not_removed(&self, id: u64) -> Result<(), Status> {
         match self.worker()?.context.replica.status.state().removed.contains(&id) {
             true => Err(peer_errors::removed()),
             false => Ok(()),
         }
     }
 
-    /// Takes packets until the connection ends.
+    /// Passes the caller's packets to the consensus thread until the connection ends.
     async fn receive(
         &self,
         hello: &pb::Hello,
-        number: u64,
+        call_id: u64,
         mut frames: Streaming<pb::Frame>,
     ) -> Result<(), Status> {
         let context = &self.worker()?.context;
@@ -177,12 +185,13 @@ impl PeerService {
             // Records the version before any packet arrives: followers rarely send each other
             // packets.
             if let Some(peer) = context.peers.get(from) {
-                peer.runs(version);
+                peer.record_version(version);
             }
-            // A learner that was removed sends nothing: it has no leader to answer.
+            // The timeout lets the checks below run on an idle stream. A removed learner sends
+            // nothing, because no leader sends it anything to respond to.
             let frame = timeout(IDLE_TIMEOUT, frames.message()).await;
-            self.count(from, number, frame.is_ok())?;
-            self.check_member(from)?;
+            self.count_frame(from, call_id, frame.is_ok())?;
+            self.check_not_removed(from)?;
             let Ok(frame) = frame else { continue };
             let Some(frame) = frame? else { return Ok(()) };
             if !context.peers.get(from).is_some_and(|peer| callers::is_reached(&peer, hello)) {
@@ -190,15 +199,16 @@ impl PeerService {
             }
             if let Some(packet) = frame.packet {
                 received.inc_by(packet_bytes(&packet));
-                self.take(from, number, packet).await?;
+                self.queue_packet(from, call_id, packet).await?;
             }
         }
     }
 
-    /// Counts the frame that has come, if any. Ends a call that is not the member's newest.
-    fn count(&self, from: u64, number: u64, has_frame: bool) -> Result<(), Status> {
+    /// Counts a frame if one has arrived. Returns an error if a newer call of the same member has
+    /// replaced this call.
+    fn count_frame(&self, from: u64, call_id: u64, has_frame: bool) -> Result<(), Status> {
         match self.shared.newest.lock().get_mut(&from) {
-            Some(newest) if newest.number == number => {
+            Some(newest) if newest.call_id == call_id => {
                 if has_frame {
                     newest.frames_taken += 1;
                 }
@@ -211,21 +221,26 @@ impl PeerService {
         }
     }
 
-    /// A connection of the member has ended.
-    fn left(&self, from: u64, number: u64) {
+    /// Forgets a call that has ended, unless a newer call has replaced it.
+    fn forget_call(&self, from: u64, call_id: u64) {
         let mut newest = self.shared.newest.lock();
-        if newest.get(&from).is_some_and(|it| it.number == number) {
+        if newest.get(&from).is_some_and(|it| it.call_id == call_id) {
             newest.remove(&from);
         }
     }
 
-    /// Puts a packet into the queue of the consensus thread. The caller sends no more while that is
-    /// full.
-    async fn take(&self, from: u64, number: u64, packet: pb::Packet) -> Result<(), Status> {
+    /// Queues a packet for the consensus thread. While the queue is full, this waits, and so stops
+    /// reading from the caller.
+    async fn queue_packet(
+        &self,
+        from: u64,
+        call_id: u64,
+        packet: pb::Packet,
+    ) -> Result<(), Status> {
         let context = &self.worker()?.context;
         let peer =
             context.peers.get(from).ok_or_else(|| Status::aborted("the members have changed"))?;
-        peer.heard();
+        peer.record_packet();
         if peer.is_refused.swap(false, Ordering::Relaxed) {
             return Err(Status::invalid_argument(
                 "a packet was refused; the receiver's log says why",
@@ -234,15 +249,16 @@ impl PeerService {
         let stopping = |_refused| Status::unavailable("this member is stopping");
         while context.replica.inbox.has_many_packets() {
             sleep(BUSY_POLL_INTERVAL).await;
-            // The caller may have given up this connection.
+            // Stop waiting if the caller has replaced this connection.
             let has_frame = false;
-            self.count(from, number, has_frame)?;
+            self.count_frame(from, call_id, has_frame)?;
         }
         context.replica.inbox.put(Input::Packet { from, packet }).map_err(stopping)
     }
 }
 
-/// Whether this member may send a snapshot.
+/// Returns an error unless this member may send a snapshot now, and the snapshot fits on the
+/// receiver's volume.
 fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Status> {
     let &pb::FilesRequest { room_bytes, kept_bytes, from_any_member, .. } = request;
     let status = &context.replica.status;
@@ -262,7 +278,8 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
         return Err(peer_errors::encode(RequestError::NotLeader));
     }
     let needed = context.replica.quota.physical_bytes().unsigned_abs();
-    // A nearly full volume has no free space at all, not even for the data of an empty store.
+    // Equality is refused too: a nearly full volume reports 0 bytes of room, which must not be
+    // considered enough for an empty store.
     if needed >= room_bytes {
         let data = needed.div_ceil(1 << 20);
         let kept = kept_bytes.div_ceil(1 << 20);
@@ -273,7 +290,7 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
             data + kept
         )));
     }
-    // A checkpoint flushes the memtables. On a full disk that flush would stop this member.
+    // Creating the snapshot flushes the memtables, which would stop this member on a full disk.
     context.replica.quota.make_space();
     let is_enough = context.replica.status.space.left_for_deletes().is_enough;
     if !is_enough {
@@ -282,12 +299,13 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
     Ok(())
 }
 
-/// The hash of this member's data at a revision.
+/// Computes the hash of this member's keys at `revision`, and the hash of its current users.
 pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashResponse, Status> {
     let replica = &context.replica;
     let reader = replica.reader.clone();
     let origin = replica.status.state().origin;
-    // The users are hashed first: the members begin at the same time, and end at different times.
+    // Users cannot be read at a revision, so they are hashed first. All members begin at about the
+    // same time, but hashing the keys takes a different time on each.
     let hash = move || Ok((reader.auth_digest()?, reader.hash_kv(revision)?.0));
     let (users, hashed) = context.admission.read_pools.hashes.read(None, hash).await?;
     let auth_changes = users.changes;
@@ -307,7 +325,7 @@ impl Peers for PeerService {
     ) -> Result<Response<pb::MembersResponse>, Status> {
         let handshake_check = check_handshake(&request);
         let request = request.into_inner();
-        // A member that joins does not know the leader.
+        // A joining member does not know the leader, so any member accepts its request.
         let response = if request.kind() == Kind::Join {
             members::change(self.worker()?, request, None).await
         } else {
@@ -343,6 +361,9 @@ impl Peers for PeerService {
         check_handshake(&request)?;
         let pb::HashRequest { revision, confirmed_origin } = request.into_inner();
         let context = &self.worker()?.context;
+        // This form of the request asks for no hash. It reports that a consistency check has
+        // confirmed the snapshot from the member `confirmed_origin`. An origin of 0 marks this
+        // member's data as confirmed.
         if confirmed_origin != 0 {
             context.replica.status.update(|state| {
                 if state.origin == confirmed_origin {
@@ -380,9 +401,11 @@ impl Peers for PeerService {
             context.replica.status.update(|state| state.is_check_requested = true);
             return Ok(Response::new(Box::pin(tokio_stream::empty())));
         }
+        // `has` describes the files that the caller received before its connection broke.
         let transfers = &self.shared.transfers;
         let parts = match request.has {
-            // Another member may lead by now. The snapshot is still valid.
+            // A transfer is resumed even if the leader has changed, because the snapshot is still
+            // valid.
             Some(has) => transfers.resume(member_id, has)?,
             None => {
                 check_sender(context, &request)?;
@@ -430,7 +453,8 @@ impl Peers for PeerService {
             response.origin = state.origin;
             if check_handshake(&request).is_ok() {
                 response.addresses = context.peers.addresses();
-                // The frequent questions about the disk name no member, and need no facts.
+                // The frequent polls of the disk state send no member id, and do not need the
+                // detailed report.
                 response.facts = (request.get_ref().member_id != 0).then(|| own_facts(context));
                 let now_ms = clock::monotonic_ms();
                 context.peers.backoff.merge(request.get_ref().backoff.unwrap_or_default(), now_ms);
@@ -459,15 +483,15 @@ impl Peers for PeerService {
         let Some(hello) = first?.and_then(|frame| frame.hello) else {
             return Err(Status::invalid_argument("no handshake"));
         };
-        self.check(&hello)?;
+        self.check_hello(&hello)?;
         let _call = callers::verify(&self.worker()?.context, &hello, caller.address).await?;
         let from = hello.from;
         let _handshake = caller.complete_handshake();
-        let number = rand::random();
-        let inbound = Inbound { number, frames_taken: 1, peer_urls: hello.peer_urls.clone() };
+        let call_id = rand::random();
+        let inbound = Inbound { call_id, frames_taken: 1, peer_urls: hello.peer_urls.clone() };
         self.shared.newest.lock().insert(from, inbound);
-        let ended = self.receive(&hello, number, frames).await;
-        self.left(from, number);
+        let ended = self.receive(&hello, call_id, frames).await;
+        self.forget_call(from, call_id);
         if ended.is_err() {
             self.worker()?.context.telemetry.metrics.peers.receive_failed(from);
         }

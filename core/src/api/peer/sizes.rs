@@ -1,11 +1,13 @@
-//! How large a message to the port for peers may be.
+//! Limits the size of messages on the peer port.
 //!
-//! A frame of `Packets` may have a whole request of a client. Each member has its own
-//! `METASTORE_MAX_REQUEST_BYTES`, which may change while it runs, and a member that refused an
-//! entry could never catch up. So a frame may be as large as the highest value of that setting.
+//! A frame of the `Packets` stream may contain a whole client request. Each member has its own
+//! `METASTORE_MAX_REQUEST_BYTES`, which may change at run time, and a member that refused an entry
+//! could never catch up. The limit for a frame is therefore the highest possible value of that
+//! setting.
 //!
-//! The decoder reserves the memory that a message announces. So the `Hello` must be small, and so
-//! must the messages of other calls.
+//! The decoder allocates as much memory as a message announces, and the caller is not yet verified
+//! at its first message. So that message (the `Hello`) has a small limit, as do the messages of all
+//! other calls.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -25,10 +27,10 @@ use super::service::PeerService;
 const SMALL_BYTES_MAX: usize = 4 << 20;
 /// An entry of 1 GiB, and the smaller ones that share its frame.
 const FRAME_BYTES_MAX: usize = (1 << 30) + (16 << 20);
-/// A message of gRPC begins with a flag and its length.
+/// A gRPC message begins with a compression flag of 1 byte and a length of 4 bytes.
 const PREFIX_BYTES: usize = 5;
 
-/// The gRPC service for other members.
+/// Wraps the peer service, and applies the size limit of each call.
 #[derive(Debug, Clone)]
 pub struct LimitedService(pub PeerService);
 
@@ -49,7 +51,8 @@ impl Service<Request<Body>> for LimitedService {
         let is_packets = request.uri().path().ends_with("/Packets");
         let limit = if is_packets { FRAME_BYTES_MAX } else { SMALL_BYTES_MAX };
         let is_meet = request.uri().path().ends_with("/Meet");
-        // tonic does not pass the URI on to the service.
+        // `Meet` records the address that the caller dialed, but tonic does not pass the URI on to
+        // the handler.
         if is_meet && let Some(dialled) = request.uri().authority().cloned() {
             request.extensions_mut().insert(dialled);
         }
@@ -58,9 +61,10 @@ impl Service<Request<Body>> for LimitedService {
     }
 }
 
-/// A body that fails if its first message is large.
+/// A request body that fails if its first message announces more than [`SMALL_BYTES_MAX`].
 struct SmallFirstMessage {
     body: Body,
+    /// The first bytes of the body, up to [`PREFIX_BYTES`].
     prefix: Vec<u8>,
 }
 

@@ -1,11 +1,11 @@
 //! Sends a snapshot (a checkpoint of the store's files) to a member that has no data, is too far
 //! behind, or has wrong data.
 //!
-//! When the connection breaks, the files stay for a minute. A receiver that connects again gets
-//! what it still lacks. When the transfer costs this member too much, it ends
-//! (`replica/space/transfer_cost.rs`). After that, and after a restart of the receiver or of this
-//! member, a new transfer begins: with newer files, and without those that the receiver has already
-//! (`store/snapshot/tables.rs`).
+//! If the connection breaks, the checkpoint is kept for a minute, and a receiver that reconnects
+//! gets the remaining files. The transfer is aborted if keeping the checkpoint costs this member
+//! too much (`replica/space/transfer_cost.rs`). After an abort, or a restart of either member, a
+//! new transfer begins with a newer checkpoint. It omits the RocksDB table files that the receiver
+//! already has (`store/snapshot/tables.rs`).
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -32,19 +32,19 @@ use crate::disk::faults::io_fault;
 use crate::replica::{MemberStatus, Reader, TransferCost};
 use crate::store::snapshot::Checkpoint;
 
-/// Bytes of a file in one message.
+/// The number of file bytes in one message, which is called a *part*.
 const PART_BYTES: usize = 1 << 20;
-/// Messages that may wait for a slow receiver.
+/// The number of parts that may be queued for a slow receiver.
 const PARTS: usize = 4;
-/// A transfer ends if no receiver takes anything for this time: it keeps files and log entries on
-/// the disk.
+/// A transfer ends if the receiver accepts nothing for this long, because the transfer keeps files
+/// and log entries on the disk.
 pub const FILES_KEPT: Duration = Duration::from_secs(60);
 /// How long the files stay after the last part was sent, in case that part is lost. A receiver
 /// notices a broken connection within 10 s.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
 /// How often a thread that waits for the receiver checks the cost of the transfer.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Members that may get files at the same time. Each transfer takes a thread and some megabytes.
+/// The limit of concurrent transfers. Each transfer takes a thread and some megabytes.
 const TRANSFERS_MAX: usize = 8;
 
 type Part = Result<FilePart, Status>;
@@ -64,17 +64,18 @@ pub(super) struct Transfers {
 
 #[derive(Debug, Clone)]
 struct TransferHandle {
+    /// The random id by which the receiver resumes the transfer.
     number: u64,
-    /// The channel to the transfer's thread.
-    called: mpsc::Sender<Call>,
+    /// Passes the receiver's later calls to the transfer's thread.
+    call_sender: mpsc::Sender<Call>,
 }
 
-/// A call of the member that gets the files. When this is dropped, the call ends.
+/// A `Files` call of the receiver. Dropping this value ends the call.
 struct Call {
     parts: mpsc::Sender<Part>,
-    /// What came with earlier calls.
+    /// The file name and offset up to which earlier calls have delivered the snapshot.
     has: Received,
-    /// The member asks only for the list of tables, and calls again.
+    /// The receiver asks only for the list of table files, and will call again for the data.
     wants_tables: bool,
 }
 
@@ -84,7 +85,8 @@ struct Transfer {
     number: u64,
     /// The receiver.
     member: u64,
-    /// The origin of the snapshot that the receiver gets.
+    /// The id of the member from which the data stems. This is the sender, unless the sender's own
+    /// data comes from a snapshot that no consistency check has confirmed yet.
     origin: u64,
     cost: TransferCost,
     calls: mpsc::Receiver<Call>,
@@ -102,9 +104,9 @@ impl Default for Transfers {
 }
 
 impl Transfers {
-    /// Sends all files to `member`, or only the list of tables if the member wants that first.
-    /// Returns the messages for the member. An earlier transfer to the member ends when its present
-    /// call ends.
+    /// Starts a transfer to `member`, and returns the stream of its parts. The stream contains all
+    /// files, or only the list of table files if `wants_tables` is set. An earlier transfer to the
+    /// same member ends when its current call ends.
     pub(super) fn begin(
         self: &Arc<Self>,
         context: &Context,
@@ -116,7 +118,7 @@ impl Transfers {
         })?;
         let number = rand::random();
         let runtime = Handle::current();
-        let (called, calls) = mpsc::channel(1);
+        let (call_sender, calls) = mpsc::channel(1);
         let (parts, sent) = mpsc::channel(PARTS);
         let call = Call { parts, has: Received::default(), wants_tables };
         let status = Arc::clone(&context.replica.status);
@@ -131,7 +133,7 @@ impl Transfers {
         let transfers = Arc::clone(self);
         let reader = context.replica.reader.clone();
         let data_dir = context.settings().member.data_dir.clone();
-        self.newest.lock().insert(member, TransferHandle { number, called });
+        self.newest.lock().insert(member, TransferHandle { number, call_sender });
         let thread = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
             let _permit = permit;
             transfer.run(call, &reader, &status, &data_dir);
@@ -158,9 +160,9 @@ impl Transfers {
         let transfer = newest.filter(|it| it.number == has.transfer).ok_or_else(over)?;
         let (parts, sent) = mpsc::channel(PARTS);
         let call = Call { parts, has, wants_tables: false };
-        transfer.called.try_send(call).map_err(|error| match error {
+        transfer.call_sender.try_send(call).map_err(|error| match error {
             TrySendError::Closed(_) => over(),
-            // The thread has not noticed yet that the call before is broken.
+            // The thread has not yet noticed that the previous call is broken.
             TrySendError::Full(_) => Status::unavailable("another call of this member waits"),
         })?;
         Ok(sent)
@@ -169,7 +171,8 @@ impl Transfers {
 
 impl Transfer {
     fn run(&mut self, call: Call, reader: &Reader, status: &MemberStatus, data_dir: &Path) {
-        // The checkpoint has at least what is applied now.
+        // The applied index is read first, so the checkpoint contains at least the entries up to
+        // that index.
         let sending = status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
         let checkpoint = reader.checkpoint(data_dir, self.number);
         Failpoint::SnapshotCreated.reach();
@@ -206,12 +209,13 @@ impl Transfer {
         }
     }
 
-    /// Waits for the next call. `None`: the transfer is over.
+    /// Waits up to `kept_for` for the receiver to call again. Returns `None` if the transfer is
+    /// over.
     fn next_call(&mut self, kept_for: Duration) -> Option<Call> {
         let next = async {
             tokio::select! {
                 biased;
-                reason = excess(&self.cost) => {
+                reason = until_too_costly(&self.cost) => {
                     let member = format!("{:x}", self.member);
                     tracing::warn!(member, reason, "core aborts the snapshot transfer to another member");
                     None
@@ -268,7 +272,7 @@ impl Transfer {
         let sending = async {
             tokio::select! {
                 biased;
-                _why = excess(&self.cost) => false,
+                _why = until_too_costly(&self.cost) => false,
                 Some(newer) = self.calls.recv() => {
                     self.newer = Some(newer);
                     false
@@ -292,8 +296,8 @@ impl Transfer {
     }
 }
 
-/// Returns when the transfer costs this member too much, with the reason.
-async fn excess(cost: &TransferCost) -> &'static str {
+/// Waits until the transfer costs this member too much, and returns the reason.
+async fn until_too_costly(cost: &TransferCost) -> &'static str {
     loop {
         if let Some(why) = cost.abort_reason(clock::monotonic_ms()) {
             return why;
@@ -312,7 +316,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("data"), vec![0; (PARTS + 1) * PART_BYTES]).unwrap();
         let status = Arc::new(MemberStatus::new());
-        let (_called, calls) = mpsc::channel(1);
+        let (_call_sender, calls) = mpsc::channel(1);
         let (parts, _not_taken) = mpsc::channel(PARTS);
         let mut transfer = Transfer {
             number: 1,

@@ -9,7 +9,8 @@ use crate::log_throttle::LogThrottle;
 pub struct Abuse(LogThrottle);
 
 impl Abuse {
-    /// Logs a refusal, at most one in a second.
+    /// Logs a refusal. At most one line per second is written, and its field `unlogged` counts the
+    /// refusals that were skipped.
     pub fn log(&self, client: SocketAddr, reason: &str) {
         if let Some(unlogged) = self.0.allow(clock::monotonic_ms()) {
             tracing::warn!(%client, reason, unlogged, "core refused a request or a connection");

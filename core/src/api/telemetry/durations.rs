@@ -1,4 +1,4 @@
-//! How long requests take, by what they ask of the store.
+//! Measures the duration of requests by their type, and counts slow reads and slow applies.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use super::register::{Register, Registered};
 use crate::clock;
 use crate::log_throttle::LogThrottle;
 
-/// What a request asks of the store, by etcd's names.
+/// The type of a request. The variant's name is the metric's label, and follows etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     Range,
@@ -55,8 +55,8 @@ pub struct Durations {
     /// Indexed by [`Request`].
     of_request: [ByOutcome; 13],
     slow: IntCounter,
-    /// A read, or the application of a group of writes, is slow if it takes longer, in
-    /// microseconds.
+    /// The threshold in microseconds above which a read, or applying a group of writes, counts as
+    /// slow.
     slow_after_us: AtomicU64,
     /// Throttles the warnings about slow applies, which the thread `consensus` logs.
     throttle: LogThrottle,
@@ -85,18 +85,19 @@ impl Durations {
         })
     }
 
-    /// The histograms of these requests: of those that failed, and of those that succeeded.
+    /// The histograms that exist so far for this type of request: one for failures and one for
+    /// successes.
     pub fn of(&self, request: Request) -> impl Iterator<Item = &Histogram> {
         let histograms = self.of_request.get(request as usize).into_iter();
         histograms.flat_map(|it| [&it.failed, &it.succeeded]).filter_map(OnceLock::get)
     }
 
-    /// Measures a request from now on.
+    /// Starts to measure a request. The measurement ends when the result is dropped.
     pub fn start(&self, request: Request) -> Running<'_> {
         Running { durations: self, request, since: Instant::now(), is_ok: false }
     }
 
-    /// Sets what counts as slow.
+    /// Sets the threshold above which a read or an apply counts as slow.
     pub fn set_slow(&self, after: Duration) {
         let after_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         self.slow_after_us.store(after_us, Ordering::Relaxed);
@@ -106,9 +107,9 @@ impl Durations {
         took.as_micros() > u128::from(self.slow_after_us.load(Ordering::Relaxed))
     }
 
-    /// A group of commands was applied. If that was slow it is counted, and logged at most once in
-    /// a second.
-    pub fn applied(&self, took: Duration) {
+    /// Records how long it took to apply a group of commands. A slow apply is counted, and is
+    /// logged at most once per second.
+    pub fn record_apply(&self, took: Duration) {
         if !self.is_slow(took) {
             return;
         }

@@ -1,4 +1,5 @@
-//! What this member has measured of itself during the last minute.
+//! This member's measurements of its own health during the last minute. A periodic sampler
+//! (`api/facts/sampler.rs`) updates them, and the member reports them as `MemberFacts`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,21 +10,23 @@ use metastore_messages::rpcs::{Class, Kind, Rpc};
 use parking_lot::Mutex;
 use tonic::Code;
 
-/// A call that is given up earlier says more about its client than about this member.
+/// A call that is abandoned sooner than this does not count as timed out, because it indicates an
+/// impatient client rather than a slow member.
 const TIMEOUT_MIN: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(crate) struct Measured {
     /// The calls that have timed out since the last sample.
     pub(crate) timed_out: AtomicU64,
-    /// The last sample at which this member reached a leader, on the monotonic clock.
+    /// The time of the last sample at which this member reached a leader, on the monotonic clock.
     pub(crate) leader_seen_ms: AtomicI64,
-    /// The last sample at which a member had applied a new entry, on the same clock.
+    /// The time of the last sample at which any member had applied a new entry, on the same clock.
     pub(crate) progress_seen_ms: AtomicI64,
     pub(crate) levels: Mutex<Levels>,
 }
 
-/// The fields are those of `MemberFacts`.
+/// The values of the `MemberFacts` fields with the same names. [`Sustained`] smooths a value to the
+/// level that it has kept for most of the last minute.
 #[derive(Debug, Default)]
 pub(crate) struct Levels {
     pub sync_us: Sustained,
@@ -41,7 +44,8 @@ pub(crate) fn is_quick(rpc: &Rpc) -> bool {
 }
 
 impl Measured {
-    /// Counts a call that has ended, if its client or this member has given up waiting.
+    /// Counts a finished call as timed out if it should have been quick, and the client or this
+    /// member gave up waiting for it.
     pub(crate) fn note_call(&self, rpc: &Rpc, code: Code, took: Duration) {
         let is_given_up =
             matches!(code, Code::DeadlineExceeded | Code::Cancelled | Code::Unavailable);
@@ -58,7 +62,7 @@ impl Measured {
         self.progress_seen_ms.load(Ordering::Relaxed)
     }
 
-    /// For how long this member has lacked entries and received none.
+    /// How long this member has been behind without receiving any entry.
     pub(crate) fn stalled_ms(&self, now_ms: i64) -> u64 {
         self.levels.lock().stall.duration_ms(now_ms)
     }

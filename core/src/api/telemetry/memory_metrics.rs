@@ -1,4 +1,4 @@
-//! The metrics of the memory budget for clients.
+//! The metrics of the memory budget, which bounds the memory that core holds on behalf of clients.
 
 use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 
@@ -42,6 +42,7 @@ impl MemoryMetrics {
         })
     }
 
+    /// Copies the current use of the budget into the gauges.
     pub fn update(&self, budget: &Budget) {
         let signed = |number| i64::try_from(number).unwrap_or(i64::MAX);
         self.budget.set(signed(budget.total()));

@@ -1,9 +1,8 @@
-//! Core's metrics, with name, labels and help. Where the meaning is etcd's, the name is etcd's;
-//! docs/reference/metrics.md lists those that are missing.
+//! Defines and renders core's Prometheus metrics. A metric that has the same meaning as in etcd
+//! also has etcd's name; docs/reference/metrics.md lists the etcd metrics that are missing.
 //!
-//! Seven groups have their own files: `rpc_metrics.rs` (what every RPC has), `durations.rs`,
-//! `process_metrics.rs`, `peer_metrics.rs`, `store_metrics.rs`, `tls_metrics.rs` and
-//! `traces/chosen.rs`.
+//! Some groups of metrics have their own files: `durations.rs`, `traces/chosen.rs`, and the files
+//! named `*_metrics.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,9 +57,11 @@ pub struct Metrics {
     dropped_log_lines: IntCounter,
     pub spans: SpanCounts,
     pub peers: PeerMetrics,
-    /// Only when `METASTORE_METRICS` is `extensive`; in the order of [`Stage::ALL`].
+    /// One histogram per stage of a call, in the order of [`Stage::ALL`]. Empty unless
+    /// `METASTORE_METRICS` is `extensive`.
     stages: Vec<Histogram>,
-    /// Locked while the metrics are rendered: two renderings at once would count each rule twice.
+    /// Locked while the metrics are rendered. Rendering resets and refills `rate_limits`, so two
+    /// concurrent scrapes would count each rule twice.
     gauges: Mutex<Gauges>,
 }
 
@@ -104,7 +105,7 @@ impl Metrics {
         register.0.register(Box::new(ProcessMetrics::new()?))?;
         register.0.register(Box::new(TlsMetrics::new()?))?;
         let id = format!("{member_id:x}");
-        identity(&register, &id)?;
+        register_identity(&register, &id)?;
         let counter = |name, help| register.counter(name, help);
         let sent_bytes = counter(
             "etcd_network_client_grpc_sent_bytes_total",
@@ -168,14 +169,14 @@ impl Metrics {
         }))
     }
 
-    /// The RPC of the path `/service/Method`.
+    /// Finds the RPC for a request path of the form `/service/Method`.
     pub fn find(&self, path: &str) -> Option<&'static RpcMetrics> {
         let (service, method) = path.strip_prefix('/')?.split_once('/')?;
         self.rpcs.iter().find(|it| it.rpc.method == method && it.rpc.service == service)
     }
 
     /// Records how long a call took in each stage, if `METASTORE_METRICS` is `extensive`.
-    pub fn stages(&self, record: &CallRecord) {
+    pub fn record_stages(&self, record: &CallRecord) {
         if !self.stages.is_empty() {
             for span in record.spans() {
                 if let Some(histogram) = self.stages.get(span.stage as usize) {
@@ -201,13 +202,13 @@ impl Metrics {
         }
     }
 
-    /// `/health` was answered.
+    /// Counts a response to `/health`.
     pub fn health(&self, is_healthy: bool) {
         let counter = if is_healthy { &self.health_success } else { &self.health_failures };
         counter.inc();
     }
 
-    /// A check of a probe (`livez`, `readyz`) was answered.
+    /// Records the result of one check of a probe (`livez` or `readyz`).
     pub fn healthcheck(&self, probe: &str, check: &str, has_passed: bool) {
         let status = if has_passed { "success" } else { "error" };
         self.healthcheck.with_label_values(&[probe, check]).set(has_passed.into());
@@ -244,7 +245,8 @@ fn dropped_log_lines(register: &Register) -> Registered<IntCounter> {
     register.counter("metastore_log_lines_dropped_total", help)
 }
 
-fn identity(register: &Register, id: &str) -> Registered<()> {
+/// Registers the constant gauges whose labels carry the versions and the member's id.
+fn register_identity(register: &Register, id: &str) -> Registered<()> {
     let own = env!("CARGO_PKG_VERSION");
     register.text("metastore_build_info", "Version of this program.", "version", own)?;
     let help = "Version of etcd whose API is served.";

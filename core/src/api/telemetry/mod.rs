@@ -1,4 +1,5 @@
-//! Metrics, traces and the log of slow or abusive calls.
+//! Observes the calls that this member serves: Prometheus metrics, OpenTelemetry traces, and log
+//! lines for slow calls and abusive clients.
 
 pub(super) mod abuse;
 pub mod durations;

@@ -1,5 +1,5 @@
-//! Metrics of the connections to other members, with etcd's names and labels: ids in hexadecimal
-//! digits.
+//! Metrics of the connections to other members, with etcd's names and labels. The label values are
+//! member ids in hexadecimal.
 
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use crate::api::telemetry::register::{Register, Registered};
 
 #[derive(Debug)]
 pub struct PeerMetrics {
+    /// This member's id as a label value.
     own: String,
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
@@ -29,7 +30,7 @@ pub struct PeerMetrics {
 /// transfer has failed.
 #[derive(Debug)]
 pub(crate) struct SnapshotSend {
-    /// `None` after the success.
+    /// When the transfer began. `None` after it has succeeded.
     since: Option<Instant>,
     in_flight: IntGauge,
     successes: IntCounter,
@@ -112,7 +113,7 @@ impl PeerMetrics {
         })
     }
 
-    /// A snapshot transfer to a member begins.
+    /// Records that a snapshot transfer to member `to` begins.
     pub(crate) fn snapshot_send(&self, to: u64) -> SnapshotSend {
         let to = name(to);
         let in_flight = self.snapshots_in_flight.with_label_values(&[&to]);
@@ -126,12 +127,12 @@ impl PeerMetrics {
         }
     }
 
-    /// Counts the bytes that are sent to a member.
+    /// Returns the counter of the bytes that are sent to member `to`.
     pub(crate) fn sent(&self, to: u64) -> IntCounter {
         self.sent_bytes.with_label_values(&[&name(to)])
     }
 
-    /// Counts the bytes that come from a member.
+    /// Returns the counter of the bytes that are received from member `from`.
     pub(crate) fn received(&self, from: u64) -> IntCounter {
         self.received_bytes.with_label_values(&[&name(from)])
     }
@@ -148,6 +149,7 @@ impl PeerMetrics {
         self.active.with_label_values(&[&self.own, &name(to)]).set(1);
     }
 
+    /// Counts a failed or ended connection. It counts as a disconnection only if it was active.
     pub(crate) fn disconnected(&self, to: u64) {
         let own = &self.own;
         let to = name(to);

@@ -8,12 +8,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 const CPU: &str = "process_cpu_seconds_total";
 
-/// The metrics of the Prometheus library, with two changes. The library counts processor time in
-/// whole seconds: the rate of an idle process would be 0 for a minute and then jump. And etcd has a
-/// second name for the open files and their limit.
+/// The process metrics of the Prometheus library, with two changes. CPU time is reported in
+/// fractions of a second; the library counts whole seconds, so the rate of an idle process would be
+/// 0 for a minute and then jump. The number of open files and its limit are also exported under the
+/// additional names that etcd uses.
 pub(super) struct ProcessMetrics {
     others: ProcessCollector,
     cpu: Counter,
+    /// The name of a metric of the library, and the gauge that repeats it under etcd's name.
     files: [(&'static str, IntGauge); 2],
 }
 

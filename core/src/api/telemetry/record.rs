@@ -1,5 +1,5 @@
-//! What is noted of a call while it runs: the stages that it has passed, and its sizes. The log of
-//! slow calls, the traces and the histograms of stages are made from it when the call has ended.
+//! Records the timing and the sizes of a call while it runs. When the call has ended, the record
+//! feeds the log of slow calls, the traces, and the histograms of stages.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,11 +20,11 @@ pub enum Stage {
     Received,
     /// The call's wait for a rate limit, or for a permit, has ended.
     Admitted,
-    /// A read waited until it would see all acknowledged writes.
+    /// A linearizable read has finished waiting for all acknowledged writes to be applied.
     Linear,
-    /// bcrypt has made or checked the hash of a password.
+    /// bcrypt has computed or verified the hash of a password.
     Hashed,
-    /// The keys were read, or the first of them.
+    /// The keys were read. For a long response, only the first keys were.
     Read,
     /// The command is in the queue to the thread `consensus`.
     Proposed,
@@ -36,7 +36,7 @@ pub enum Stage {
     Applied,
     /// The member or the client has given up waiting.
     NoOutcome,
-    /// The response is made.
+    /// The response has been built.
     Answered,
 }
 
@@ -65,12 +65,12 @@ impl Stage {
         matches!(self, Self::Appended | Self::Synced | Self::Committed | Self::Applied)
     }
 
-    /// Whether a call may wait for other members before this point.
+    /// Whether the time before this point may include waiting for other members.
     const fn needs_members(self) -> bool {
         self.is_of_each_member() || matches!(self, Self::Linear | Self::NoOutcome)
     }
 
-    /// What the time until this point was spent on.
+    /// The name of the activity that ends at this point.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Received => "receive",
@@ -90,7 +90,7 @@ impl Stage {
     }
 }
 
-/// In place of the counter of a proposal: the call has ended.
+/// The value of `CallRecord::proposal` after the call was cancelled.
 const WITHDRAWN: u64 = u64::MAX;
 
 /// The record of one call.
@@ -104,17 +104,20 @@ pub struct CallRecord {
     pub trace: Option<TraceIds>,
     /// When the request's headers arrived, in microseconds of the monotonic clock.
     pub received_at: i64,
-    /// For each stage, the microseconds from `received_at` to its end; 0: not passed.
+    /// For each stage, the microseconds from `received_at` to its end, or 0 if the call has not
+    /// passed it.
     passed: [AtomicU32; Stage::COUNT],
-    /// The counter of the call's newest proposal, 0, or [`WITHDRAWN`].
+    /// The sequence number (*counter*) of the call's newest proposal. It is 0 before the first
+    /// proposal, and [`WITHDRAWN`] after a cancellation.
     proposal: AtomicU64,
     pub request_bytes: AtomicU64,
     pub response_bytes: AtomicU64,
-    /// Of a slow call: the members for which the cluster waited meanwhile.
+    /// The names of the members for which the cluster waited during the call. Set only for slow
+    /// calls.
     pub late_members: OnceLock<Vec<String>>,
 }
 
-/// A part of a call.
+/// The time that a call spent on one stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub stage: Stage,
@@ -124,7 +127,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// What a member does with an entry of the raft log, in its order.
+    /// The four stages through which a member takes an entry of the raft log, in order.
     pub fn of_write(times: WriteTimes) -> [Self; 4] {
         let WriteTimes { taken, appended, synced, committed, applied } = times;
         let span = |stage, from, to| Self { stage, from, to };
@@ -158,7 +161,7 @@ impl CallRecord {
         }
     }
 
-    /// The call passes a stage now.
+    /// Records that the call passes `stage` now.
     pub fn pass(&self, stage: Stage) {
         self.pass_at(stage, clock::monotonic_us());
     }
@@ -170,23 +173,28 @@ impl CallRecord {
         }
     }
 
-    /// How long the call has waited for rate limits and for a permit.
-    pub fn waited(&self) -> Duration {
-        let [received, admitted, ..] =
-            self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
+    /// The microseconds from `received_at` to the end of `stage`, or 0 if it was not passed.
+    fn passed_us(&self, stage: Stage) -> u32 {
+        self.passed.get(stage as usize).map_or(0, |passed| passed.load(Ordering::Relaxed))
+    }
+
+    /// How long the call has waited for rate limits and for a slot in the proposal queue.
+    pub fn admission_wait(&self) -> Duration {
+        let received = self.passed_us(Stage::Received);
+        let admitted = self.passed_us(Stage::Admitted);
         Duration::from_micros(admitted.saturating_sub(received).into())
     }
 
     /// Records that the client has given up, unless the response was made already.
     pub fn abandon(&self) {
-        let [.., answered] = &self.passed;
-        if answered.load(Ordering::Relaxed) == 0 {
+        if self.passed_us(Stage::Answered) == 0 {
             self.pass(Stage::NoOutcome);
         }
     }
 
-    /// Notes the call's proposal. Returns `false` after [`Self::withdraw`]: it must not be made.
-    pub fn proposes(&self, counter: u64) -> bool {
+    /// Records the call's next proposal. Returns `false` after [`Self::withdraw`], in which case
+    /// the proposal must not be submitted.
+    pub fn try_record_proposal(&self, counter: u64) -> bool {
         let unless_withdrawn = |before| (before != WITHDRAWN).then_some(counter);
         self.proposal.fetch_update(Ordering::Relaxed, Ordering::Relaxed, unless_withdrawn).is_ok()
     }
@@ -198,15 +206,15 @@ impl CallRecord {
     }
 
     /// Records the stages of a write, which the thread `consensus` has timed.
-    pub fn written(&self, times: WriteTimes) {
+    pub fn record_write(&self, times: WriteTimes) {
         self.pass_at(Stage::Taken, times.taken);
         for span in Span::of_write(times) {
             self.pass_at(span.stage, span.to);
         }
     }
 
-    /// The time from the arrival of the request to the newest stage, in microseconds. A client that
-    /// sends or reads slowly does not make it longer, and neither does a wait under a limit.
+    /// The time from the arrival of the whole request to the newest stage, in microseconds. It
+    /// excludes the waits for admission, and the time that a slow client takes to send or to read.
     pub fn took_us(&self) -> u32 {
         let (from, to) = self.worked_us();
         to - from
@@ -214,10 +222,14 @@ impl CallRecord {
 
     /// When the time of [`Self::took_us`] began and ended, in microseconds since `received_at`.
     fn worked_us(&self) -> (u32, u32) {
-        let [received, admitted, later @ ..] =
-            self.passed.each_ref().map(|passed| passed.load(Ordering::Relaxed));
-        let from = received.max(admitted);
-        let to = if received == 0 { from } else { later.into_iter().fold(from, u32::max) };
+        let received = self.passed_us(Stage::Received);
+        let from = received.max(self.passed_us(Stage::Admitted));
+        if received == 0 {
+            // The request has not arrived completely, so no work was done.
+            return (from, from);
+        }
+        let later = Stage::ALL.into_iter().skip(Stage::Admitted as usize + 1);
+        let to = later.map(|stage| self.passed_us(stage)).fold(from, u32::max);
         (from, to)
     }
 
@@ -228,25 +240,25 @@ impl CallRecord {
             let (from, to) = self.worked_us();
             let ms = |since: u32| (self.received_at + i64::from(since)) / 1000;
             let late = status.late_members(ms(from), ms(to));
-            // A call ends once.
+            // `set` cannot fail, because a call ends only once.
             drop(self.late_members.set(late));
         }
     }
 
-    /// The names in `late_members`, as `m1, m2`.
-    pub fn waited_for(&self) -> String {
+    /// The names in `late_members`, joined as in `m1, m2`.
+    pub fn late_member_names(&self) -> String {
         self.late_members.get().map(|names| names.join(", ")).unwrap_or_default()
     }
 
-    /// The parts of the call, in their order and without gaps.
+    /// The stages that the call has passed, in order. Each span begins where the previous one ends.
     pub fn spans(&self) -> impl Iterator<Item = Span> {
         let mut from = 0;
         Stage::ALL.into_iter().zip(&self.passed).filter_map(move |(stage, passed)| {
             let to = passed.load(Ordering::Relaxed);
             let at = |since: u32| self.received_at + i64::from(since);
             let span = Span { stage, from: at(from), to: at(to) };
-            // Threads read the clock one after the other, so a stage may seem to end before it
-            // began.
+            // Skip a stage that was not passed. Also skip a stage that seems to end before it
+            // began, which can happen because different threads read the clock.
             if to <= from {
                 return None;
             }

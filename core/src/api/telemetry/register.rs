@@ -1,4 +1,4 @@
-//! Makes metrics and puts them into the registry, in one step.
+//! Helpers that create a Prometheus metric and register it in one step.
 
 use prometheus::core::Collector;
 use prometheus::{
@@ -12,7 +12,8 @@ pub(super) type Registered<T> = Result<T, prometheus::Error>;
 pub struct Register(pub Registry);
 
 impl Register {
-    /// Registers what was made, unless that failed.
+    /// Registers a newly constructed metric, and returns it. An error of the constructor is passed
+    /// on.
     pub fn add<C: Collector + Clone + 'static>(&self, made: Registered<C>) -> Registered<C> {
         let collector = made?;
         self.0.register(Box::new(collector.clone()))?;
@@ -35,7 +36,7 @@ impl Register {
         self.add(IntGaugeVec::new(Opts::new(name, help), labels))
     }
 
-    /// A gauge that is always 1: its label carries a text.
+    /// Registers an info metric: a gauge that is always 1, and whose label carries `text`.
     pub fn text(&self, name: &str, help: &str, label: &str, text: &str) -> Registered<()> {
         self.gauges(name, help, &[label])?.with_label_values(&[text]).set(1);
         Ok(())

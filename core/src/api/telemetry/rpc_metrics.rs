@@ -1,4 +1,4 @@
-//! What is counted of each RPC: calls, messages, and how long the calls take.
+//! The metrics of each RPC: the numbers of calls and messages, and the duration of calls.
 
 use std::sync::OnceLock;
 
@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::register::{Register, Registered};
 
-/// Codes in the order of their numbers, as the metrics call them.
+/// The label values of the gRPC status codes, indexed by the number of the code.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -30,20 +30,20 @@ const CODES: [&str; 17] = [
     "DataLoss",
     "Unauthenticated",
 ];
-/// Versions of etcd's API that are told apart: 3.0 to 3.15. The text comes from clients, so the
-/// number of labels needs a bound.
+/// Client API versions 3.0 to 3.15 each get their own label, and all others count as `unknown`.
+/// Clients supply the version, so the number of labels needs a bound.
 const MINORS: usize = 16;
 
 static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 
-/// An RPC of the table, with its counters.
+/// An RPC of the table [`RPCS`], with its counters.
 #[derive(Debug)]
 pub struct RpcMetrics {
     pub rpc: &'static Rpc,
     /// The RPC's index in [`RPCS`], which selects its rate limits.
     pub call_type: usize,
     started: IntCounter,
-    /// By the number of the code.
+    /// The finished calls, indexed by the number of their status code.
     handled: Vec<IntCounter>,
     /// Only when `METASTORE_METRICS` is `extensive`.
     handling: Option<Histogram>,
@@ -54,8 +54,8 @@ pub struct RpcMetrics {
 }
 
 impl RpcMetrics {
-    /// The counters of all RPCs, in the table's order. They live as long as the process: a call
-    /// refers to them without counting references, which all workers would have to share.
+    /// Registers the counters of all RPCs, in the order of [`RPCS`]. They are leaked, so that a
+    /// call can refer to them without a reference count, for which all workers would contend.
     pub fn all(
         register: &Register,
         is_extensive: bool,
@@ -99,13 +99,14 @@ impl RpcMetrics {
         Ok(rpcs.collect::<Vec<_>>().leak())
     }
 
-    /// A call has started. Returns the time if its duration is measured.
-    pub fn started(&self, metadata: &HeaderMap) -> Option<Instant> {
+    /// Counts a call that has started. Returns the current time if durations are measured.
+    pub fn record_start(&self, metadata: &HeaderMap) -> Option<Instant> {
         self.started.inc();
         self.requests.count(metadata.get(&API_VERSION));
         self.handling.is_some().then(Instant::now)
     }
 
+    /// Counts a message from the client.
     pub fn received(&self) {
         self.messages_received.inc();
     }
@@ -116,8 +117,8 @@ impl RpcMetrics {
         self.bytes_sent.inc_by(bytes as u64);
     }
 
-    /// A call has ended. `since` is what `started` returned.
-    pub fn handled(&self, code: Code, since: Option<Instant>) {
+    /// Counts a call that has ended. `since` is the result of [`Self::record_start`].
+    pub fn record_end(&self, code: Code, since: Option<Instant>) {
         if let Some(counter) = self.handled.get(code as usize) {
             counter.inc();
         }
@@ -126,17 +127,18 @@ impl RpcMetrics {
         }
     }
 
-    /// The calls that have ended since the start.
+    /// The number of calls that have ended since the process started.
     pub fn ended(&self) -> u64 {
         self.handled.iter().map(IntCounter::get).sum()
     }
 
-    /// Calls of these RPCs that have failed since the start, by their code. Those that their
-    /// clients have cancelled are not among them.
+    /// Returns, for each error code, how many calls of `rpcs` have failed since the process
+    /// started. Cancelled calls are not included.
     pub fn failed(rpcs: &[Self]) -> Vec<(&'static str, u64)> {
         let calls = |code: usize| -> u64 {
             rpcs.iter().filter_map(|it| it.handled.get(code)).map(IntCounter::get).sum()
         };
+        // `OK` and `Canceled` are the first two codes.
         let codes = CODES.iter().enumerate().skip(Code::Cancelled as usize + 1);
         codes.map(|(code, name)| (*name, calls(code))).collect()
     }
@@ -147,11 +149,13 @@ impl RpcMetrics {
 struct Requests {
     kind: &'static str,
     all: IntCounterVec,
-    /// By the minor version, `unknown` last; a version has a counter from its first request on.
+    /// Indexed by the minor version, with `unknown` last. A counter is created at its first
+    /// request.
     of_version: [OnceLock<IntCounter>; MINORS + 1],
 }
 
 impl Requests {
+    /// Registers the counters for unary calls and for streams, and returns them in that order.
     fn both(register: &Register) -> Registered<[&'static Self; 2]> {
         let all = register.counters(
             "etcd_server_client_requests_total",

@@ -1,5 +1,5 @@
-//! Slow calls: a line in the log that says which stage took how long, and the newest ones for the
-//! sidecar's page.
+//! Logs slow calls with the duration of each stage, and keeps the newest slow calls for the
+//! sidecar's status page.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -14,9 +14,9 @@ use super::record::CallRecord;
 use crate::clock;
 use crate::log_throttle::LogThrottle;
 
-/// Calls that are kept for the page.
+/// The number of calls that are kept for the status page.
 const KEPT: usize = 10;
-/// Stages that took less are left out of the line.
+/// Stages that took fewer microseconds are omitted from the log line.
 const LOGGED_US: i64 = 1000;
 
 /// The newest slow calls.
@@ -27,8 +27,9 @@ pub struct SlowCalls {
 }
 
 impl SlowCalls {
-    /// Takes a call that has ended, and logs it: at most one in a second. Keys are never logged.
-    pub(crate) fn take(&self, record: &Arc<CallRecord>, code: Code) {
+    /// Keeps a slow call that has ended, and logs it. At most one call per second is logged, and
+    /// keys are never logged.
+    pub(crate) fn record(&self, record: &Arc<CallRecord>, code: Code) {
         if let Some(unlogged) = self.throttle.allow(clock::monotonic_ms()) {
             let client = record.connection.shown_client();
             let address = record.connection.has_identity().then_some(record.connection.address);
@@ -44,7 +45,7 @@ impl SlowCalls {
                 address,
                 took_ms,
                 stages = stages(record),
-                waited_for = record.waited_for(),
+                waited_for = record.late_member_names(),
                 request_bytes,
                 answer_bytes = response_bytes,
                 ?code,

@@ -26,7 +26,8 @@ pub struct StoreMetrics {
     log_bytes: IntGauge,
 }
 
-/// The sum of one number for each worker, so that workers do not contend for it.
+/// The number of queued watch events. Each worker has its own count, so that workers do not
+/// contend, and the counts are summed at each scrape.
 #[derive(Debug)]
 pub struct PendingEvents {
     sum: IntGauge,
@@ -34,6 +35,7 @@ pub struct PendingEvents {
 }
 
 impl PendingEvents {
+    /// Adds a count for one more worker, and returns it.
     pub fn for_worker(&self) -> Arc<AtomicI64> {
         let gauge = Arc::<AtomicI64>::default();
         self.workers.lock().push(Arc::clone(&gauge));

@@ -1,4 +1,4 @@
-//! The metrics of TLS, read from the ports at each scrape.
+//! The TLS metrics of the client port and the peer port. They are read at each scrape.
 
 use std::sync::atomic::Ordering;
 
@@ -46,7 +46,7 @@ impl Collector for TlsMetrics {
         self.parts().into_iter().flat_map(Collector::desc).collect()
     }
 
-    /// Fills new metrics, so that scrapes at the same time share nothing.
+    /// Fills a fresh set of metrics, so that concurrent scrapes share no state.
     fn collect(&self) -> Vec<MetricFamily> {
         let Ok(now) = Self::new() else { return Vec::new() };
         for side in Side::ALL {

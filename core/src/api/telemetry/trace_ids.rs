@@ -1,5 +1,5 @@
-//! The ids of a call's trace: from the client's header `traceparent` (W3C Trace Context), or new
-//! ones.
+//! The trace and span ids of a call. They are taken from the client's `traceparent` header (W3C
+//! Trace Context), or generated if there is none.
 
 use std::fmt;
 
@@ -16,16 +16,16 @@ const SAMPLED: u8 = 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceIds {
     pub trace: [u8; 16],
-    /// The span to which this one belongs. `None` if the trace begins here, and if the client does
-    /// not export its span: then no span here would have its parent.
+    /// The parent span. `None` if the trace begins here, or if the client does not export its own
+    /// span, which the collector would then never receive.
     pub parent: Option<[u8; 8]>,
     pub span: [u8; 8],
-    /// Whether spans are exported. Without that the trace id is only for the log.
+    /// Whether spans are exported. If not, the trace id appears only in the log.
     pub is_sampled: bool,
 }
 
 impl TraceIds {
-    /// The ids of a call whose client names a trace.
+    /// Returns the ids for a call that has a valid `traceparent` header.
     pub fn of_client(metadata: &HeaderMap) -> Option<Self> {
         metadata.get(&PARENT).and_then(parse)
     }
@@ -40,7 +40,8 @@ impl TraceIds {
         Self { parent: Some(self.span), span: rand::random(), ..*self }
     }
 
-    /// What goes through the raft log with the command of the call.
+    /// Encodes the ids for the raft log, where they accompany the call's command: 16 bytes of trace
+    /// id, 8 bytes of span id, and the flags.
     pub fn context(&self) -> TraceContext {
         let mut bytes = [0; 25];
         let ids = self.trace.into_iter().chain(self.span).chain([u8::from(self.is_sampled)]);
@@ -69,8 +70,8 @@ impl fmt::Display for TraceIds {
     }
 }
 
-/// `VERSION-TRACE-PARENT-FLAGS` in lower-case hexadecimal digits. A later version may have more
-/// fields. `None` if the header is not valid: the call is then treated as one without it.
+/// Parses `VERSION-TRACE-PARENT-FLAGS`, in lower-case hexadecimal. Versions after 0 may have more
+/// fields. Returns `None` for an invalid header, which is then ignored.
 fn parse(header: &HeaderValue) -> Option<TraceIds> {
     let mut fields = header.as_bytes().split(|byte| *byte == b'-');
     let [version] = digits(fields.next()?)?;
@@ -89,7 +90,7 @@ fn parse(header: &HeaderValue) -> Option<TraceIds> {
     })
 }
 
-/// Exactly `N` bytes in hexadecimal digits.
+/// Decodes exactly `N` bytes from lower-case hexadecimal.
 fn digits<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let digit = |byte: u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),

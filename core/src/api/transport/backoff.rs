@@ -1,5 +1,8 @@
-//! This member's copy of the backoff of voluntary leadership transfers, and its form in
-//! `Introduction`. It travels as ages, because the members' clocks may differ.
+//! This member's copy of the cluster's backoff for voluntary leadership transfers.
+//!
+//! A leader transfers its leadership voluntarily if it is degraded, or if another voter has a
+//! higher priority. The backoff limits how often that happens. Members exchange their copies in
+//! their pings, and send times as ages, because their clocks may differ.
 
 use metastore_domain::cluster::leadership::{Backoff, LastTransfer};
 use metastore_messages::admin::VoluntaryTransfer;
@@ -14,7 +17,8 @@ pub(crate) struct SharedBackoff(Mutex<Known>);
 #[derive(Debug, Default)]
 struct Known {
     backoff: Backoff,
-    /// Describes `backoff.last`. Its age is not kept up to date.
+    /// The details of the transfer in `backoff.last`. Its `age_ms` is stale; `to_wire` recomputes
+    /// it.
     transfer: VoluntaryTransfer,
 }
 
@@ -23,6 +27,7 @@ impl SharedBackoff {
         self.0.lock().backoff
     }
 
+    /// Records that an operator has requested a transfer, which suspends voluntary transfers.
     pub(crate) fn record_request(&self, now_ms: i64) {
         self.0.lock().backoff.requested_at_ms = Some(now_ms);
     }
@@ -44,8 +49,9 @@ impl SharedBackoff {
         }
     }
 
-    /// Merges another member's copy, whose ages count from `sent_ms`. For a response, that must be
-    /// the start of the call. Otherwise each ping would prolong the backoff by its latency.
+    /// Merges another member's copy, whose ages are relative to `sent_ms`. If the copy came in a
+    /// response, `sent_ms` must be the start of the call. Otherwise each ping would prolong the
+    /// backoff by its latency.
     pub(crate) fn merge(&self, other: pb::Backoff, sent_ms: i64) {
         let at_ms = |age_ms: u64| sent_ms.saturating_sub_unsigned(age_ms);
         let last =

@@ -1,20 +1,23 @@
-//! What the latest caller with each id has said about itself. `domain/src/cluster/links/` decides
-//! what follows from that.
+//! Keeps the latest *claim* for each member id: the peer URLs and the process id that a caller on
+//! the peer port has stated in its handshake. The rules in `domain/src/cluster/links/` use the
+//! claims to decide which URLs this member dials.
 
 use std::collections::BTreeMap;
 
 use metastore_domain::cluster::links::Claim;
 
-/// Callers that may be kept although the member list lacks them.
+/// At most this many claims are kept for ids that are not in the member list.
 const UNKNOWN_MAX: usize = 8;
-/// A claim outlasts its call, because this member may need several attempts to reach the caller.
+/// How long a claim is kept after its last call has ended. This member may need several attempts to
+/// connect back to the caller.
 const KEPT_MS: i64 = 30_000;
 
 #[derive(Debug)]
 struct Caller {
     claim: Claim,
+    /// Whether the caller's id is in the member list.
     is_of_member: bool,
-    /// The calls with this id that are open.
+    /// The number of open calls with this id.
     calls: usize,
     /// When the last call ended, on the monotonic clock.
     ended_at: i64,

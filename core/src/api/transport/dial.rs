@@ -25,10 +25,10 @@ use crate::rpc::connect::{REFUSED, authority, open, shared_endpoint};
 use crate::rpc::names::{DialError, DialFailure};
 use crate::tls::{self, ConnectError as TlsError, Connection, Side, Socket};
 
-/// For a call that the other member answers from its memory.
+/// The timeout for a call that the other member answers from memory.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval of pings, and their timeout, after which the connection is closed. Raft notices a
-/// silent member earlier.
+/// The interval of HTTP/2 pings, and also the time after which an unanswered ping closes the
+/// connection. Raft notices a silent member earlier.
 const PING: Duration = Duration::from_secs(5);
 /// The longest response to a single call, for example a part of a file.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
@@ -40,14 +40,15 @@ pub async fn dial(url: &str) -> Result<PeersClient<Channel>, DialError> {
 
 pub(crate) struct Dialled {
     pub client: PeersClient<Channel>,
-    /// `None` for a Unix socket.
+    /// The address that was reached, or `None` for a Unix socket.
     pub address: Option<SocketAddr>,
 }
 
-/// As [`dial`]. With `address`, the URL's host is not looked up; TLS still verifies it.
+/// Like [`dial`], but if `address` is given, connects to it instead of resolving the URL's host.
+/// TLS still verifies the host name.
 pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialled, DialError> {
     let reached = Arc::<OnceLock<SocketAddr>>::default();
-    // tonic would make a handshake of its own for `https`, with credentials that never change.
+    // The connector performs the TLS handshake, because tonic's own TLS cannot reload credentials.
     let connector = Connector {
         has_tls: url.starts_with("https://"),
         is_unix: url.starts_with("unix://"),
@@ -55,7 +56,7 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
         reached: Arc::clone(&reached),
     };
     let authority = authority(url);
-    // A host that crashes does not close its connections: pings notice that.
+    // A host that crashes does not close its connections, so pings are needed to detect that.
     let endpoint = shared_endpoint(authority)
         .map_err(|error| cause::root(&error).to_string())?
         .initial_stream_window_size(WINDOW)
@@ -72,15 +73,17 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
     Ok(Dialled { client, address: reached.get().copied() })
 }
 
-/// Asks the process at `url` what it is. Needs no further timeout: with a slow name server it may
-/// take 30 s. A caller may give up earlier, and its next attempt finds the address at once.
+/// Connects to `url`, and exchanges introductions with the process there.
+///
+/// Every step has a timeout, but a slow name server can make the whole take 30 s. A caller may give
+/// up earlier; its next attempt then finds the address already resolved.
 pub async fn handshake(url: &str, me: Introduction) -> Result<Introduction, DialError> {
     let response = call_with_timeout(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
     response.map_err(|status| status.message().to_owned().into())
 }
 
-/// Waits for the response to a call. Pings are no bound: a process whose disk hangs, or a proxy,
-/// answers them.
+/// Waits at most `limit` for the response to a call. HTTP/2 pings do not bound the wait, because a
+/// proxy, or a process whose disk hangs, still answers them.
 pub async fn call_with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
@@ -93,7 +96,7 @@ pub async fn call_with_timeout<T>(
     response.map(Response::into_inner).map_err(with_cause)
 }
 
-/// Replaces the text "transport error" by what has happened to the connection.
+/// Replaces tonic's generic text "transport error" with the root cause.
 pub(crate) fn with_cause(status: Status) -> Status {
     match status.source() {
         Some(source) => Status::new(status.code(), cause::root(source).to_string()),
@@ -101,7 +104,7 @@ pub(crate) fn with_cause(status: Status) -> Status {
     }
 }
 
-/// Opens the connections of a channel, also when it connects again.
+/// Opens the connections of a channel, including those after a reconnect.
 struct Connector {
     has_tls: bool,
     is_unix: bool,
@@ -151,7 +154,8 @@ async fn secure(uri: &Uri, socket: Socket, has_tls: bool) -> Result<Connection, 
     })
 }
 
-/// The authority is the name of a file in the working directory.
+/// Connects to a Unix socket. The URI's authority is the socket's file name in the working
+/// directory.
 async fn connect_unix(uri: &Uri) -> Result<Connection, String> {
     match UnixStream::connect(uri.authority().map_or("", |it| it.as_str())).await {
         Ok(stream) => Ok(Connection::plain(Socket::unix(stream))),

@@ -1,12 +1,15 @@
-//! The member list, the settings and a peer's introduction, in the form that the rules for links
-//! take (`domain/src/cluster/links/`).
+//! Converts the member list, the settings and a peer's introduction into the inputs of the rules in
+//! `domain/src/cluster/links/`, which decide at which URLs other members are dialed.
+//!
+//! A member's *listed* URLs are those in the stored member list. Its *configured* URLs are those
+//! that this process's settings give for it.
 
 use metastore_domain::cluster::links::{Entry, FormerUrls, MemberList, Process};
 use metastore_domain::cluster::member::{Member, is_among};
 use metastore_messages::peer::{Introduction, KnownMember};
 use metastore_settings::Settings;
 
-/// `members` with the URLs that the settings give them. `index` is the last applied entry.
+/// Returns `members` with their listed and configured URLs. `index` is the applied index.
 pub fn member_list(members: &[Member], index: u64, settings: &Settings) -> MemberList {
     let entry = |member: &Member| Entry {
         listed: member.peer_urls.clone(),
@@ -21,7 +24,8 @@ fn configured_urls(member: &Member, settings: &Settings) -> Vec<String> {
         let listed = settings.member.cluster.iter().find(|it| it.name == member.name);
         return listed.map(|it| it.peer_urls.clone()).unwrap_or_default();
     };
-    // The scheme of this pod says nothing about that of another one.
+    // If the listed URL already names a pod of this StatefulSet, keep it. A URL built from this
+    // pod's settings might have the wrong scheme (http or https).
     if pod.ordinal_at(&member.peer_urls).is_some() {
         return member.peer_urls.clone();
     }
@@ -31,8 +35,9 @@ fn configured_urls(member: &Member, settings: &Settings) -> Vec<String> {
     }
 }
 
-/// Whether the stored `url` may lead to the cluster from which this directory was copied. A URL of
-/// the settings is the operator's choice.
+/// Whether the stored `url` may lead to the cluster from which this data directory was copied.
+/// `former` contains the URLs that were stored before the directory moved. A URL that is also in
+/// the settings is trusted, because the operator has chosen it.
 pub fn may_be_of_original(url: &String, former: &FormerUrls, settings: &Settings) -> bool {
     let is_configured = match &settings.pod {
         Some(pod) => pod.ordinal_at(std::slice::from_ref(url)).is_some(),
@@ -52,6 +57,7 @@ pub(crate) fn to_wire(list: MemberList) -> Vec<KnownMember> {
     list.members.into_iter().map(member).collect()
 }
 
+/// Describes the process that has sent `introduction`.
 pub(crate) fn process(introduction: &Introduction) -> Process {
     let entry = |member: &KnownMember| Entry {
         listed: member.listed_urls.clone(),

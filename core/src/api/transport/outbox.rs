@@ -1,4 +1,6 @@
-//! The packets that wait for one member, and the check that it takes them.
+//! Queues the outgoing packets for one other member, and detects when that member stops receiving
+//! them. A packet contains raft messages and other data, such as forwarded proposals and ReadIndex
+//! requests.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -15,11 +17,11 @@ use tokio::time::Instant;
 
 use crate::replica::inbox::packet_bytes;
 
-/// Bytes that may wait. When there are more, the raft messages of new packets are dropped: raft
-/// sends their entries again.
+/// If more bytes than this are queued, the raft messages are removed from new packets. Raft sends
+/// their entries again later.
 const BYTES_MAX: u64 = 64 << 20;
-/// Packets that may wait, also without their raft messages. With more the outbox closes: the
-/// connection ends, and the next one repeats what is still needed.
+/// If this many packets are queued, the outbox is emptied and closed. The connection then ends, and
+/// whatever is still needed is sent again on the next connection.
 const PACKETS_MAX: usize = 1 << 16;
 /// Larger packets are split into frames of about this size: raft may send 64 messages at once, and
 /// each can be as large as a request.
@@ -34,7 +36,8 @@ pub(crate) struct Outbox {
 struct Queue {
     packets: VecDeque<Packet>,
     bytes: u64,
-    /// The number of the connection; 0: there is none, and all packets are dropped.
+    /// The random id of the current connection. It is 0 if there is none, and all packets are then
+    /// dropped.
     connection: u64,
     /// Packets were dropped since [`Outbox::take_dropped`].
     has_dropped: bool,
@@ -56,7 +59,7 @@ impl Outbox {
             queue.has_dropped = true;
         }
         queue.bytes += packet_bytes(&packet);
-        queue.packets.extend(parts(packet));
+        queue.packets.extend(split_packet(packet));
         let waker = queue.waker.take();
         drop(queue);
         if let Some(waker) = waker {
@@ -97,7 +100,7 @@ impl Outbox {
 
 /// Divides a packet into frames of about [`FRAME_BYTES`], in order. Only raft messages and
 /// proposals are large.
-fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
+fn split_packet(mut packet: Packet) -> impl Iterator<Item = Packet> {
     let mut parts = Vec::new();
     if packet_bytes(&packet) > FRAME_BYTES {
         let mut part = Packet::default();
@@ -131,10 +134,10 @@ fn parts(mut packet: Packet) -> impl Iterator<Item = Packet> {
 pub(crate) struct Frames {
     pub(crate) hello: Option<Hello>,
     pub(crate) outbox: Arc<Outbox>,
-    /// From [`Outbox::open`]. A connection that was given up must not take the packets of the next
-    /// one.
+    /// The id from [`Outbox::open`]. It keeps an abandoned connection from taking the packets of
+    /// its successor.
     pub(crate) connection: u64,
-    /// Called when the connection is there.
+    /// Called when the `Hello` is sent.
     pub(crate) connected: Box<dyn Fn() + Send>,
     /// Counts the bytes of the packets.
     pub(crate) sent: IntCounter,
@@ -168,7 +171,8 @@ impl Stream for Frames {
 
 /// A connection that delivers nothing for this time is closed, and a new one is made.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A frame counts only when it is complete, so a large one gets a second more for each 256 KiB.
+/// The lowest rate that does not count as a stall. Progress is visible only when a whole frame has
+/// arrived, so the timeout is extended by the time that the largest frame takes at this rate.
 const BYTES_PER_SECOND: u64 = 256 << 10;
 
 /// The frames that a connection has taken from the outbox.
@@ -178,7 +182,7 @@ pub(crate) struct Sent {
     pub largest_bytes: u64,
 }
 
-/// Notices a member that keeps its connection and answers pings, but takes no packets.
+/// Detects a member that keeps its connection open and answers pings, but reads no packets.
 #[derive(Debug)]
 pub(crate) struct Delivery {
     taken: u64,
@@ -190,9 +194,11 @@ impl Delivery {
         Self { taken: 0, progress_at: now }
     }
 
-    /// The member has taken `taken` frames; `None`: its version does not report that. `sent` frames
-    /// were sent before it was asked.
-    pub(crate) fn acknowledged(&mut self, taken: Option<u64>, sent: u64, now: Instant) {
+    /// Records the response to a ping. `taken` is the number of frames that the member has
+    /// received, or `None` if its release does not report that. `sent` is the number that had been
+    /// sent before the ping. It counts as progress if `taken` has changed, or if no frame is
+    /// outstanding.
+    pub(crate) fn record_taken(&mut self, taken: Option<u64>, sent: u64, now: Instant) {
         let taken = taken.unwrap_or(sent);
         if taken != self.taken || taken == sent {
             self.progress_at = now;
@@ -221,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_large_packet_is_sent_in_parts_and_in_order() {
-        let sent: Vec<_> = parts(packet(5, 900 << 10)).collect();
+        let sent: Vec<_> = split_packet(packet(5, 900 << 10)).collect();
         let order = |part: &Packet| part.messages.iter().map(|it| it.index).collect::<Vec<_>>();
         let orders: Vec<_> = sent.iter().map(order).collect();
         assert_eq!(orders, [vec![0, 1], vec![2, 3], vec![4]]);
@@ -233,7 +239,7 @@ mod tests {
             ..Forwarded::default()
         };
         let forwarded = (1..6).map(proposal).collect();
-        let sent: Vec<_> = parts(Packet { forwarded, boot: 9, ..packet(1, 10) }).collect();
+        let sent: Vec<_> = split_packet(Packet { forwarded, boot: 9, ..packet(1, 10) }).collect();
         let order = |part: &Packet| {
             let numbers = part.forwarded.iter().map(|it| it.number);
             (part.messages.len(), part.boot, numbers.collect::<Vec<_>>())
@@ -298,8 +304,8 @@ mod tests {
             ("nothing arrives", Some(5), 9, 0, true),
         ] {
             let mut delivery = Delivery::new(start);
-            delivery.acknowledged(Some(5), 5, start);
-            delivery.acknowledged(taken, frames, later);
+            delivery.record_taken(Some(5), 5, start);
+            delivery.record_taken(taken, frames, later);
             assert_eq!(
                 delivery.is_stalled(Sent { frames, largest_bytes }, later),
                 is_stalled,

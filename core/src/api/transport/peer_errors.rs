@@ -1,7 +1,9 @@
-//! Errors between members. One that the caller acts on carries a [`Reason`] in its metadata.
+//! Encodes and decodes the errors that members send to each other. An error that the caller must
+//! recognize carries a [`Reason`] in its metadata.
 //!
-//! Members up to 5a593b7 neither send nor read that. So the texts must stay as they are, and this
-//! module, and no other, recognises them if the reason is absent.
+//! Releases up to commit 5a593b7 neither send nor read the reason, and recognize errors by their
+//! text. The texts must therefore not change. If an error has no reason, this module derives it
+//! from the text; no other module may do that.
 
 use metastore_domain::Rejection;
 use metastore_messages::peer::Reason;
@@ -11,7 +13,8 @@ use crate::api::error::RequestError;
 use crate::api::status;
 use crate::replica::Unavailable;
 
-/// The key of the metadata. gRPC's own details are not used, because those have a fixed schema.
+/// The metadata key of the reason. gRPC's status details are not used, because they have a fixed
+/// schema.
 const REASON: &str = "metastore-peer-reason";
 
 const REMOVED: &str = "this member was removed from the cluster";
@@ -34,8 +37,9 @@ const TEXTS: [(Reason, &str); 9] = [
 /// The reason of an error that another member has sent.
 pub fn reason(status: &Status) -> Reason {
     let Some(value) = status.metadata().get(REASON) else {
-        // Only these two texts are prefixes of their messages. The others must match as a whole,
-        // because another error of etcd begins like `NOT_LEARNER`.
+        // The texts of `Duplicate` and `VolumeTooSmall` are followed by details, so they match as
+        // prefixes. The others must match exactly, because another error of etcd begins with the
+        // text of `NOT_LEARNER`.
         let has_text = |(reason, text): &&(Reason, &str)| match reason {
             Reason::Duplicate | Reason::VolumeTooSmall => status.message().starts_with(text),
             _ => status.message() == *text,
@@ -66,7 +70,8 @@ pub fn encode(error: RequestError) -> Status {
     with_reason(error.into(), reason)
 }
 
-/// The reverse of [`encode`]. The reason is removed, because the error may go on to a client.
+/// The reverse of [`encode`]. The reason is removed, because the error may be passed on to a
+/// client.
 pub fn decode(mut status: Status) -> RequestError {
     match reason(&status) {
         Reason::NotLeader => RequestError::NotLeader,
@@ -98,8 +103,9 @@ pub(crate) fn volume_too_small(explanation: &str) -> Status {
     with_reason(Status::failed_precondition(text), Reason::VolumeTooSmall)
 }
 
-/// The text for this member's log. In most of its errors the other member calls itself "this
-/// member", which there would mean the wrong one.
+/// Returns the text of another member's error for this member's log. The sender calls itself "this
+/// member", which is changed to "the other member". The error for a removal is kept, because there
+/// "this member" means the caller.
 pub(crate) fn for_log(status: &Status) -> String {
     match status.message().strip_prefix("this member ") {
         Some(rest) if reason(status) != Reason::Removed => format!("the other member {rest}"),

@@ -1,5 +1,5 @@
-//! What the pings to another member have shown: its own report, the progress of its log, the round
-//! trip, and the offset of its clock.
+//! Records what this member has learned from its pings to one peer: the peer's report on its own
+//! health (its *facts*), the progress of its log, the round trip, and the offset of its clock.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -12,11 +12,14 @@ use metastore_messages::admin::MemberFacts;
 use metastore_messages::peer::Introduction;
 use prost::Message;
 
-/// The most characters of an error in a report. Another program may have written that text.
+/// Error texts in a report are cut to this many characters, because another program may have
+/// written them.
 const REASON_MAX: usize = 200;
-/// A larger report is ignored, because the sidecar limits the size of an observation.
+/// A larger report is ignored, because the sidecar accepts only a limited amount of status data
+/// from core.
 const FACTS_BYTES_MAX: usize = 16 << 10;
-/// The shortest of so few round trips excludes most queues, and follows a new route within 6 s.
+/// The recent round trip is the minimum of this many pings. That filters out most queueing delays,
+/// and still reflects a changed network route within 6 s.
 const RECENT_ROUND_TRIPS: usize = 3;
 
 pub(crate) fn shortened(reason: &str) -> String {
@@ -26,19 +29,22 @@ pub(crate) fn shortened(reason: &str) -> String {
 /// Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct PeerFacts {
+    /// The random id of the peer's current process.
     boot: u64,
-    /// The newest report of that process. An older release sends none.
+    /// The newest report of that process. Older releases send none.
     pub reported: Option<ReportedFacts>,
+    /// Whether the peer's release sends reports.
     pub will_report: bool,
     pub applied_index: u64,
     pub stall: Stall,
-    /// How far its clock is at least ahead of this member's; negative: behind.
+    /// A lower bound for how far the peer's clock is ahead of this member's. It is negative if the
+    /// peer's clock is behind.
     pub clock_offset_ms: Option<i64>,
     pub last_round_trip: Option<Duration>,
     pub round_trip_us: Sustained,
-    /// Those of the newest pings that had a response.
+    /// The round trips of the newest answered pings.
     recent_round_trips: VecDeque<Duration>,
-    /// The state at the last sample.
+    /// The state of the connection at the last periodic sample.
     pub connection: Option<ConnectionState>,
 }
 
@@ -56,7 +62,8 @@ pub(crate) struct ConnectionState {
 }
 
 impl PeerFacts {
-    /// `applied` is the newest entry that any member has applied.
+    /// Records the peer's response to a ping. `applied` is the highest index that any member has
+    /// applied.
     pub(crate) fn record(&mut self, introduction: &Introduction, applied: u64, now_ms: i64) {
         let boot = introduction.boot;
         if self.boot != boot {
@@ -74,13 +81,14 @@ impl PeerFacts {
         self.stall.record(LogEnd { boot, index: introduction.last_index }, applied, now_ms);
     }
 
-    /// Whether it receives no entries, or its disk hangs.
+    /// Whether the peer is behind and receives no entries, or has reported that its disk hangs.
     pub(crate) fn is_stalled(&self, now_ms: i64) -> bool {
         Duration::from_millis(self.stall.duration_ms(now_ms)) >= STALLED
             || self.reported.as_ref().is_some_and(|it| it.facts.disk_hangs)
     }
 
-    /// Whether it advances, and has reported that it is ready and reaches the member `own_id`.
+    /// Whether the peer is not stalled, and has reported that it is ready and can reach the member
+    /// `own_id`.
     pub(crate) fn is_sound(&self, own_id: u64, now_ms: i64) -> bool {
         let is_sound = |ReportedFacts { facts, .. }: &ReportedFacts| {
             facts.unready.is_empty()
@@ -89,24 +97,26 @@ impl PeerFacts {
         !self.is_stalled(now_ms) && self.reported.as_ref().is_some_and(is_sound)
     }
 
-    /// A ping has ended, with or without a response.
+    /// Records the duration of a ping, whether or not it was answered.
     pub(crate) fn record_ping(&mut self, took: Duration, now_ms: i64) {
         self.last_round_trip = Some(took);
         self.round_trip_us.add(now_ms, took.as_micros() as u64, 1);
     }
 
+    /// Records the round trip of an answered ping.
     pub(crate) fn record_response(&mut self, took: Duration) {
         self.recent_round_trips.push_front(took);
         self.recent_round_trips.truncate(RECENT_ROUND_TRIPS);
     }
 
-    /// `None`: no ping has had a response yet.
+    /// The shortest recent round trip, or `None` if no ping has been answered yet.
     pub(crate) fn recent_round_trip(&self) -> Option<Duration> {
         self.recent_round_trips.iter().min().copied()
     }
 
-    /// The member's clock showed `unix_ms` at some time of the ping, which lasted for `own_ms` by
-    /// this member's clock. So a slow network causes no offset.
+    /// Records the offset of the peer's clock, which showed `unix_ms` at some time during a ping.
+    /// `own_ms` spans that ping on this member's clock. Only the distance from that span counts, so
+    /// that a slow network is not mistaken for an offset.
     pub(crate) fn record_clock(&mut self, unix_ms: i64, own_ms: RangeInclusive<i64>) {
         let nearest_ms = unix_ms.max(*own_ms.start()).min(*own_ms.end());
         self.clock_offset_ms = Some(unix_ms.saturating_sub(nearest_ms));

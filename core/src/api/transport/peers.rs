@@ -1,4 +1,8 @@
-//! The other members of the cluster, and how they are reached.
+//! The table of the other members (*peers*), with what this member knows about each.
+//!
+//! This member keeps one outgoing connection to each peer, called the *link* (`api/peer/link.rs`).
+//! The link sends the packets in the peer's outbox, and pings the peer every 2 s with the `Meet`
+//! RPC, whose response is an `Introduction`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -27,7 +31,7 @@ use super::peer_facts::{PeerFacts, shortened};
 use crate::clock;
 use crate::rpc::names;
 
-/// A link asks for a report every 2 s.
+/// An older report on a peer's disk is ignored. A link asks for a new report every 2 s.
 const REPORT_AGE_MAX_MS: i64 = 3000;
 /// A member counts as applying entries for this time after its applied index has changed.
 const APPLIES_WITHIN_MS: i64 = 1500;
@@ -49,44 +53,47 @@ pub struct Peer {
     pub id: u64,
     pub urls: Vec<String>,
     pub(crate) outbox: Arc<Outbox>,
-    /// The newest connection to it, for single calls.
+    /// The client of the newest connection, for unary calls.
     pub(crate) client: Mutex<Option<PeersClient<Channel>>>,
-    /// When its last packet came, on the monotonic clock. 0: not yet.
+    /// When the peer's last packet arrived, on the monotonic clock, or 0 if none has.
     heard_at: AtomicI64,
-    /// When it last answered a single call. That does not tell whether it takes part in consensus.
+    /// When the peer last answered a ping. A peer may answer without taking part in consensus.
     responded_at: AtomicI64,
-    /// The shortest round trip of the newest connection. Longer ones include queues.
+    /// The shortest round trip of the newest connection. Longer round trips include queueing
+    /// delays.
     round_trip: Mutex<Duration>,
-    /// These six are from its last response to `Meet`.
+    /// This field and the next five are from the peer's last response to `Meet`.
     availability: Mutex<Timed<Availability>>,
     level: AtomicU32,
     boot: AtomicU64,
     origin: AtomicU64,
     is_damaged: AtomicBool,
     expects_copy: AtomicBool,
-    /// What it last said about its disk, and when, on the monotonic clock.
+    /// The peer's last report on its disk.
     disk: Mutex<Timed<Report>>,
-    /// Its applied index, and when that last changed.
+    /// The peer's applied index, and when that index last changed.
     applied: Mutex<Timed<u64>>,
     sync_us: AtomicU64,
     pub(crate) facts: Mutex<PeerFacts>,
     /// The URL of the newest connection.
     pub(crate) url: Mutex<String>,
-    /// Its member list, once it has accepted the handshake of that connection.
+    /// The peer's member list. It is set once the peer has accepted the newest connection's
+    /// handshake.
     list: Mutex<Option<MemberList>>,
     /// The metastore version from the peer's handshake; empty: not known.
     version: ArcSwap<String>,
-    /// Why there is no connection to it, if there is none.
+    /// The reason why the last connection ended or failed.
     pub(crate) trouble: Mutex<String>,
-    /// It has rejected the last handshake after a wait, and will probably reject the next.
+    /// The peer has rejected the last handshake. A rejection may come only after a wait, so the
+    /// next connection does not count as working until it is accepted.
     pub(crate) was_rejected: AtomicBool,
-    /// Wakes the link when the other member has connected to this one: then it can be reached
-    /// again.
+    /// Notified when the peer is probably reachable again, for example because it has connected to
+    /// this member. This ends the link's backoff.
     pub(crate) arrived: Notify,
-    /// Where it was last reached, by this member or another, or has called from. `reach.rs` tries
-    /// this beside its name.
+    /// The address at which any member last reached the peer, or from which the peer last called.
+    /// `reach.rs` tries this address in addition to the peer's host name.
     pub(super) seen_at: watch::Sender<Option<IpAddr>>,
-    /// Where it was last reached, if its URL has a name.
+    /// The address at which this member last reached the peer. Set only if the URL has a host name.
     reached_at: Mutex<Option<IpAddr>>,
     /// This member has refused a packet of the peer, so the peer's connection must end.
     pub(crate) is_refused: AtomicBool,
@@ -124,18 +131,19 @@ impl Peer {
         }
     }
 
-    /// Whether there is a connection to it.
+    /// Whether a connection to the peer is open.
     pub fn is_linked(&self) -> bool {
         self.outbox.is_open()
     }
 
-    /// Whether it has accepted the handshake of the newest connection. That is known after 2 s.
+    /// Whether the peer has accepted the handshake of the newest connection. That becomes known at
+    /// the first ping, 2 s after connecting.
     pub(crate) fn has_accepted(&self) -> bool {
         self.list.lock().is_some()
     }
 
-    /// The URL at which a process was last accepted as this member. Another of its URLs may lead to
-    /// a directory that it has left.
+    /// The URL at which the link last verified the peer, or all its URLs if there is none yet. The
+    /// other URLs may lead to an old data directory from which the member has moved.
     pub fn checked_urls(&self) -> Vec<String> {
         let url = self.url.lock().clone();
         if url.is_empty() { self.urls.clone() } else { vec![url] }
@@ -151,22 +159,24 @@ impl Peer {
         self.heard_at().max(self.responded_at.load(Ordering::Relaxed))
     }
 
-    /// What it last said of its vote, and when, on the monotonic clock.
+    /// Whether the peer's vote can be counted on, according to its last response.
     pub(crate) fn availability(&self) -> Timed<Availability> {
         *self.availability.lock()
     }
 
-    /// Zero if it was not measured yet.
+    /// The shortest round trip of the newest connection, or zero if it has not been measured yet.
     pub fn round_trip(&self) -> Duration {
         *self.round_trip.lock()
     }
 
-    /// The round trip of the network, for the ranking of voters. `None`: it was not measured yet.
+    /// The network's round trip to the peer, which is used to rank voters. `None` if it has not
+    /// been measured yet.
     pub(crate) fn distance(&self) -> Option<Duration> {
         let shortest = self.round_trip();
         let known = self.facts.lock();
         let recent = known.recent_round_trip()?;
-        // Most pings to a throttled member include a pause, which would hide that it is near.
+        // If the peer's CPU is throttled, most pings include a pause that makes the peer seem
+        // distant, so the shortest round trip of the whole connection is used.
         let is_throttled =
             known.reported.as_ref().is_some_and(|it| it.facts.throttled_permille > 0);
         Some(if is_throttled && !shortest.is_zero() { recent.min(shortest) } else { recent })
@@ -180,13 +190,13 @@ impl Peer {
         self.version.load().as_str().to_owned()
     }
 
-    /// Why there is no connection to it; `None`: there is one.
+    /// Returns why there is no working connection to the peer, or `None` if there is one.
     pub fn trouble(&self) -> Option<String> {
         let is_rejected = self.was_rejected.load(Ordering::Relaxed) && !self.has_accepted();
         (!self.is_linked() || is_rejected).then(|| self.trouble.lock().clone())
     }
 
-    /// The state of the connection to it, for this member's report.
+    /// The state of the connection to the peer, for this member's status report.
     pub(crate) fn link(&self, own_id: u64, now_ms: i64) -> Link {
         let failure = self.trouble();
         let response_age_ms = (now_ms - self.responded_at.load(Ordering::Relaxed)).max(0);
@@ -205,8 +215,8 @@ impl Peer {
         }
     }
 
-    /// The members to which it has no connection, by its member list. Releases before the facts
-    /// report only that.
+    /// The members to which the peer has no connection, according to its member list. This is all
+    /// that older releases, which send no `MemberFacts`, report about their connections.
     pub(crate) fn unlinked_members(&self) -> Vec<u64> {
         let list = self.list.lock();
         let Some(list) = &*list else { return Vec::new() };
@@ -218,63 +228,68 @@ impl Peer {
     }
 
     /// Records that the peer has answered at this address.
-    pub(super) fn reached(&self, address: IpAddr) {
+    pub(super) fn record_reached(&self, address: IpAddr) {
         *self.reached_at.lock() = Some(address);
-        self.seen(address);
+        self.record_seen(address);
     }
 
-    /// Records that a process with the peer's id, which claims `urls`, has connected from this
-    /// address. Only a pod with the member's own name is dialled there, because each restart
-    /// changes its address. On a host, a caller whose name leads elsewhere may be a cloned machine.
+    /// Records that a process with the peer's id has connected from `address`, and claims to be at
+    /// `urls`.
+    ///
+    /// The address is remembered for dialing only if the caller claims the peer's own Kubernetes
+    /// name, because a pod's address changes at each restart. Outside Kubernetes, a caller at an
+    /// unexpected address may be a cloned machine.
     pub(crate) fn called_from(&self, address: IpAddr, urls: &[String]) {
         if self.urls.iter().any(|url| names::is_of_kubernetes(url) && is_among(url, urls)) {
-            self.seen(address);
+            self.record_seen(address);
         }
     }
 
-    fn seen(&self, address: IpAddr) {
+    fn record_seen(&self, address: IpAddr) {
         self.seen_at.send_if_modified(|it| it.replace(address) != Some(address));
     }
 
     /// Records that a packet of the peer has arrived.
-    pub(crate) fn heard(&self) {
+    pub(crate) fn record_packet(&self) {
         self.heard_at.store(clock::monotonic_ms(), Ordering::Relaxed);
     }
 
     /// Records the metastore version from the peer's handshake.
-    pub(crate) fn runs(&self, version: &Arc<String>) {
+    pub(crate) fn record_version(&self, version: &Arc<String>) {
         if !Arc::ptr_eq(&self.version.load(), version) {
             self.version.store(Arc::clone(version));
         }
     }
 
-    /// Whether it has reported that its files are damaged.
+    /// Whether the peer has reported that its files are damaged.
     pub fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Relaxed)
     }
 
-    /// The member whose snapshot it has installed, until a consistency check confirms the data;
-    /// else 0.
+    /// The id of the member whose snapshot the peer has installed. It is 0 if there is no such
+    /// snapshot, or once a consistency check has confirmed the data.
     pub fn origin(&self) -> u64 {
         self.origin.load(Ordering::Relaxed)
     }
 
-    /// The highest feature level that its program knows; `None`: it has not answered yet.
+    /// The highest feature level (version of the apply rules) that the peer supports, or `None` if
+    /// it has not answered yet.
     pub fn level(&self) -> Option<u32> {
         Some(self.level.load(Ordering::Relaxed)).filter(|level| *level > 0)
     }
 
-    /// See `server/standby/unwritten.rs`.
+    /// Whether the peer is configured as a standby, but refuses clients because the cluster is
+    /// empty and copies nothing (`server/standby/unwritten.rs`).
     pub fn expects_copy(&self) -> bool {
         self.expects_copy.load(Ordering::Relaxed)
     }
 
-    /// The process that the link has reached; 0: not known.
+    /// The random id of the process that the link has reached, or 0 if it is not known.
     pub(crate) fn boot(&self) -> u64 {
         self.boot.load(Ordering::Relaxed)
     }
 
-    /// Its report on its disk, if that is recent.
+    /// The peer's report on its disk, if the report is recent.
     pub(crate) fn disk_report(&self) -> Option<Report> {
         let Timed { value: report, at_ms } = *self.disk.lock();
         (at_ms != 0 && clock::monotonic_ms() - at_ms <= REPORT_AGE_MAX_MS).then_some(report)
@@ -303,7 +318,7 @@ impl Peer {
         report
     }
 
-    /// The duration of the newest sync of its log. 0: not known.
+    /// The duration of the newest sync of the peer's log, or 0 if it is not known.
     pub(crate) fn sync_us(&self) -> u64 {
         self.sync_us.load(Ordering::Relaxed)
     }
@@ -316,7 +331,8 @@ impl Peer {
         *self.list.lock() = is_accepted.then(|| known::process(introduction).list);
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
-        // A member that is starting has not examined its setting yet.
+        // A starting member has not yet examined `METASTORE_FOLLOW`, so its `false` does not
+        // replace the previous value.
         let has_started = introduction.member_id != 0 && !introduction.is_unavailable;
         if introduction.expects_copy || has_started {
             self.expects_copy.store(introduction.expects_copy, Ordering::Relaxed);
@@ -343,13 +359,16 @@ pub(crate) fn readable(version: &str) -> String {
 pub struct Peers {
     all: ArcSwap<BTreeMap<u64, Arc<Peer>>>,
     claims: Mutex<Claims>,
-    /// An input of [`Self::view`] has changed, or a link has broken.
+    /// Whether the URLs to dial must be recomputed, because an input of [`Self::view`] has changed
+    /// or a link has broken.
     is_due: AtomicBool,
-    /// The error with which a member has refused this process as a second one with its id.
+    /// The error with which a member has refused this process, because another process already runs
+    /// with the same member id.
     pub(crate) duplicate: OnceLock<String>,
     former_urls: Mutex<FormerUrls>,
     /// The URLs with which the cluster was bootstrapped, if this member was among the first.
     pub first_urls: OnceLock<Vec<String>>,
+    /// See [`Self::is_unconfirmed`].
     is_unconfirmed: AtomicBool,
     last_leader: AtomicU64,
     pub(crate) backoff: SharedBackoff,
@@ -358,7 +377,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Hands packets to the connections.
+    /// Puts each packet into the outbox of the peer whose id is its key.
     pub fn send(&self, packets: BTreeMap<u64, Packet>) {
         if packets.is_empty() {
             return;
@@ -383,7 +402,7 @@ impl Peers {
         self.all.load().get(&id).cloned()
     }
 
-    /// To be called each second.
+    /// Records for each peer whether it is connected. Call this once per second.
     pub(crate) fn sample_links(&self, now_ms: i64) {
         for peer in self.all.load().values() {
             let is_connected = peer.trouble().is_none();
@@ -407,22 +426,25 @@ impl Peers {
         addresses.collect()
     }
 
-    /// Takes the [`Self::addresses`] of another member, for the peers that this one cannot reach.
+    /// Takes the [`Self::addresses`] that another member has reported, and makes the links to
+    /// unconnected peers try those addresses at once.
     pub(crate) fn learn_addresses(&self, addresses: &HashMap<u64, String>) {
         for peer in self.all.load().values().filter(|peer| !peer.is_linked()) {
             if let Some(address) = addresses.get(&peer.id).and_then(|it| it.parse().ok()) {
-                peer.seen(address);
+                peer.record_seen(address);
                 peer.arrived.notify_one();
             }
         }
     }
 
+    /// The stored URLs that may lead to the cluster from which this data directory was copied.
     pub fn former_urls(&self) -> FormerUrls {
         if self.is_unconfirmed() { FormerUrls::All } else { self.former_urls.lock().clone() }
     }
 
-    /// Whether this member has only a stored peer URL, and no call has shown yet that it is in
-    /// place. Such a member neither opens nor accepts a link.
+    /// Whether this member may be a copy that cannot tell so from its settings. It has no
+    /// configured peer URL, and no other member has called it at its stored URL yet. Such a member
+    /// neither opens nor accepts a link.
     pub fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed.load(Ordering::Acquire)
     }
@@ -442,7 +464,7 @@ impl Peers {
         self.get(id)?.client.lock().clone()
     }
 
-    /// The other member that has led last, for calls while this member knows no leader.
+    /// The last leader other than this member. Calls are sent there while no leader is known.
     pub fn last_leader(&self) -> u64 {
         self.last_leader.load(Ordering::Relaxed)
     }
@@ -456,8 +478,9 @@ impl Peers {
         self.duplicate.get().map(String::as_str)
     }
 
-    /// Records the handshake of a caller, until the result is dropped. Up to 8 callers may be
-    /// missing from the member list; `None`: there are more.
+    /// Records what a caller has claimed in its handshake. The call counts as open until the result
+    /// is dropped. Returns `None` if the caller is not in the member list, and too many such
+    /// callers are already recorded.
     pub(crate) fn claim(&self, id: u64, claim: Claim, is_of_member: bool) -> Option<OpenCall<'_>> {
         let mut claims = self.claims.lock();
         if !claims.begin(id, claim, is_of_member) {
@@ -467,7 +490,8 @@ impl Peers {
         Some(OpenCall { peers: self, id })
     }
 
-    /// Completes what this process knows with the state of its links.
+    /// Combines `own`, the description of this process, with the state of the links and the
+    /// callers' claims. The result is the input of the rules that decide which URLs to dial.
     pub(crate) fn view(&self, mut own: Process) -> View {
         let mut others = Vec::new();
         for peer in self.all.load().values().filter(|it| it.is_linked()) {
@@ -485,22 +509,24 @@ impl Peers {
         View { own, former: self.former_urls(), others, claims: self.claims.lock().all() }
     }
 
-    /// The URLs of a member may have changed.
+    /// Requests that the URLs to dial be recomputed.
     pub(crate) fn set_due(&self) {
         self.is_due.store(true, Ordering::Release);
     }
 
-    /// Whether [`Self::follow`] has something to do, although the list of members is the same.
+    /// Returns whether [`Self::follow`] must run even if the member list is unchanged, and clears
+    /// that request. This also drops expired claims.
     pub fn take_due(&self) -> bool {
         let has_expired = self.claims.lock().expire(clock::monotonic_ms());
         self.is_due.swap(false, Ordering::Acquire) || has_expired
     }
 
-    /// Updates the peers from the URLs to dial. Returns the members that are new or have new URLs:
-    /// each needs a link. The links of the others end by themselves.
+    /// Replaces the table of peers, given the URLs to dial for each member. Returns the peers that
+    /// are new or have new URLs; the caller must start a link for each. The links of replaced and
+    /// removed peers end by themselves.
     ///
-    /// With `keeps_links`, a link that works outlasts a change of its URLs, because `member update`
-    /// precedes the member's restart.
+    /// With `keeps_links`, a connected peer is kept even if its URLs have changed, because `etcdctl
+    /// member update` runs before the member restarts at its new URL.
     pub fn follow(&self, urls: BTreeMap<u64, Vec<String>>, keeps_links: bool) -> Vec<Arc<Peer>> {
         let before = self.all.load_full();
         let mut added = Vec::new();
@@ -577,7 +603,7 @@ mod tests {
         let peer = peers.get(2).unwrap();
         assert_eq!((peer.version(), peer.contact_at()), (String::new(), 0));
         for version in ["0.1.0", "0.1.0", "0.2.0"] {
-            peer.runs(&Arc::new(version.to_owned()));
+            peer.record_version(&Arc::new(version.to_owned()));
             assert_eq!(peer.version(), version);
         }
         let false_one = format!("1.0\u{1b}[2J\n\u{202e}{}", "x".repeat(1000));

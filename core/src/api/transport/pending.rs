@@ -1,7 +1,7 @@
 //! Limits for peer connections that have not finished the handshake.
 //!
-//! Every program that reaches the port for peers can connect to it. Until its handshake, a
-//! connection is *pending*: it may send 32 KiB, and at most 64 are pending. A 65th closes the
+//! Any program that reaches the peer port can connect to it. Until its handshake, a connection is
+//! *pending*, and may send only 32 KiB. At most 64 connections are pending; one more closes the
 //! oldest. Members finish the handshake within a round trip, so a flood of connections does not
 //! lock them out.
 
@@ -19,15 +19,15 @@ use tonic::transport::server::Connected;
 use crate::tls::Connection;
 
 const PENDING_MAX: usize = 64;
-/// Enough for an `Introduction`, a request to join, or a `Hello` with the packets behind it in the
-/// same frame of HTTP/2, which has up to 16 KiB.
+/// The bytes that a pending connection may send. This is enough for a ping, for a request to join,
+/// or for a handshake with the packets that share its HTTP/2 frame of up to 16 KiB.
 const BYTES_MAX: usize = 32 << 10;
 
 /// The pending connections, the oldest first.
 #[derive(Debug, Default)]
 pub struct PendingConnections(Mutex<VecDeque<Arc<Caller>>>);
 
-/// One connection.
+/// One incoming connection.
 #[derive(Debug)]
 pub struct Caller {
     pub address: IpAddr,
@@ -44,12 +44,12 @@ struct State {
     reader: Option<Waker>,
 }
 
-/// The connection belongs to a member while this lives.
+/// A guard that marks a connection as a member's. Dropping it makes the connection pending again.
 #[derive(Debug)]
 pub struct Handshaken(Arc<Caller>);
 
 impl PendingConnections {
-    /// A program has connected.
+    /// Registers a new connection as pending, and wraps it so that its reads are limited.
     pub fn accept(self: &Arc<Self>, stream: Connection) -> CallerStream {
         let state = State { left: None, is_closed: false, reader: None };
         let address = stream.address().ip();
@@ -59,9 +59,11 @@ impl PendingConnections {
         CallerStream { stream, caller }
     }
 
+    /// Makes `caller` pending, and closes the oldest pending connection if there are too many.
     fn add(&self, caller: &Arc<Caller>) {
         caller.state.lock().left = Some(BYTES_MAX);
         let mut pending = self.0.lock();
+        // Forget the connections that have finished the handshake or are closed.
         pending.retain(|connection| {
             let state = connection.state.lock();
             state.left.is_some() && !state.is_closed
@@ -76,7 +78,7 @@ impl PendingConnections {
 }
 
 impl Caller {
-    /// The caller is a member: its bytes are not limited.
+    /// Lifts the limits, because the caller has been accepted as a member.
     pub fn complete_handshake(self: &Arc<Self>) -> Handshaken {
         self.change(|state| state.left = None);
         Handshaken(Arc::clone(self))
@@ -86,6 +88,7 @@ impl Caller {
         self.state.lock().left.is_none()
     }
 
+    /// Changes the state, and wakes the reading task so that it notices the change.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         change(&mut state);
@@ -108,7 +111,7 @@ impl Caller {
         if state.left == Some(0) { Poll::Pending } else { Poll::Ready(Ok(())) }
     }
 
-    fn has_sent(&self, bytes: usize) {
+    fn charge_bytes(&self, bytes: usize) {
         if let Some(left) = &mut self.state.lock().left {
             *left = left.saturating_sub(bytes);
         }
@@ -121,7 +124,7 @@ impl Drop for Handshaken {
     }
 }
 
-/// A connection that reads only what its caller may send.
+/// A connection that stops reading when its caller has used up the limit for pending connections.
 #[derive(Debug)]
 pub struct CallerStream {
     stream: Connection,
@@ -151,7 +154,7 @@ impl AsyncRead for CallerStream {
         ready!(self.caller.poll_allowed(context))?;
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.caller.has_sent(buffer.filled().len() - before);
+        self.caller.charge_bytes(buffer.filled().len() - before);
         Poll::Ready(Ok(()))
     }
 }

@@ -1,6 +1,6 @@
-//! What both ends of a connection between members agree on.
+//! Constants that both ends of a connection between members share.
 
-/// The version of the protocol. A member refuses another one.
+/// The version of the protocol. A member refuses a caller with a different version.
 pub(crate) const PROTOCOL: u32 = 1;
 /// The HTTP/2 flow-control window of one connection, in bytes.
 pub const WINDOW: u32 = 16 << 20;

@@ -1,10 +1,11 @@
-//! Finds another member by its name, or else at the address at which it was last seen.
+//! Connects to another member by its host name, or else at the IP address where it was last seen.
 //!
-//! A pod has a new address after each restart, and DNS caches keep the old one for up to 30 s. So
-//! a link does not depend on DNS once the two members know each other. Addresses are reused, so
-//! such an address counts only if the member answers there with its id.
+//! A pod has a new address after each restart, and DNS caches keep the old address for up to 30 s.
+//! The fallback makes two members that know each other independent of DNS. Addresses are reused, so
+//! a connection by address is accepted only if the process there has the member's id.
 //!
-//! Addresses are never stored: a copy of the data directory would dial the original cluster.
+//! Addresses are never stored on disk, because a copy of the data directory would then dial the
+//! original cluster.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,15 +19,17 @@ use super::peers::Peer;
 use crate::rpc::connect::authority;
 use crate::rpc::names::{self, DialError};
 
-/// The name is tried alone for this time, as in RFC 8305. Also the pause between attempts.
+/// How long the host name is tried before the address is tried too, as in RFC 8305. This is also
+/// the pause between attempts at the address.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 type Reached = (Dialled, Introduction);
 
-/// Connects to `peer`, whose URL is `url`. The process that answers may be another member: the
-/// handshake then tells the caller why. Starts again when the peer is seen at a new address.
+/// Connects to `peer` at `url`, and returns the connection with the introduction of the process
+/// that answers. If that process is another member, it will refuse the later handshake and give the
+/// reason. The attempt restarts whenever the peer is seen at a new address.
 pub(crate) async fn reach(peer: &Peer, url: &str) -> Result<Reached, Status> {
-    if !has_name(url) {
+    if !has_host_name(url) {
         return meet(dial_at(url, None).await).await;
     }
     let mut seen_at = peer.seen_at.subscribe();
@@ -40,18 +43,21 @@ pub(crate) async fn reach(peer: &Peer, url: &str) -> Result<Reached, Status> {
         && let Some(address) = dialled.address
     {
         names::learn(authority(url), address);
-        peer.reached(address.ip());
+        peer.record_reached(address.ip());
     }
     Ok((dialled, introduction))
 }
 
+/// Tries the host name and the last seen address concurrently. If neither leads to the peer,
+/// returns the result for the host name.
 async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
     let is_peer = |(_, introduction): &Reached| introduction.member_id == peer.id;
     let by_address = || async move {
         let address = (*peer.seen_at.borrow())?;
         meet(dial_at(url, Some(address)).await).await.ok().filter(is_peer)
     };
-    // A look-up takes many seconds if the name servers drop packets.
+    // The address is tried during the DNS lookup, which takes many seconds if the name servers drop
+    // packets.
     let meanwhile = async {
         loop {
             sleep(HEAD_START).await;
@@ -73,7 +79,8 @@ async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
     }
 }
 
-/// A host that hangs still accepts connections.
+/// Asks for the introduction on a new connection. This proves that the process responds, because a
+/// hung host still accepts connections.
 async fn meet(dialled: Result<Dialled, DialError>) -> Result<Reached, Status> {
     let mut dialled = dialled?;
     let call = dialled.client.meet(Introduction::default());
@@ -81,6 +88,6 @@ async fn meet(dialled: Result<Dialled, DialError>) -> Result<Reached, Status> {
     Ok((dialled, introduction))
 }
 
-fn has_name(url: &str) -> bool {
+fn has_host_name(url: &str) -> bool {
     !url.starts_with("unix://") && authority(url).parse::<SocketAddr>().is_err()
 }

@@ -1,5 +1,6 @@
-//! The metrics of the usage by prefix. A report has at most 20 prefixes of each level, which bounds
-//! the number of series.
+//! Renders the report on the usage by key prefix as metrics. A prefix's *level* is its depth in the
+//! key hierarchy. A report contains at most 20 prefixes per level, which bounds the number of
+//! series.
 
 use metastore_messages::admin::{KeyGroup, UsageReport};
 use prometheus::core::Collector;
@@ -62,8 +63,9 @@ pub(super) struct Gauge<T> {
     pub value: fn(&T) -> Option<f64>,
 }
 
-/// `families`, and the series of each gauge for each item, in the Prometheus text format. The
-/// gauges are new for each scrape, so that the series of a prefix end when it is gone.
+/// Renders `families`, followed by one series per gauge and item, in the Prometheus text format.
+/// The gauges are created anew for each scrape, so that the series of a prefix disappear with the
+/// prefix.
 pub(super) fn gauges_text<'i, T: 'i>(
     mut families: Vec<MetricFamily>,
     gauges: &[Gauge<T>],

@@ -1,5 +1,6 @@
-//! The usage by key prefix (`docs/design/usage.md`): what the thread `usage` shares with the
-//! serving threads, and its result as a message and as metrics.
+//! Reports the store's usage by key prefix (`docs/design/usage.md`). The thread `usage` scans the
+//! store. This module contains the state that it shares with the request handlers, and converts its
+//! results into messages and metrics.
 
 mod metrics;
 pub(crate) mod quotas;

@@ -1,4 +1,5 @@
-//! The quotas by prefix as settings, as messages and as metrics.
+//! Applies the settings for per-prefix quotas, and reports the quotas as messages and metrics. A
+//! *trial* quota refuses nothing; it only counts the writes that it would refuse.
 
 use metastore_domain::quota::Limit;
 use metastore_messages::admin as pb;
@@ -39,7 +40,8 @@ const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
     },
 ];
 
-/// New prefixes are not enforced until the thread `usage` has measured them.
+/// Replaces the quotas with those in `settings`. The quota of a new prefix is not enforced until
+/// the thread `usage` has measured the prefix.
 pub(crate) fn apply(settings: &QuotaSettings, status: &MemberStatus) {
     let quota =
         |PrefixQuota { name, prefix, bytes, keys }| (prefix.into(), name, Limit { keys, bytes });

@@ -1,4 +1,5 @@
-//! Converts a scan, the sample of writes and the counts of watchers to a report. Pure.
+//! Builds the report on the usage by key prefix from a scan of the store, a random sample of recent
+//! writes, and the counts of watchers. It performs no I/O.
 
 use std::collections::HashMap;
 
@@ -8,10 +9,11 @@ use metastore_messages::admin as pb;
 
 use crate::store::read::usage::Scanned;
 
+/// The number of most frequently written keys that a report lists.
 const HOTTEST: usize = 10;
 const _: () = assert!(DEPTH_MAX == metastore_settings::USAGE_DEPTH_MAX as usize);
 
-/// What clients of a running store do.
+/// The writes and watchers of a running store, which a scan cannot show.
 #[derive(Debug)]
 pub struct Activity<'s> {
     /// `None` if writes are not sampled.
@@ -19,7 +21,8 @@ pub struct Activity<'s> {
     now_ms: i64,
     /// The prefix that was scanned.
     prefix: &'s [u8],
-    /// By that prefix, and those that the scan has found.
+    /// The number of watchers for the scanned prefix, and for each prefix that the scan has found
+    /// below it.
     watchers: HashMap<&'s [u8], u64>,
 }
 
@@ -48,7 +51,8 @@ impl<'s> Activity<'s> {
     }
 }
 
-/// The report with all names, and without the times of the scan.
+/// Builds the complete report, including the names of keys. The fields for the scan's timing are
+/// left unset.
 pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageReport {
     let sized = |name: &[u8], size: &Size| pb::KeyGroup {
         name: shown(name),

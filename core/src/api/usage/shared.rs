@@ -1,5 +1,8 @@
-//! What the thread `usage` shares with the others: the sample of writes, requests for a scan, and
-//! the newest report.
+//! The state that the thread `usage`, which scans the store for its usage by key prefix, shares
+//! with other threads: the sample of writes, the requests for scans, and the newest report.
+//!
+//! A *request* asks for a refresh of the shared report, and concurrent requests share one scan. A
+//! *query* has its own parameters, and gets its own scan.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 use crate::clock;
 use crate::replica::EventBatch;
 
-/// The queries that may wait for the thread.
+/// The limit of queries that wait for the thread.
 const QUERIES_MAX: usize = 16;
 
 /// A query of one caller, and where its report goes.
@@ -30,20 +33,21 @@ pub struct Usage {
     queries: Mutex<VecDeque<OwnScan>>,
     changed: Condvar,
     served: watch::Sender<Served>,
-    /// With the time at which the store had its sizes.
+    /// The newest report, and the time at which its sizes were measured.
     newest: Mutex<Option<(pb::UsageReport, Instant)>>,
     pub scanned_percent: AtomicU32,
 }
 
-/// The last request for a scan that has ended.
+/// The result of the last finished scan that served requests.
 #[derive(Debug, Default)]
 struct Served {
+    /// The requests up to this number have been served.
     request: u64,
     /// Why its scan has failed.
     failure: Option<String>,
 }
 
-/// What the thread is asked to do.
+/// The counters by which the thread notices new work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pending {
     /// The number of the last request for a scan.
@@ -63,6 +67,7 @@ impl Usage {
         }
     }
 
+    /// Offers the keys of these events to the sample of writes, if sampling is on.
     pub(crate) fn sample(&self, batches: &[Arc<EventBatch>]) {
         if !batches.is_empty()
             && let Some(writes) = &mut *self.writes.lock()
@@ -79,7 +84,8 @@ impl Usage {
         self.writes.lock().clone()
     }
 
-    /// Requests a scan that begins after this call, and waits for it. Returns why it has failed.
+    /// Requests a scan that begins after this call, and waits for it. Returns the reason if the
+    /// scan fails.
     pub(crate) async fn measure(&self) -> Option<String> {
         let request = self.change(|it| it.request += 1).request;
         let mut served = self.served.subscribe();
@@ -87,8 +93,8 @@ impl Usage {
         ended.failure.clone()
     }
 
-    /// Requests a scan for this caller alone, which ends if the receiver is dropped. `None` if too
-    /// many wait.
+    /// Queues a scan for this caller alone. Dropping the receiver cancels the scan. Returns `None`
+    /// if too many queries are waiting.
     pub(crate) fn query(
         &self,
         query: Query,
@@ -125,7 +131,8 @@ impl Usage {
         *pending
     }
 
-    /// Blocks for `pause`, or until there is more to do than `known`.
+    /// Blocks until the counters differ from `known`, but at most for `pause`. Returns the
+    /// counters.
     pub fn wait(&self, known: Pending, pause: Duration) -> Pending {
         let mut pending = self.pending.lock();
         self.changed.wait_while_for(&mut pending, |it| *it == known, pause);
@@ -136,12 +143,13 @@ impl Usage {
         *self.newest.lock() = Some((report, measured));
     }
 
+    /// Wakes the callers of [`Self::measure`] whose request numbers are at most `last`.
     pub fn end_requests(&self, last: u64, failure: Option<String>) {
         self.scanned_percent.store(0, Ordering::Relaxed);
         self.served.send_replace(Served { request: last, failure });
     }
 
-    /// The newest report, with all names. Only the admin socket may return it.
+    /// The newest report, including the names of keys. Only the admin socket may return it.
     pub(crate) fn private_report(&self) -> Option<pb::UsageReport> {
         let (report, measured) = self.newest.lock().clone()?;
         Some(pb::UsageReport { age_ms: measured.elapsed().as_millis() as u64, ..report })

@@ -2,7 +2,8 @@
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-/// The fields of a message that contain bytes, up to the first byte that cannot be decoded.
+/// Iterates over the length-delimited fields of a message, as pairs of field number and content.
+/// Other fields are skipped, and the iteration ends silently at the first decoding error.
 pub(crate) fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         loop {

@@ -1,5 +1,5 @@
-//! Cuts the bytes of a client's stream into gRPC messages. A message may lie in several HTTP/2
-//! frames.
+//! Splits the bytes of a client's stream into gRPC messages. A message begins with a prefix of a
+//! compression flag and a length, and may span several HTTP/2 frames.
 //!
 //! Memory grows with the bytes that have arrived, never with the length that a prefix announces: a
 //! client may announce a message and not send it.
@@ -11,7 +11,8 @@ use tonic::Status;
 
 use crate::rpc::PREFIX_LEN;
 
-/// Bytes that are kept in one piece until their message is complete.
+/// An incomplete message is buffered in pieces. This is the largest capacity that is allocated for
+/// a piece in advance.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// The bytes that have arrived and belong to no complete message yet.
@@ -22,7 +23,7 @@ pub struct Framing {
     /// In the order of arrival. The pieces are joined only when the message is complete: one
     /// growing buffer would take twice the message's length.
     pieces: VecDeque<BytesMut>,
-    /// The length of all pieces.
+    /// The total length of all pieces.
     held: usize,
     /// Length of the first message and its prefix, once the prefix has arrived.
     first_len: usize,
@@ -54,7 +55,8 @@ impl Framing {
         if !frame.is_empty() {
             let stored = self.held - frame.len();
             let missing = self.first_len.saturating_sub(stored);
-            // A request that waits for memory after its first bytes must not keep a long piece.
+            // Allocate ahead at most half of what has already arrived. A request may have to wait
+            // for memory after its first bytes, and must not hold a large, empty piece meanwhile.
             let expected = missing.min(PIECE_BYTES).min(stored / 2);
             let mut piece = BytesMut::with_capacity(frame.len().max(expected));
             piece.extend_from_slice(frame);
@@ -62,15 +64,16 @@ impl Framing {
         }
     }
 
-    /// The first message, if all of it has arrived. A message that is too long is refused as soon
-    /// as its prefix is there.
+    /// Removes and returns the first message if all of it has arrived. A message that is too long
+    /// is refused as soon as its prefix has arrived.
     pub fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
         let has_encoding = false;
         Ok(self.take_flagged(has_encoding)?.map(|(message, _)| message))
     }
 
-    /// The same, and whether the message is compressed. That is an error unless the call
-    /// `has_encoding`.
+    /// Like [`Self::take_message`], but also returns whether the message is compressed. A
+    /// compressed message is an error unless `has_encoding` says that the call has named an
+    /// encoding.
     pub fn take_flagged(&mut self, has_encoding: bool) -> Result<Option<(Bytes, bool)>, Status> {
         let Some([compressed, len @ ..]) = self.prefix() else { return Ok(None) };
         let len = u32::from_be_bytes(len) as usize;
@@ -103,7 +106,8 @@ impl Framing {
         Some(prefix)
     }
 
-    /// The first `len` bytes, which have arrived. Usually they are one piece, and are not copied.
+    /// Removes and returns the first `len` bytes, which must have arrived. They are usually in one
+    /// piece, and are then not copied.
     fn take(&mut self, len: usize) -> BytesMut {
         self.held -= len;
         let mut taken = BytesMut::new();

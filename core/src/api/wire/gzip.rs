@@ -8,7 +8,8 @@ use http::{HeaderMap, HeaderName};
 use tonic::Status;
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
-/// Members of gzip in one message. Clients send one, and each costs a new decoder.
+/// The limit of gzip *members* (concatenated gzip streams) in one message. Clients send one, and
+/// each costs a new decoder.
 const MEMBERS_MAX: usize = 16;
 
 /// Whether the messages of a call may be compressed. An unknown encoding is an error.
@@ -24,7 +25,7 @@ pub fn is_requested(metadata: &HeaderMap) -> Result<bool, Status> {
     }
 }
 
-/// The expanded message. `None`: it has more than `limit` bytes, and the rest was not expanded.
+/// Decompresses a message. Stops and returns `None` as soon as the result exceeds `limit` bytes.
 pub fn expand(mut compressed: &[u8], limit: usize) -> Result<Option<Bytes>, Status> {
     let broken = |reason: &dyn std::fmt::Display| {
         Status::internal(format!("grpc: failed to decompress the message: {reason}"))

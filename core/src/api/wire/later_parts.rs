@@ -1,8 +1,9 @@
-//! Reads the end of a long message while the client takes it, on pool threads: other clients do not
-//! wait for the disk.
+//! Reads the remainder of a long response from the store, part by part, as the client receives it.
+//! The reads run on pool threads, so that other clients do not wait for the disk.
 //!
-//! While memory is ample, the parts are long, and the next is read while the
-//! last is sent. Otherwise a client gets one short part at a time.
+//! Each part is charged to the memory budget for clients; a [`Share`] is such a charge. While
+//! plenty of the budget is free, the parts are long, and the next part is read while the previous
+//! part is sent. Otherwise a client gets one short part at a time.
 
 use std::pin::Pin;
 use std::sync::LazyLock;
@@ -21,10 +22,12 @@ use crate::api::status;
 
 /// The length of a part that is read ahead. Each part costs a seek and two thread switches.
 const LONG_PART_BYTES: usize = Supply::Ample.part_bytes();
-/// A response that has got memory gets its next parts before other responses for this time.
+/// Once a response has been given memory, its further parts have priority over other responses for
+/// this long.
 const TURN: Duration = Duration::from_secs(1);
 
-/// Parts that are read at the same time. A read takes several times the part's length in memory.
+/// Limits how many parts are read at the same time, because a read needs several times the part's
+/// length in memory.
 pub(super) static READERS: LazyLock<ReadPool> = LazyLock::new(|| ReadPool::new(READERS_MAX));
 pub(super) const READERS_MAX: usize = 4;
 
@@ -33,7 +36,7 @@ type Part = (Bytes, Option<Share>);
 
 pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + Send>>;
 
-/// The parts of `later`. Each is charged to the client of `memory`.
+/// Returns the stream of the parts of `later`. Each part is charged to the same client as `memory`.
 pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
     let Later { len, longest, next } = later;
     let memory = memory.map(|memory| memory.for_message(len));
@@ -41,14 +44,17 @@ pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
     Box::pin(try_unfold((rest, PartSource::Idle(next)), |(rest, source)| rest.next_part(source)))
 }
 
-/// The bytes of a message that the connection has not taken.
+/// The remainder of a message that has not been passed to the connection yet.
 struct Rest {
     len: usize,
+    /// The length of the longest row, by which a part may exceed the requested length.
     longest: usize,
     memory: Option<Share>,
+    /// When the current [`TURN`] began.
     turn_began: Option<Instant>,
 }
 
+/// Whether the next part is already being read ahead.
 enum PartSource {
     Idle(Next),
     Reading(Reading),
@@ -72,7 +78,7 @@ impl Rest {
             PartSource::Reading(reading) => reading,
             PartSource::Idle(next) => {
                 let bytes = self.part_bytes();
-                Reading::start(next, bytes, self.wait(bytes).await?)
+                Reading::start(next, bytes, self.wait_for_memory(bytes).await?)
             }
         };
         let (part, next) = read.finish().await?;
@@ -85,9 +91,10 @@ impl Rest {
             }
         };
         self.len -= part.len();
+        // Read the next part ahead only if its memory is available without waiting.
         let mut ahead = self.memory.as_ref().filter(|it| it.is_ample()).map(Share::another);
-        let has_memory = |share: &mut Share| share.grow(self.counted(LONG_PART_BYTES));
-        let reads_ahead = self.len > 0 && ahead.as_mut().is_some_and(has_memory);
+        let try_reserve = |share: &mut Share| share.grow(self.charge_for(LONG_PART_BYTES));
+        let reads_ahead = self.len > 0 && ahead.as_mut().is_some_and(try_reserve);
         let source = if reads_ahead {
             PartSource::Reading(Reading::start(next, LONG_PART_BYTES, ahead))
         } else {
@@ -96,7 +103,7 @@ impl Rest {
         Ok(Some(((part, memory), (self, source))))
     }
 
-    /// The length of a part for which the client waits.
+    /// The length to request for a part that was not read ahead.
     fn part_bytes(&self) -> usize {
         let supply = match &self.memory {
             Some(memory) if self.len > SMALL_MESSAGE_BYTES => memory.supply().min(Supply::Moderate),
@@ -106,19 +113,19 @@ impl Rest {
     }
 
     /// Waits for the memory of a part.
-    async fn wait(&mut self, bytes: usize) -> Result<Option<Share>, Status> {
+    async fn wait_for_memory(&mut self, bytes: usize) -> Result<Option<Share>, Status> {
         let Some(memory) = &self.memory else { return Ok(None) };
         self.turn_began.take_if(|began| began.elapsed() >= TURN);
         let turn = if self.turn_began.is_some() { Turn::Continues } else { Turn::Begins };
-        let share = memory.another().wait_for(self.counted(bytes), turn).await;
+        let share = memory.another().wait_for(self.charge_for(bytes), turn).await;
         self.turn_began.get_or_insert_with(Instant::now);
         // `TIMED_OUT`, so that the client does not retry: this may be the response to an applied
         // write.
         Ok(Some(share.ok_or(status::TIMED_OUT)?))
     }
 
-    /// The memory that a part of about `bytes` is charged with.
-    fn counted(&self, bytes: usize) -> usize {
+    /// The memory to charge for a part that is requested with the length `bytes`.
+    fn charge_for(&self, bytes: usize) -> usize {
         self.len.min(bytes + self.longest)
     }
 }
@@ -141,8 +148,8 @@ mod tests {
     /// The part of the budget that is for responses.
     const BUDGET_BYTES: usize = 64 << 20;
 
-    /// The lengths that are asked for while a client takes ten parts. Its other responses hold
-    /// `own` bytes, and those of two other clients hold `others` each.
+    /// Returns the part lengths that are requested while a client receives ten parts. The client's
+    /// other responses hold `own` bytes, and two other clients hold `others` bytes each.
     async fn asked(own: usize, others: usize) -> Vec<usize> {
         let clients = Clients::default();
         let budget = Budget::new(1 << 30);

@@ -1,4 +1,5 @@
-//! gRPC's framing and the gateway's JSON, in both directions. Knows no RPC.
+//! Encodes and decodes gRPC framing and the gateway's JSON. Nothing here depends on a particular
+//! RPC.
 
 pub(super) mod fields;
 pub mod framing;

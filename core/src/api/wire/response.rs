@@ -1,5 +1,5 @@
-//! One gRPC message to a client, encoded. Rows and watch events are copied from the store as they
-//! are: the store keeps them in the encoding that clients get.
+//! An encoded gRPC message to a client. Key-value rows and watch events are copied from the store
+//! unchanged, because the store keeps them in the encoding that clients receive.
 
 use std::fmt;
 
@@ -9,8 +9,9 @@ use tonic::Status;
 
 use crate::api::limits::Share;
 
-/// An encoded message in parts. Several responses can share one `body`, and a long message is not
-/// moved while parts are added.
+/// An encoded message, which is the concatenation of `head`, `body`, `rest` and `later`. The
+/// division lets several responses share one `body`, and lets a long message grow without being
+/// copied.
 #[derive(Debug, Default)]
 pub struct EncodedResponse {
     pub head: Bytes,
@@ -19,7 +20,7 @@ pub struct EncodedResponse {
     pub rest: Vec<Bytes>,
     /// The end of a message that is too long to be kept in memory.
     pub later: Option<Later>,
-    /// This message's share of the budget.
+    /// The memory that is charged for this message to the budget for clients.
     pub memory: Option<Share>,
 }
 
@@ -39,7 +40,8 @@ pub struct Later {
     pub next: Next,
 }
 
-/// Makes the next part, of about the given length; `None` at the end. May wait for the disk.
+/// Reads the next part, of about the given length, or returns `None` at the end. It may block on
+/// the disk.
 pub type Next = Box<dyn FnMut(usize) -> Result<Option<Bytes>, Status> + Send>;
 
 impl fmt::Debug for Later {

@@ -1,7 +1,8 @@
 //! The body of a response: gRPC messages, then the trailer `grpc-status`.
 //!
-//! tonic copies every message into a buffer. Here only short messages are copied, several into one
-//! frame; the parts of a long message go out as they are.
+//! tonic would copy every message into a buffer. Here only short messages are copied, several into
+//! one frame, and the parts of a long message are sent without copying. A [`Share`] is a message's
+//! charge against the memory budget for clients.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -23,35 +24,39 @@ use crate::rpc::PREFIX_LEN;
 /// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
 /// a frame.
 const COPIED_MAX: usize = 4 << 10;
-/// The longest frame. The connection takes a whole frame as soon as the client's window has one
-/// free byte.
+/// The longest frame. The limit is needed because the connection buffers a whole frame as soon as
+/// the client's flow-control window has one free byte.
 const FRAME_BYTES: usize = 64 << 10;
 /// A frame takes no further message once it has this many bytes. Each stream whose client is behind
 /// holds one such frame, so this matters with thousands of watch streams.
 const JOINED_BYTES: usize = 4 << 10;
 
 thread_local! {
-    /// Collects the short messages of a frame. A frame that grew by itself would be copied several
-    /// times, and take up to twice the memory that it is charged.
+    /// A reusable buffer in which the short messages of a frame are collected. Growing a new buffer
+    /// for each frame would copy it several times, and use up to twice the memory that is charged
+    /// for it.
     static JOINED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// The messages of a stream to the client.
 pub type ResponseStream = Pin<Box<dyn Stream<Item = Result<EncodedResponse, Status>> + Send>>;
 
-/// Is called with the number and the total length of messages that go out.
+/// A callback that receives the number and the total length of the messages that are sent.
 pub type Count = Box<dyn Fn(usize, usize) + Send>;
 
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
 /// One message that is being sent.
 struct Parts {
-    /// The rest of the part that is being sent, and the memory that counts for it.
-    open: Bytes,
+    /// The unsent remainder of the current part.
+    current: Bytes,
+    /// The charge for the current part.
     memory: Option<Arc<Share>>,
+    /// The gRPC prefix with the message's head and, if it is short, its body.
     first: Option<Bytes>,
+    /// The further parts that are already in memory.
     held: IntoIter<Bytes>,
-    /// The end of a long message.
+    /// The parts that are read from the store on demand.
     later: Option<LaterParts>,
 }
 
@@ -81,21 +86,22 @@ impl Parts {
         let held = held.into_iter();
         // Most responses are short and have no share.
         let memory = memory.filter(|memory| memory.bytes() > 0).map(Arc::new);
-        Ok(Self { open: Bytes::new(), memory, first, held, later })
+        Ok(Self { current: Bytes::new(), memory, first, held, later })
     }
 
     /// The next frame; `None` at the end. After an error the message stays incomplete.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
-        if self.open.is_empty() {
+        if self.current.is_empty() {
             if let Some(part) = self.first.take().or_else(|| self.held.next()) {
-                self.open = part;
+                self.current = part;
             } else {
-                // It is freed after the next part has queued for memory, so that part can get it.
+                // The charge for the sent part is released only after the poll below has queued the
+                // next part for memory, so that the next part can receive that memory.
                 let _sent = self.memory.take();
                 let Some(later) = &mut self.later else { return Poll::Ready(None) };
                 match ready!(later.as_mut().poll_next(cx)) {
                     Some(Ok((part, memory))) => {
-                        self.open = part;
+                        self.current = part;
                         self.memory = memory.map(Arc::new);
                     }
                     Some(Err(status)) => return Poll::Ready(Some(Err(status))),
@@ -103,9 +109,9 @@ impl Parts {
                 }
             }
         }
-        let frame = match self.open.len() > FRAME_BYTES {
-            true => self.open.split_to(FRAME_BYTES),
-            false => std::mem::take(&mut self.open),
+        let frame = match self.current.len() > FRAME_BYTES {
+            true => self.current.split_to(FRAME_BYTES),
+            false => std::mem::take(&mut self.current),
         };
         Poll::Ready(Some(Ok(match &self.memory {
             // The frame is a slice of its part, so it keeps the whole part in memory.
@@ -120,7 +126,8 @@ fn put_prefix(out: &mut impl BufMut, len: u32) {
     out.put_u32(len);
 }
 
-/// `error` is `None` for success: a `Status` would be an allocation for each call.
+/// Builds the final frame. Success is `None`, because a `Status` would cost an allocation for each
+/// call.
 fn trailers(error: Option<&Status>) -> Polled {
     let mut trailers = HeaderMap::with_capacity(1);
     match error.filter(|status| status.code() != Code::Ok) {
@@ -169,8 +176,9 @@ pub struct StreamBody {
     responses: ResponseStream,
     /// A long message that goes out after the short ones before it.
     long: Option<Parts>,
-    /// The status of the call, once the handler has ended the stream.
+    /// The status of the call, once the handler's stream has ended.
     end: Option<Status>,
+    /// Whether the trailers have been sent.
     has_ended: bool,
     count: Count,
 }
@@ -180,7 +188,8 @@ impl StreamBody {
         Self { responses, long: None, end: None, has_ended: false, count }
     }
 
-    fn take(&mut self, response: EncodedResponse, joined: &mut Vec<u8>) {
+    /// Appends a short response to `joined`, or sets a long response aside in `self.long`.
+    fn add_response(&mut self, response: EncodedResponse, joined: &mut Vec<u8>) {
         if response.len() > COPIED_MAX || response.later.is_some() {
             match Parts::of(response) {
                 Ok(parts) => self.long = Some(parts),
@@ -204,14 +213,14 @@ impl StreamBody {
                 Poll::Ready(Some(Ok(response))) => {
                     messages += 1;
                     bytes += response.len();
-                    self.take(response, &mut joined);
+                    self.add_response(response, &mut joined);
                 }
                 Poll::Ready(Some(Err(status))) => self.end = Some(status),
                 Poll::Ready(None) => self.end = Some(Status::ok("")),
                 Poll::Pending => break,
             }
         }
-        // All threads share the counters, so they are updated once for a frame.
+        // All threads share the counters, so they are updated only once per frame.
         if messages > 0 {
             (self.count)(messages, bytes);
         }

@@ -1,4 +1,5 @@
-//! What a handler knows of its call besides the message, and the check of the caller's rights.
+//! Defines [`Call`], which gives a handler the context of its request, checks the caller's rights,
+//! and proposes commands on the caller's behalf.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,8 +37,8 @@ pub struct Call {
     /// The RPC, the client's address (`connection`), the deadline, the trace, and the stages that
     /// the call has passed. The record lives until the last byte of the response is sent.
     pub record: Arc<CallRecord>,
-    /// gRPC's metadata are the headers; `:authority` is in the URI. The field is boxed, because a
-    /// handler's future has several copies of its call.
+    /// The request's head: its headers are the gRPC metadata, and its URI contains `:authority`. It
+    /// is boxed, because a handler's future contains several copies of the call.
     pub metadata: Box<Parts>,
     /// Auth was on when the call began, and the call named no valid user.
     pub is_unauthenticated: bool,
@@ -45,7 +46,7 @@ pub struct Call {
     credentials: Mutex<Credentials>,
 }
 
-/// Omits the metadata, which has the token.
+/// Omits the metadata, which contains the auth token.
 impl std::fmt::Debug for Call {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Call").field("record", &self.record).finish_non_exhaustive()
@@ -81,7 +82,8 @@ impl Call {
         self.worker.context.admission.memory.share(kind, &self.record.connection.client.memory)
     }
 
-    /// Checks the right that the table of RPCs names, unless it depends on the request.
+    /// Checks the right that the table of RPCs requires for this RPC. If the right depends on the
+    /// request, the handler must check it instead.
     pub async fn authorize_rpc(&self) -> Result<(), Status> {
         let need = match self.record.rpc.rpc.right {
             Right::Open | Right::Keys | Right::RootOrSelf => return Ok(()),
@@ -91,13 +93,14 @@ impl Call {
         self.authorize(&need).await.map(drop)
     }
 
-    /// Returns the caller if it may make this request. A refusal gets an audit line.
+    /// Returns the caller if it may make this request. A refusal is written to the audit log.
     pub async fn authorize(&self, request: &(impl Needs + Sync)) -> Result<Caller, Status> {
         self.check_twice(request).await?.map_err(|error| self.refuse(error))
     }
 
-    /// Checks the rights, and after a refusal once more with the newest state: the token or the
-    /// permission may come from another member, and not be applied here yet.
+    /// Checks the caller's rights. After a refusal, waits until this member has caught up and
+    /// checks again, because the token or the permission may have been created through another
+    /// member and not be applied here yet. The inner error is the refusal.
     pub async fn check_twice(
         &self,
         request: &(impl Needs + Sync),
@@ -108,7 +111,8 @@ impl Call {
         };
         // This future is boxed, so that it does not make the future of every call larger.
         Box::pin(self.worker.catch_up()).await?;
-        // A running call keeps a valid identity, although its JWT may have expired.
+        // `Denied` means that the identity was valid. The call keeps that identity, even if its JWT
+        // has expired during the wait.
         if error != AuthError::Denied {
             self.identify_again()?;
         }
@@ -135,7 +139,8 @@ impl Call {
         self.credentials.lock().caller.clone()
     }
 
-    /// Looks at the token again, which this member may have applied meanwhile.
+    /// Identifies the caller again, because this member may have applied the token's creation since
+    /// the call began.
     pub fn identify_again(&self) -> Result<(), Status> {
         let context = &self.worker.context;
         let (credentials, _connection) = identify(context, &self.remote, &self.metadata.headers)?;
@@ -153,7 +158,8 @@ impl Call {
         }
     }
 
-    /// Keeps the call's simple token from expiring, for as long as the result lives.
+    /// Keeps the call's simple token (a random token, as opposed to a JWT) from expiring while the
+    /// result is alive.
     pub fn hold_token(&self) -> Option<Arc<()>> {
         let hash = self.credentials.lock().token?;
         Some(self.worker.context.auth.in_use.note(hash))
@@ -173,8 +179,9 @@ impl Call {
         status::auth(self.worker.context.refuse(self.actor(), error)).into()
     }
 
-    /// The caller of a write. If auth is off here and the call has a token, auth may be on at the
-    /// other members already, and they would refuse a write without its user.
+    /// Like [`Self::authorize`], for a write. If the call has a token although auth is off on this
+    /// member, this first catches up. Auth may already be enabled on the other members, which would
+    /// refuse a write that names no user.
     pub async fn authorize_write(&self, request: &(impl Needs + Sync)) -> Result<Caller, Status> {
         if self.credentials.lock().has_unread_token {
             Box::pin(self.worker.catch_up()).await?;
@@ -187,6 +194,9 @@ impl Call {
     pub async fn propose(&self, command: Command) -> Result<Executed, RequestError> {
         let caller = self.authorize_write(&command).await?;
         let is_about_users = matches!(command, Command::Auth(_));
+        // Rights are checked again when the command is applied, and such a refusal is audited too.
+        // A change of users or roles can also fail with auth errors that are not refusals, such as
+        // an unknown user.
         match self.worker.propose(command, ProposeOptions::for_call(&self.record, caller)).await {
             Err(RequestError::Rejected(Rejection::Auth(error)))
                 if !is_about_users
@@ -198,8 +208,8 @@ impl Call {
         }
     }
 
-    /// Waits for a task that proposes for this call, and that must handle the outcome even if the
-    /// call is cancelled. A cancellation still withdraws the proposal.
+    /// Waits for a task that proposes on behalf of this call. The task keeps running if the call is
+    /// cancelled, so that it can handle the outcome, but the proposal is then withdrawn.
     pub async fn outcome_of<T>(&self, task: JoinHandle<Result<T, Status>>) -> Result<T, Status> {
         let mut withdrawal = Withdrawal(Some(self));
         let outcome = task.await;
@@ -255,7 +265,7 @@ pub(crate) fn deadline(metadata: &HeaderMap) -> Option<Instant> {
     Instant::now().checked_add(timeout)
 }
 
-/// gRPC's form of a timeout: at most eight digits and a unit.
+/// Parses a `grpc-timeout` value, which consists of at most eight digits and a unit.
 fn timeout(value: &HeaderValue) -> Option<Duration> {
     let (digits, unit) = value.to_str().ok()?.split_at_checked(value.len().checked_sub(1)?)?;
     let is_number = digits.len() <= 8 && digits.bytes().all(|digit| digit.is_ascii_digit());

@@ -1,5 +1,5 @@
-//! What all workers share: the member's identity and settings, and the parts of the replica that
-//! requests use.
+//! Defines [`Context`], the state that all workers (the threads that serve gRPC) share: the
+//! member's identity and settings, its limits and telemetry, and the handles to the replica.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -54,20 +54,23 @@ pub struct Context {
     pub telemetry: Telemetry,
     pub(crate) measured: Measured,
     pub usage: Usage,
+    /// The state of copying, if this cluster is a standby: a live copy of another cluster.
     pub following: Following,
     pub take_over: TakeOverCalls,
     pub peers: Peers,
     /// The calls that wait for a lock, or observe an election.
     pub queues: Arc<Queues>,
-    /// Held by the leader from the check of a change of members until its outcome.
+    /// The leader holds this lock from checking a membership change until the change has an
+    /// outcome.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
     pub readiness: Readiness,
-    /// These wake the streams and the connections in `dismissal.rs`.
+    /// These three signals wake the streams and connections that must end when this member sends
+    /// its clients to other members (`dismissal.rs`).
     pub(super) is_leaderless: Notify,
     pub(super) is_shedding: Notify,
     pub(super) is_stale: watch::Sender<bool>,
     pub hooks: Hooks,
-    /// The variables that the sidecar sent last. Locked while settings change.
+    /// The configuration variables that the sidecar sent last. Locked while settings change.
     pub(super) sidecar_variables: Mutex<Option<Variables>>,
 }
 
@@ -85,7 +88,7 @@ pub struct ReplicaHandles {
     pub reclaim: Reclaim,
 }
 
-/// What bounds the memory, the threads and the share of the queue that clients may take.
+/// The limits on the memory, the threads and the proposal queue that clients may use.
 #[derive(Debug)]
 pub struct AdmissionControl {
     pub read_pools: Arc<ReadPools>,
@@ -114,26 +117,26 @@ impl Telemetry {
     }
 }
 
-/// Names and texts of variables.
+/// The names and values of configuration variables.
 pub type Variables = Vec<(String, String)>;
 
-/// Settings with warnings, or all their errors.
+/// The result of reading the settings: the settings with their warnings, or all errors.
 pub type Reading = Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
 
-/// Callbacks into the process, which has the environment and the log.
+/// Callbacks into the main program, which owns the environment and the log.
 #[derive(Debug, Clone, Copy)]
 pub struct Hooks {
-    /// Reads the environment again, with these variables instead of the file.
+    /// Reads the settings again. If variables are given, they replace the settings file.
     pub read: fn(Option<Variables>) -> Reading,
     pub log_level: fn(LogLevel),
-    /// Takes the revision when the log is replayed.
+    /// Called with the current revision once the raft log has been replayed.
     pub replayed: fn(i64),
-    /// Writes the lines that wait, before the process ends.
+    /// Writes the buffered log lines before the process ends.
     pub flush_log: fn(),
     pub dropped_log_lines: fn() -> u64,
 }
 
-/// What a new context is made of.
+/// The arguments of [`Context::new`].
 #[derive(Debug)]
 pub struct Parts {
     pub identity: Identity,
@@ -193,7 +196,8 @@ impl Context {
         }
     }
 
-    /// Returns when `holds` does. It is checked again whenever [`MemberStatus::changed`] completes.
+    /// Waits until `holds` returns true. It is evaluated again whenever [`MemberStatus::changed`]
+    /// completes.
     pub async fn until(&self, holds: impl Fn(&MemberState) -> bool) {
         loop {
             let changed = self.replica.status.changed();
@@ -213,11 +217,13 @@ impl Context {
         self.peers.get(member).is_some_and(is_active)
     }
 
-    /// The inputs of the rules that decide which process counts as another member.
+    /// Collects the inputs of the rules that decide which processes are accepted as the other
+    /// members (`domain/src/cluster/links/`).
     pub fn view(&self) -> View {
         let status = &self.replica.status;
         let settings = self.settings();
-        // First, so that the list is at least as new as its index.
+        // The index is read before the member list, so that the list is at least as new as the
+        // index.
         let index = status.applied_index();
         self.peers.view(Process {
             id: self.identity.member_id,
@@ -240,7 +246,7 @@ impl Context {
         self.replica.status.leader() != 0 && !self.has_lost_leader()
     }
 
-    /// Whether a rollout may count on this member's vote.
+    /// Whether a rolling restart may count on this member's vote.
     pub(crate) fn availability(&self) -> Availability {
         let status = &self.replica.status;
         let takes_part = self.reaches_leader() && !status.state().is_behind;
@@ -251,7 +257,8 @@ impl Context {
         }
     }
 
-    /// Keeps the clock of leases running while the process runs. Never returns.
+    /// Periodically advances the lease clock of a sole voter, so that leases also expire while its
+    /// consensus thread is busy. Never returns.
     pub async fn run_lease_clock(self: Arc<Self>) {
         let timeout = self.settings().raft.election_timeout;
         let span_ms = i64::try_from((timeout / 3).as_millis()).unwrap_or(i64::MAX);
@@ -275,9 +282,9 @@ impl Context {
         error
     }
 
-    /// A warning if users guard the client port, and nothing guards the peer port: a caller there
-    /// can join as a member, and gets all data.
-    pub fn open_peer_port(&self) -> Option<&'static str> {
+    /// Returns a warning if auth protects the client port, but the peer port is open to clients or
+    /// to everyone. A caller on the peer port can join as a member, and so read all data.
+    pub fn peer_port_warning(&self) -> Option<&'static str> {
         let status = &self.replica.status;
         let settings = self.settings();
         let listens = settings.expects_peers() || status.members().len() > 1;
@@ -285,7 +292,8 @@ impl Context {
         let peer = &settings.tls.peer;
         let ca = |port: &PortTlsSettings| port.trusted_ca_file.as_ref().map(|it| it.path.clone());
         let takes_any_name = peer.allowed_cn.is_empty() && peer.allowed_hostname.is_empty();
-        if !(status.auth().is_enabled() && listens) {
+        let is_relevant = status.auth().is_enabled() && listens;
+        if !is_relevant {
             None
         } else if !settings.peers_are_authenticated() {
             Some(
@@ -320,7 +328,7 @@ impl Context {
         peers.map(|peer| peer.round_trip()).max().unwrap_or_default()
     }
 
-    /// The time in which a majority of the voters has completed its newest sync.
+    /// The median duration of the voters' newest log syncs, within which a majority has synced.
     fn quorum_sync(&self) -> Duration {
         let status = &self.replica.status;
         let sync_us = |id| self.peers.get(id).map_or(status.last_sync_us(), |peer| peer.sync_us());
@@ -329,7 +337,9 @@ impl Context {
         Duration::from_micros(syncs.get(syncs.len() / 2).copied().unwrap_or_default())
     }
 
-    /// Updates the statistics of clients once a second. Never returns.
+    /// Runs the housekeeping that is due once per second: it updates the admission limits and the
+    /// statistics of clients, summarizes refusals, and warns when the peer port becomes
+    /// unprotected. Never returns.
     pub async fn count_seconds(self: Arc<Self>) {
         let AdmissionControl { rates, permits, busiest, memory, .. } = &self.admission;
         let mut was_open = false;
@@ -338,7 +348,7 @@ impl Context {
             if second.is_multiple_of(audit::SUMMARY_SECONDS) {
                 self.telemetry.refusals.summarize();
             }
-            let warning = self.open_peer_port();
+            let warning = self.peer_port_warning();
             if !was_open && let Some(warning) = warning {
                 tracing::warn!("{warning}");
             }
@@ -369,22 +379,23 @@ impl Context {
         self.settings.store(Arc::new(settings));
     }
 
-    /// Records the end of a finite call in the log of slow calls, the metrics and the traces.
-    pub(crate) fn ended(&self, record: &Arc<CallRecord>, code: Code) {
+    /// Records a finished call in the log of slow calls, the metrics and the traces. Open-ended
+    /// calls such as watches are not recorded here.
+    pub(crate) fn record_call_end(&self, record: &Arc<CallRecord>, code: Code) {
         let took = Duration::from_micros(record.took_us().into());
         let is_slow = record.rpc.rpc.kind == Kind::Unary
             && took > self.settings().warnings.unary_request_duration;
         if is_slow {
             record.note_late_members(&self.replica.status);
-            self.telemetry.slow.take(record, code);
+            self.telemetry.slow.record(record, code);
         }
         self.measured.note_call(record.rpc.rpc, code, took);
-        self.telemetry.metrics.stages(record);
+        self.telemetry.metrics.record_stages(record);
         self.telemetry.traces.ended(record, code, is_slow);
     }
 
-    /// Whether this member is a learner that waits for an operator to promote it. A learner that
-    /// replaces a member with lost data does not count: it is unfit until it is promoted
+    /// Whether this member is a learner that waits for an operator to promote it. This excludes a
+    /// learner that replaces a member with lost data, which refuses clients until it is promoted
     /// automatically.
     pub fn serves_as_learner(&self) -> bool {
         let is_this = |member: &Member| member.id == self.identity.member_id;
@@ -401,7 +412,8 @@ impl Context {
         let dropped = (self.hooks.dropped_log_lines)();
         let mut text =
             self.telemetry.metrics.render(status, leases, rates, quota.physical_bytes(), dropped);
-        // Only a wrong constant could cause an error.
+        // Errors are ignored below, because only an invalid metric name in the code could cause
+        // one.
         if let Some(report) = self.public_usage() {
             text += &usage::metrics_text(&report).unwrap_or_default();
         }
@@ -412,13 +424,13 @@ impl Context {
         text
     }
 
-    /// `None` for a primary.
+    /// The status of the standby, or `None` if this cluster is a primary.
     pub(crate) fn standby_report(&self) -> Option<Standby> {
         self.following.report(&self.replica.status, self.settings().follow.forward)
     }
 
-    /// The usage with only those names that a caller without a user may see; `None` unless
-    /// it is measured periodically.
+    /// The usage by key prefix, reduced to the prefixes that an unauthenticated caller may see.
+    /// `None` unless the usage is measured periodically.
     pub(crate) fn public_usage(&self) -> Option<UsageReport> {
         self.usage.public_report(self.public_depth()?)
     }
@@ -431,7 +443,8 @@ impl Context {
         if settings.usage.interval.is_zero() {
             return None;
         }
-        // Auth may have been enabled while this member was down.
+        // Until this member has caught up, assume that auth is on: it may have been enabled while
+        // the member was down.
         let requires_users = status.auth().is_enabled() || !status.state().has_caught_up;
         Some(settings.usage.public_depth(&settings.tls.client, requires_users))
     }
@@ -457,8 +470,8 @@ impl Context {
 /// How far the disk space of compacted history has been freed. The thread `reclaim` frees it.
 #[derive(Debug)]
 pub struct Reclaim {
-    /// Physical compactions wait for a run up to this revision. Core starts it at once, even if the
-    /// gain is small.
+    /// The highest revision for which a physical compaction is waiting. Core starts to free the
+    /// space up to this revision at once, even if the gain is small.
     pub wanted: AtomicI64,
     /// The number of defragmentations that clients have asked for.
     pub defragmentations: AtomicU64,
@@ -468,7 +481,7 @@ pub struct Reclaim {
 /// The space of compacted history that has been freed.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Freed {
-    /// Up to this revision.
+    /// The space has been freed up to this revision.
     pub revision: i64,
     /// This many of [`Reclaim::defragmentations`] are finished.
     pub defragmentations: u64,
@@ -481,16 +494,17 @@ impl Reclaim {
         Self { wanted: AtomicI64::new(-1), defragmentations: AtomicU64::new(0), done }
     }
 
-    /// As [`Self::wait`], for all space of compacted history and deleted rows, whatever it costs to
-    /// free it. Requests that arrive during a run share the next one.
+    /// Like [`Self::wait`], but frees all space of compacted history and deleted rows, whatever
+    /// that costs. Requests that arrive during a run share the next run.
     pub async fn defragment(&self) -> bool {
         let number = self.defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
         let is_over = |it: &Freed| it.defragmentations >= number || it.lacks_space;
         self.done.clone().wait_for(is_over).await.is_ok()
     }
 
-    /// Waits until the space up to `revision` that is worth freeing is free, or until the disk is
-    /// too full for that, because the wait might never end. Returns `false` if the member stops.
+    /// Waits until the history up to `revision` has been freed, as far as that is worthwhile. Also
+    /// returns if the disk is too full to free space, because the wait might otherwise never end.
+    /// Returns `false` if the member is stopping.
     pub async fn wait(&self, revision: i64) -> bool {
         self.wanted.fetch_max(revision, Ordering::AcqRel);
         self.done.clone().wait_for(|it| it.revision >= revision || it.lacks_space).await.is_ok()

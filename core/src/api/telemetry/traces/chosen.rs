@@ -1,8 +1,9 @@
-//! Which calls are traced, the queue through which the thread `traces` gets what is known of them,
-//! and the counts of their spans.
+//! Decides which calls are traced, and queues their records for the thread `traces`, which builds
+//! the spans and exports them to the collector.
 //!
-//! The client decides, with the flag of its header `traceparent`. Calls without the header are
-//! sampled at random. A slow call is traced in any case.
+//! If a call has a `traceparent` header, the header's "sampled" flag decides; such a trace is
+//! *demanded*. Calls without the header are sampled at random. A slow call is traced even if it was
+//! not sampled.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -26,13 +27,13 @@ use crate::api::telemetry::trace_ids::TraceIds;
 use crate::clock;
 use crate::replica::{Replicated, TraceContext, WriteTimes};
 
-/// The most open traces. A trace is open from the start of its call until the thread `traces` has
-/// taken the record of the call. Further calls are not traced: if their records were dropped later,
-/// spans would lack their parents.
+/// The limit of open traces. A trace is open from the start of its call until the thread `traces`
+/// has taken the call's record from the queue. At the limit, new calls are not traced at all,
+/// because dropping their records later would leave spans without their parents.
 const OPEN_MAX: usize = 4096;
-/// Slots in the queue. An open trace takes up to two, for its call and for its write. Writes leave
-/// [`OPEN_MAX`] slots free, so that the record of each call fits: it makes the parent span of the
-/// write's spans.
+/// The capacity of the queue. An open trace takes up to two slots, one for its call and one for its
+/// write. A write is queued only if [`OPEN_MAX`] slots stay free, so that the record of every open
+/// call fits. That record becomes the parent of the write's spans.
 const QUEUE: usize = 3 * OPEN_MAX;
 /// Traces per second that clients can request with `traceparent`: about 1 MB/s for the collector.
 /// Only [`OPEN_MAX`] bounds randomly sampled traces, because the operator sets their rate.
@@ -42,7 +43,7 @@ const DEMANDED_PER_SECOND: NonZeroU32 = NonZeroU32::new(1000).expect("it is not 
 const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 const FLUSH_PAUSE: Duration = Duration::from_millis(10);
 
-/// What the thread makes spans of.
+/// An item in the queue, from which the thread `traces` builds one or more spans.
 #[derive(Debug)]
 pub(super) enum Part {
     Call {
@@ -62,19 +63,19 @@ pub(super) enum Part {
         start_revision: i64,
         created_us: i64,
     },
-    /// A command that this member has applied. Its call may have been another member's.
+    /// A command that this member has applied. Another member may have received the call.
     Write {
         context: TraceContext,
         times: WriteTimes,
     },
-    /// Another member has a command in its log.
+    /// Another member has synced a command to its log.
     Replicated {
         replicated: Replicated,
         member: String,
     },
 }
 
-/// The thread's end of the queue, and the settings that it follows.
+/// The receiving end of the queue, and the current trace settings.
 #[derive(Debug)]
 pub struct Outgoing {
     pub(super) parts: mpsc::Receiver<Part>,
@@ -84,11 +85,11 @@ pub struct Outgoing {
 #[derive(Debug)]
 pub struct Traces {
     is_on: AtomicBool,
-    /// The calls of a million that are sampled.
+    /// How many calls per million are sampled.
     sampling_rate: AtomicU32,
     demanded: DefaultDirectRateLimiter,
     open: AtomicUsize,
-    /// Parts that the collector has not taken yet.
+    /// The number of parts that have been queued, and not yet exported or dropped.
     unsent: AtomicUsize,
     parts: mpsc::Sender<Part>,
     settings: watch::Sender<TraceSettings>,
@@ -123,22 +124,23 @@ impl Traces {
         });
     }
 
-    /// The ids of a new call. While tracing is off, a call has only the ids that its client sent,
-    /// for the log.
+    /// Decides whether a new call is traced, and returns its ids. While tracing is off, a call has
+    /// ids only if its client sent them, and they are used only in the log.
     pub fn ids(&self, metadata: &HeaderMap, rpc: &Rpc) -> Option<TraceIds> {
         let of_client = TraceIds::of_client(metadata);
         if !self.is_on() {
             return of_client.map(|ids| TraceIds { is_sampled: false, ..ids });
         }
-        let ids = of_client.unwrap_or_else(|| TraceIds::new(self.is_chosen()));
+        let ids = of_client.unwrap_or_else(|| TraceIds::new(self.draw_sample()));
         let is_demanded = of_client.is_some();
         let is_sampled = if !ids.is_sampled {
             false
         } else if rpc.is_finite() {
-            self.opens(is_demanded)
+            self.try_open_trace(is_demanded)
         } else {
-            // Long calls would soon take all open traces, so they do not count.
-            !is_demanded || self.may_demand()
+            // Long calls such as watches would soon use up [`OPEN_MAX`], so they do not count as
+            // open.
+            !is_demanded || self.try_admit_demanded()
         };
         Some(TraceIds { is_sampled, ..ids })
     }
@@ -147,25 +149,29 @@ impl Traces {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    fn is_chosen(&self) -> bool {
+    /// Draws at random whether a call is sampled.
+    fn draw_sample(&self) -> bool {
         let rate = self.sampling_rate.load(Ordering::Relaxed);
         rate > 0 && rand::rng().random_range(0..1_000_000) < rate
     }
 
-    /// Begins a trace, if there are not too many.
-    fn opens(&self, is_demanded: bool) -> bool {
-        if is_demanded && !self.may_demand() {
+    /// Counts one more open trace. Returns `false`, and counts a dropped span, if a limit is
+    /// reached.
+    fn try_open_trace(&self, is_demanded: bool) -> bool {
+        if is_demanded && !self.try_admit_demanded() {
             return false;
         }
         if self.open.fetch_add(1, Ordering::Relaxed) < OPEN_MAX {
             return true;
         }
-        self.taken();
+        self.close_trace();
         self.spans.dropped.inc();
         false
     }
 
-    fn may_demand(&self) -> bool {
+    /// Charges one trace to the rate limit for demanded traces. Returns `false`, and counts a
+    /// dropped span, if the limit is reached.
+    fn try_admit_demanded(&self) -> bool {
         let is_allowed = self.demanded.check().is_ok();
         if !is_allowed {
             self.spans.dropped.inc();
@@ -173,17 +179,18 @@ impl Traces {
         is_allowed
     }
 
-    /// A call has ended. This never waits.
+    /// Queues the record of a finished call if the call is sampled or slow. This never waits.
     pub fn ended(&self, record: &Arc<CallRecord>, code: Code, is_slow: bool) {
         let is_open = record.trace.is_some_and(|ids| ids.is_sampled);
         let is_demanded = false;
-        if is_open || (is_slow && self.is_on() && self.opens(is_demanded)) {
+        if is_open || (is_slow && self.is_on() && self.try_open_trace(is_demanded)) {
             let record = Arc::clone(record);
             self.put(Part::Call { record, code, is_slow });
         }
     }
 
-    /// A call that is not finite has ended. This never waits.
+    /// Queues the record of a finished long call, such as a watch, if it is sampled. This never
+    /// waits.
     pub fn long_call_ended(&self, record: &Arc<CallRecord>, code: Code) {
         if record.trace.is_some_and(|ids| ids.is_sampled) {
             let record = Arc::clone(record);
@@ -192,28 +199,30 @@ impl Traces {
         }
     }
 
-    /// A watch stream has created a watcher. This never waits.
+    /// Queues a span for a new watcher if its stream is sampled. This never waits.
     pub fn watcher_created(&self, stream: &CallRecord, start_revision: i64) {
         if let Some(stream) = stream.trace
             && stream.is_sampled
-            && self.may_demand()
+            && self.try_admit_demanded()
         {
             let created_us = clock::monotonic_us();
             self.offer(Part::Watcher { stream, start_revision, created_us }, 1);
         }
     }
 
-    /// This member has applied a traced command. This never waits.
+    /// Queues the timing of a traced command that this member has applied. This never waits.
     pub fn written(&self, context: TraceContext, times: WriteTimes) {
         self.offer(Part::Write { context, times }, Span::of_write(times).len());
     }
 
-    /// Another member has synced a traced command, as the leader sees it. This never waits.
+    /// Queues a span for the leader's replication of a traced command to `member`. This never
+    /// waits.
     pub fn replicated(&self, replicated: Replicated, member: &str) {
         self.offer(Part::Replicated { replicated, member: member.to_owned() }, 1);
     }
 
-    /// Queues a part with this number of spans, unless the open traces may need the space.
+    /// Queues a part, unless the open traces may need the space. In that case, its `spans` are
+    /// counted as dropped.
     fn offer(&self, part: Part, spans: usize) {
         if self.parts.capacity() > OPEN_MAX {
             self.put(part);
@@ -227,12 +236,12 @@ impl Traces {
         // The queue always has space. Sending fails only when the process ends and the thread
         // `traces` is gone.
         if self.parts.try_send(part).is_err() {
-            self.sent(1);
+            self.finish_parts(1);
         }
     }
 
-    /// The collector has taken these parts, or they were dropped.
-    pub(super) fn sent(&self, parts: usize) {
+    /// Records that this many parts have been exported or dropped.
+    pub(super) fn finish_parts(&self, parts: usize) {
         self.unsent.fetch_sub(parts, Ordering::Relaxed);
     }
 
@@ -244,13 +253,13 @@ impl Traces {
         }
     }
 
-    /// A trace is not open any more: the thread has taken the record of its call.
-    pub(super) fn taken(&self) {
+    /// Counts one open trace fewer.
+    pub(super) fn close_trace(&self) {
         self.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Logs a call that has ended. If it has a trace, a search for the id finds it.
+/// Logs a finished call at the debug level, with its trace id if it has one.
 pub fn log(record: &CallRecord, code: Code) {
     if tracing::enabled!(tracing::Level::DEBUG) {
         let method = record.rpc.rpc.method;

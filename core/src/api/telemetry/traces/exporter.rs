@@ -1,5 +1,5 @@
-//! Takes what is known of traced calls from the queue, and exports it in batches. While the
-//! collector does not take them, batches are dropped and counted, and fewer calls are traced.
+//! Takes the records of traced calls from the queue, and exports them as spans in batches. While
+//! the collector is unavailable, batches are dropped and counted, and fewer calls are traced.
 //!
 //! The connection to the collector is OTLP over gRPC, with TLS for `https`. The library reads
 //! `OTEL_EXPORTER_OTLP_HEADERS` itself, and connects when it exports.
@@ -19,11 +19,11 @@ use tokio::time::{sleep, timeout};
 use super::chosen::{Outgoing, Part, Traces};
 use super::spans::Spans;
 
-/// Records of calls and writes in a batch. Each makes about four spans.
+/// The limit of records in one batch. Each record becomes about four spans.
 const BATCH: usize = 128;
-/// How long a batch that is not full waits for more. So calls need not wake the thread each time.
+/// How long an incomplete batch waits for more records, so that not every call wakes the thread.
 const GATHER: Duration = Duration::from_millis(200);
-/// How long the collector may take for a batch, with the library's attempts to send it again.
+/// The timeout for exporting one batch, including the library's retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Exporter {
     member: String,
     /// `None` before the first batch, after a failure, and when the settings have changed.
     collector: Option<SpanExporter>,
-    /// The present outage of the collector has been logged.
+    /// Whether the current outage of the collector has been logged.
     is_logged: bool,
 }
 
@@ -45,13 +45,13 @@ impl Exporter {
     /// Runs as long as the process.
     pub async fn run(mut self, traces: &Traces) {
         let mut maker = Spans::new();
-        while let Some(parts) = self.batch().await {
+        while let Some(parts) = self.next_batch().await {
             maker.follow_clock();
             let mut spans = Vec::new();
             let taken = parts.len();
             for part in parts {
                 if matches!(part, Part::Call { .. }) {
-                    traces.taken();
+                    traces.close_trace();
                 }
                 maker.add(part, &mut spans);
             }
@@ -62,12 +62,12 @@ impl Exporter {
                 let counter = if sent { &traces.spans.exported } else { &traces.spans.dropped };
                 counter.inc_by(count);
             }
-            traces.sent(taken);
+            traces.finish_parts(taken);
         }
     }
 
-    /// Waits for the next records. `None` when the member ends.
-    async fn batch(&mut self) -> Option<Vec<Part>> {
+    /// Waits for the next batch of records. Returns `None` when the queue is closed.
+    async fn next_batch(&mut self) -> Option<Vec<Part>> {
         let mut batch = Vec::with_capacity(BATCH);
         let parts = &mut self.outgoing.parts;
         if parts.recv_many(&mut batch, BATCH).await == 0 {
@@ -84,6 +84,7 @@ impl Exporter {
         Some(batch)
     }
 
+    /// If the settings have changed, drops the connection, so that the next export uses them.
     fn follow_settings(&mut self) {
         let settings = &mut self.outgoing.settings;
         if settings.has_changed().unwrap_or(false) {
@@ -93,8 +94,8 @@ impl Exporter {
         }
     }
 
-    /// Whether the collector has taken the spans. If not, the log says why, once until it takes
-    /// some again.
+    /// Exports the spans, and returns whether the collector has accepted them. A failure is logged
+    /// once per outage.
     async fn send(&mut self, spans: Vec<SpanData>) -> bool {
         let mut settings = self.outgoing.settings.clone();
         let exported = tokio::select! {
@@ -141,10 +142,11 @@ impl Exporter {
     }
 }
 
-/// A file with the certificates of the authorities that are trusted, instead of the system's.
+/// The environment variable that names a file of CA certificates to trust instead of the system's.
 const CERTIFICATE: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";
 
-/// Fails if the certificates cannot be read. `member` is the member's name.
+/// Builds the client for the collector. Fails if the certificates cannot be read. `member` is the
+/// member's name.
 pub(super) fn exporter(settings: &TraceSettings, member: &str) -> Result<SpanExporter, String> {
     let TraceSettings { address, service_name, instance_id, .. } = settings;
     let mut builder = SpanExporter::builder().with_tonic().with_endpoint(address);
@@ -153,8 +155,8 @@ pub(super) fn exporter(settings: &TraceSettings, member: &str) -> Result<SpanExp
     }
     let mut exporter = builder.build().map_err(|error| error.to_string())?;
     let instance = if instance_id.is_empty() { member } else { instance_id };
-    // The library takes the values of OTEL_RESOURCE_ATTRIBUTES as they are. But a comma or a space
-    // is percent-encoded there.
+    // Commas and spaces are percent-encoded in OTEL_RESOURCE_ATTRIBUTES, but the library does not
+    // decode them.
     let of_operator = EnvResourceDetector::new().detect();
     let decoded = of_operator.iter().map(|(name, value)| {
         let value = percent_decode_str(&value.as_str()).decode_utf8_lossy().into_owned();

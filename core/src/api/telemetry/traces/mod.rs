@@ -1,8 +1,8 @@
-//! Traces: the stages of some calls, sent to an OpenTelemetry collector.
+//! Sends traces of sampled and slow calls to an OpenTelemetry collector.
 //!
-//! No span exists while a call runs. When it has ended, its record goes through a queue to the
-//! thread `traces`, which makes the spans. The same queue has the times of the commands that this
-//! member has applied.
+//! No span exists while a call runs. When the call has ended, its record is queued for the thread
+//! `traces`, which builds the spans. The same queue carries the timing of the traced commands that
+//! this member has applied.
 
 mod chosen;
 mod exporter;

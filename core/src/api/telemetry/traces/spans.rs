@@ -1,5 +1,5 @@
-//! Makes spans: one for each call, with the attributes of OpenTelemetry's conventions for RPCs
-//! (1.45), and a child span for each stage. Keys, values and tokens are never in them.
+//! Builds OpenTelemetry spans: one for each call, with the attributes of the semantic conventions
+//! for RPCs (1.45), and a child span for each stage. Spans never contain keys, values or tokens.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -56,8 +56,10 @@ impl Spans {
                 to.push(self.call(&record, ids, code, ended_us, is_slow));
                 // For a sampled write, each member exports the raft stages itself, as
                 // `Part::Write`.
-                let is_here = |span: &Span| !(ids.is_sampled && span.stage.is_of_each_member());
-                to.extend(record.spans().filter(is_here).map(|span| self.stage(ids, span)));
+                let is_exported_with_call =
+                    |span: &Span| !(ids.is_sampled && span.stage.is_of_each_member());
+                let stages = record.spans().filter(is_exported_with_call);
+                to.extend(stages.map(|span| self.stage(ids, span)));
             }
             Part::LongCall { record, code, ended_us } => {
                 if let Some(ids) = record.trace {
@@ -93,7 +95,7 @@ impl Spans {
         let code_name = name(code);
         let is_error = is_error(code);
         let mut attributes = attributes(record, is_slow);
-        // etcd uses the first name.
+        // The status code is exported under two names. etcd uses the first.
         for key in ["rpc.response.status_code", "rpc.status_code"] {
             attributes.push(KeyValue::new(key, code_name.clone()));
         }
@@ -170,14 +172,14 @@ fn attributes(record: &CallRecord, is_slow: bool) -> Vec<KeyValue> {
     if is_slow {
         attributes.push(KeyValue::new("metastore.slow", true));
     }
-    let late_members = record.waited_for();
+    let late_members = record.late_member_names();
     if !late_members.is_empty() {
         attributes.push(KeyValue::new("metastore.waited_for", late_members));
     }
     attributes
 }
 
-/// The codes that are the server's fault.
+/// Whether the code indicates a failure of the server rather than of the request.
 fn is_error(code: Code) -> bool {
     matches!(
         code,

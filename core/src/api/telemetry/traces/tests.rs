@@ -56,7 +56,7 @@ fn put(metrics: &Metrics, ids: Option<TraceIds>) -> (Arc<CallRecord>, WriteTimes
     }
     let [taken, appended, synced, committed, applied] = [4, 5, 6, 7, 8].map(at);
     let times = WriteTimes { taken, appended, synced, committed, applied };
-    put.written(times);
+    put.record_write(times);
     put.pass_at(Stage::Answered, at(9));
     (Arc::new(put), times)
 }
@@ -172,6 +172,6 @@ fn a_trace_that_has_begun_always_fits_into_the_queue() {
     let taken = std::iter::from_fn(|| outgoing.parts.try_recv().ok());
     let calls = taken.filter(|part| matches!(part, Part::Call { .. })).count();
     assert_eq!(calls, begun.len());
-    traces.taken();
+    traces.close_trace();
     assert!(chosen().is_some());
 }

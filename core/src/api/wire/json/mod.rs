@@ -1,7 +1,7 @@
-//! Converts between JSON and encoded protobuf messages, by the descriptors of etcd's API.
+//! Converts between JSON and encoded protobuf messages, using the descriptors of etcd's API.
 //!
-//! Neither direction builds a message in memory. A decoded request can take a hundred times its
-//! length, and a response can be longer than the memory.
+//! Neither direction builds a decoded message, because a decoded request can take a hundred times
+//! its encoded length, and a response can be larger than the available memory.
 
 pub mod requests;
 pub mod responses;

@@ -1,5 +1,5 @@
-//! Cuts the bytes of a client's stream into JSON objects, and encodes each as a protobuf message.
-//! An object is parsed only when all of it has arrived and it is not too long.
+//! Splits the body of a JSON gateway request into JSON objects, and encodes each as a protobuf
+//! message. An object is parsed only after all of it has arrived and its length has been checked.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tonic::Status;
@@ -10,17 +10,17 @@ use crate::api::wire::framing::too_long;
 
 /// This key in an error's metadata marks a request that cannot be read. Clients never see it.
 pub const INVALID_JSON: &str = "metastore-invalid-json";
-/// What the names of fields and the blanks of one request may take.
+/// The allowance for field names and whitespace that is added to the size limit of a request.
 const NAMES_BYTES: usize = 64 << 10;
 
-/// What a body without a request means.
+/// How a body that contains no request is treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfEmpty {
-    /// One message without fields.
+    /// It counts as one message with default values.
     Default,
-    /// No message.
+    /// It yields no message.
     Nothing,
-    /// This error. A message without any known field counts as no request.
+    /// It is refused with this text. So is a body whose objects contain no known field.
     Refuse(&'static str),
 }
 
@@ -35,10 +35,11 @@ pub struct JsonRequests {
     has_taken_one: bool,
 }
 
-/// How far the first object has been searched for its end.
+/// The state of the search for the end of the first object.
 #[derive(Default)]
 struct Scan {
-    /// Behind a backslash at the end of the bytes, this is one more than their length.
+    /// The offset of the next byte to examine. If the buffer ends with a backslash in a string,
+    /// this is one past the buffer's length, so that the escaped byte is skipped.
     at: usize,
     depth: usize,
     is_in_string: bool,
@@ -91,13 +92,15 @@ impl JsonRequests {
         if message.len() > self.limit {
             return Err(too_long(message.len(), self.limit));
         }
+        // The body is no longer empty, so `finish` must neither add a message nor refuse it.
         if self.if_empty == IfEmpty::Default || !message.is_empty() {
             self.if_empty = IfEmpty::Nothing;
         }
         Ok(Some(message.into()))
     }
 
-    /// The last message, or the error, when the body has ended.
+    /// Handles the end of the body. Returns the default message or the error that [`IfEmpty`]
+    /// prescribes if there was no request.
     pub fn finish(&mut self) -> Result<Option<Bytes>, Status> {
         if !self.bytes.is_empty() {
             return Err(invalid("the body ends inside an object"));
@@ -109,15 +112,16 @@ impl JsonRequests {
         }
     }
 
-    /// Drops `len` bytes and the blanks after them. As in etcd, stray bytes after a request, such
-    /// as a `}` too many, are no error.
+    /// Drops `len` bytes and the whitespace after them. After the first request, everything up to
+    /// the next `{` is dropped, because etcd also ignores stray bytes such as an extra `}`.
     fn skip(&mut self, len: usize) {
         let is_blank = |byte: &&u8| {
             matches!(byte, b' ' | b'\t' | b'\r' | b'\n') || (self.has_taken_one && **byte != b'{')
         };
         let len = len + self.bytes.iter().skip(len).take_while(is_blank).count();
         self.bytes.advance(len);
-        // The rest would keep the memory of a long object, which `held` no longer counts.
+        // Copy a short remainder into a new buffer. It would otherwise keep the allocation of the
+        // long object alive, which `held` no longer counts.
         if len > self.bytes.len() {
             self.bytes = BytesMut::from(&*self.bytes);
         }
@@ -125,7 +129,8 @@ impl JsonRequests {
 }
 
 impl Scan {
-    /// The length of the object with which `bytes` begin. Only the parser checks what is inside.
+    /// Continues the search, and returns the length of the first object once its end has arrived.
+    /// Only brackets and strings are tracked; the parser validates the rest.
     fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
         while let Some(byte) = bytes.get(self.at) {
             self.at += 1;

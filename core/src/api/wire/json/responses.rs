@@ -1,8 +1,10 @@
-//! Writes gRPC's messages as JSON while their bytes arrive, by protobuf's JSON mapping.
+//! Converts encoded gRPC responses to JSON as their bytes arrive, by protobuf's JSON mapping.
 //!
-//! A short message is written when all of it is there, with its fields in the order of their
-//! declaration. A long one is written field by field, in the order of the wire. Zero values are
-//! left out: clients test whether a key is there.
+//! A short message is written once it is complete, with its fields in declaration order. A long
+//! message is written field by field, in wire order. Zero values are omitted, because clients test
+//! whether a JSON key is present.
+//!
+//! The private functions return `None` if the bytes are not a valid message of the schema.
 
 use std::io::Write;
 
@@ -17,7 +19,7 @@ use crate::rpc::PREFIX_LEN;
 
 /// The longest message or bytes field that is written in one step.
 pub const SHORT_MAX: usize = 64 << 10;
-/// A field's key and its length or number take at most this many bytes.
+/// A field's key and the varint after it take at most this many bytes.
 const HEAD_MAX: usize = 15;
 
 /// The result of [`JsonResponses::write`].
@@ -25,6 +27,7 @@ const HEAD_MAX: usize = 15;
 pub enum Progress {
     /// A message of this many encoded bytes follows. Nothing of it has been written.
     Begins(usize),
+    /// The current message has been written completely.
     Ended,
     NeedsBytes,
 }
@@ -37,13 +40,14 @@ pub struct JsonResponses {
     next_len: Option<usize>,
     /// The long messages that are being written, the outermost first.
     open: Vec<Open>,
-    /// What is left of a long bytes field.
+    /// The number of bytes of a long bytes field that have not been written yet.
     base64_left: usize,
 }
 
+/// A long message whose JSON object has been opened but not closed.
 struct Open {
     schema: &'static Schema,
-    /// Bytes of its fields that have not been begun.
+    /// The encoded length of the fields that have not been started yet.
     left: usize,
     object: Object,
 }
@@ -57,7 +61,7 @@ impl JsonResponses {
         self.bytes.extend_from_slice(frame);
     }
 
-    /// Appends to `out` what can be written of one message.
+    /// Appends as much of the current message to `out` as has arrived.
     pub fn write(&mut self, out: &mut Vec<u8>) -> Result<Progress, Status> {
         let progress = self.advance(out).ok_or_else(|| {
             Status::internal("metastore: a response cannot be decoded; please report this bug")
@@ -69,7 +73,7 @@ impl JsonResponses {
         progress
     }
 
-    /// `None`: the bytes are no message of the schema.
+    /// Implements [`Self::write`].
     fn advance(&mut self, out: &mut Vec<u8>) -> Option<Progress> {
         match self.next_len {
             None if self.open.is_empty() => {
@@ -84,7 +88,7 @@ impl JsonResponses {
             None => {}
             Some(len) if len <= SHORT_MAX => {
                 let Some(bytes) = self.bytes.get(..len) else { return Some(Progress::NeedsBytes) };
-                message(self.schema, bytes, out)?;
+                write_message(self.schema, bytes, out)?;
                 self.bytes.advance(len);
                 self.next_len = None;
             }
@@ -101,7 +105,8 @@ impl JsonResponses {
         Some(Progress::Ended)
     }
 
-    /// Writes the next field of a long message, or its end. `Some(false)`: bytes are missing.
+    /// Writes the next field of a long message, or its end. Returns `Some(false)` if more bytes
+    /// must arrive first.
     fn step(&mut self, out: &mut Vec<u8>) -> Option<bool> {
         if self.base64_left > 0 {
             return self.continue_base64(out);
@@ -116,17 +121,17 @@ impl JsonResponses {
             return Some(false);
         }
         let mut rest = arrived;
-        let Head { field, number, len } = head(open.schema, &mut rest)?;
+        let Head { field, number, len } = read_head(open.schema, &mut rest)?;
         let head_len = arrived.len() - rest.len();
         let left = open.left.checked_sub(head_len.checked_add(len)?)?;
         if len <= SHORT_MAX || matches!(field.kind, Kind::String) {
             let Some(bytes) = rest.get(..len) else { return Some(false) };
-            open.object.field(Entry { field, number, bytes }, out)?;
+            open.object.write_field(Entry { field, number, bytes }, out)?;
             open.left = left;
             self.bytes.advance(head_len + len);
             return Some(true);
         }
-        open.object.key(field, out);
+        open.object.write_key(field, out);
         open.left = left;
         self.bytes.advance(head_len);
         if let Kind::Message(schema) = field.kind {
@@ -138,11 +143,12 @@ impl JsonResponses {
         Some(true)
     }
 
+    /// Writes more of a long bytes field. Returns `Some(true)` when the field is complete.
     fn continue_base64(&mut self, out: &mut Vec<u8>) -> Option<bool> {
         let is_last = self.bytes.len() >= self.base64_left;
-        // Only the end may have padding.
+        // Encode whole groups of 3 bytes, because base64 allows padding only at the end.
         let len = if is_last { self.base64_left } else { self.bytes.len() / 3 * 3 };
-        base64(self.bytes.get(..len)?, out)?;
+        write_base64(self.bytes.get(..len)?, out)?;
         self.bytes.advance(len);
         self.base64_left -= len;
         if is_last {
@@ -152,9 +158,10 @@ impl JsonResponses {
     }
 }
 
-/// A field of an encoded message, with its number or its bytes.
+/// One field of an encoded message.
 struct Entry<'b> {
     field: &'static Field,
+    /// The value of a numeric field, or the length of `bytes`.
     number: u64,
     bytes: &'b [u8],
 }
@@ -168,8 +175,8 @@ struct Head {
     len: usize,
 }
 
-/// Reads a field up to its bytes.
-fn head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<Head> {
+/// Consumes a field's key and the varint after it, but not the field's content.
+fn read_head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<Head> {
     let (tag, wire_type) = decode_key(bytes).ok()?;
     let field = schema.by_number(tag)?;
     let number = decode_varint(bytes).ok()?;
@@ -182,28 +189,29 @@ fn head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<Head> {
     Some(Head { field, number, len })
 }
 
-fn entry<'b>(schema: &'static Schema, rest: &mut &'b [u8]) -> Option<Entry<'b>> {
-    let Head { field, number, len } = head(schema, rest)?;
+fn read_entry<'b>(schema: &'static Schema, rest: &mut &'b [u8]) -> Option<Entry<'b>> {
+    let Head { field, number, len } = read_head(schema, rest)?;
     Some(Entry { field, number, bytes: rest.split_off(..len)? })
 }
 
 /// Writes a whole message.
-fn message(schema: &'static Schema, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+fn write_message(schema: &'static Schema, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut object = Object::begin(out);
     let mut rest = bytes;
-    if std::iter::from_fn(|| entry(schema, &mut rest)).is_sorted_by_key(|it| it.field.index) {
+    // Fields usually arrive in declaration order, and then need not be collected and sorted.
+    if std::iter::from_fn(|| read_entry(schema, &mut rest)).is_sorted_by_key(|it| it.field.index) {
         rest = bytes;
         while !rest.is_empty() {
-            object.field(entry(schema, &mut rest)?, out)?;
+            object.write_field(read_entry(schema, &mut rest)?, out)?;
         }
     } else {
         let mut entries = Vec::new();
         let mut rest = bytes;
         while !rest.is_empty() {
-            entries.push(entry(schema, &mut rest)?);
+            entries.push(read_entry(schema, &mut rest)?);
         }
         entries.sort_by_key(|it| it.field.index);
-        entries.into_iter().try_for_each(|entry| object.field(entry, out))?;
+        entries.into_iter().try_for_each(|entry| object.write_field(entry, out))?;
     }
     object.end(out);
     Some(())
@@ -220,8 +228,9 @@ impl Object {
         Self { last: None }
     }
 
-    /// Writes what comes before a value of `field`.
-    fn key(&mut self, field: &'static Field, out: &mut Vec<u8>) {
+    /// Writes what precedes a value of `field`: a comma within a list, or else the end of the
+    /// previous field and the new key.
+    fn write_key(&mut self, field: &'static Field, out: &mut Vec<u8>) {
         match self.last.replace(field) {
             Some(last) if last.is_list && last.index == field.index => return out.push(b','),
             Some(last) if last.is_list => out.extend_from_slice(b"],\""),
@@ -232,14 +241,14 @@ impl Object {
         out.extend_from_slice(if field.is_list { b"\":[" } else { b"\":" });
     }
 
-    fn field(&mut self, entry: Entry<'_>, out: &mut Vec<u8>) -> Option<()> {
+    fn write_field(&mut self, entry: Entry<'_>, out: &mut Vec<u8>) -> Option<()> {
         let Entry { field, number, bytes } = entry;
         let has_presence =
             field.is_list || field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
         if number == 0 && !has_presence {
             return Some(());
         }
-        self.key(field, out);
+        self.write_key(field, out);
         match &field.kind {
             Kind::Int64 => write!(out, "\"{}\"", number.cast_signed()).ok(),
             Kind::Uint64 => write!(out, "\"{number}\"").ok(),
@@ -248,7 +257,7 @@ impl Object {
             Kind::String => serde_json::to_writer(out, &String::from_utf8_lossy(bytes)).ok(),
             Kind::Bytes => {
                 out.push(b'"');
-                base64(bytes, out)?;
+                write_base64(bytes, out)?;
                 out.push(b'"');
                 Some(())
             }
@@ -256,7 +265,7 @@ impl Object {
                 Some((name, _)) => write!(out, "\"{name}\"").ok(),
                 None => write!(out, "{}", number as i32).ok(),
             },
-            Kind::Message(schema) => message(schema, bytes, out),
+            Kind::Message(schema) => write_message(schema, bytes, out),
         }
     }
 
@@ -265,7 +274,7 @@ impl Object {
     }
 }
 
-fn base64(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+fn write_base64(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let start = out.len();
     out.resize(start + encoded_len(bytes.len(), true)?, 0);
     STANDARD.encode_slice(bytes, out.get_mut(start..)?).ok()?;

@@ -1,5 +1,6 @@
-//! The fields of each message, from the descriptors. They are copied into plain tables once: a
-//! look-up in the descriptors changes a reference count that all threads share.
+//! Describes the fields of each message of etcd's API, for the JSON gateway. The protobuf
+//! descriptors are copied into plain tables once, because each lookup in the descriptors would
+//! change a reference count that all threads share.
 
 use std::collections::HashMap;
 use std::sync::{LazyLock, OnceLock};
@@ -13,7 +14,8 @@ pub struct Method {
     pub response: &'static Schema,
 }
 
-/// A type of message. Its fields are set after it exists, because transactions nest.
+/// A message type. Its fields are set after it is created, because a type may contain itself, as a
+/// transaction does.
 #[derive(Default)]
 pub struct Schema(OnceLock<Vec<Field>>);
 
@@ -26,7 +28,7 @@ pub(super) struct Field {
     pub json_name: String,
     pub kind: Kind,
     pub is_list: bool,
-    /// The index of the first field of its oneof.
+    /// If the field is in a `oneof`, the `index` of the first field of that `oneof`.
     pub oneof: Option<usize>,
 }
 
@@ -42,7 +44,7 @@ pub(super) enum Kind {
     Message(&'static Schema),
 }
 
-/// By gRPC's path, as in `/etcdserverpb.KV/Range`.
+/// All methods by their gRPC path, such as `/etcdserverpb.KV/Range`.
 static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(metastore_messages::DESCRIPTORS);
     let pool = pool.expect("the build has written valid descriptors (tested)");
@@ -65,6 +67,7 @@ impl Method {
     }
 }
 
+/// The schemas that have been created so far, by the full name of their message.
 type Known = HashMap<String, &'static Schema>;
 
 impl Schema {

@@ -1,8 +1,11 @@
 //! Encodes one JSON object as a protobuf message, by protobuf's JSON mapping.
 //!
-//! Unknown fields are ignored, as in etcd. An unknown name in an enum is refused unless it can only
-//! mean 0: etcd takes each for 0, so a misspelled compare succeeds. No error has a value of the
-//! request, which may be a password. serde_json limits the nesting to 128 levels.
+//! Unknown fields are ignored, as in etcd. etcd also treats every unknown enum name as 0, so that a
+//! misspelled compare can succeed. Here an unknown name is refused, unless it is empty or differs
+//! from the name of the value 0 only in letter case.
+//!
+//! Errors never quote a value from the request, which may be a password. serde_json limits the
+//! nesting to 128 levels.
 
 use std::fmt;
 
@@ -19,7 +22,8 @@ const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
     .with_decode_padding_mode(DecodePaddingMode::Indifferent);
 static ALPHABETS: [GeneralPurpose; 2] =
     [GeneralPurpose::new(&STANDARD, LENIENT), GeneralPurpose::new(&URL_SAFE, LENIENT)];
-/// From here on, a number with a fraction or an exponent may have been rounded by the parser.
+/// At or above this magnitude, the parser may have rounded a number that has a fraction or an
+/// exponent.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
 pub(super) fn encode(schema: &'static Schema, json: &[u8]) -> serde_json::Result<Vec<u8>> {
@@ -65,7 +69,8 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 }
 
-/// One bit for each field, by its index. No message has more than 64 (tested).
+/// A set of fields, with one bit per field index. A test ensures that no message has more than 64
+/// fields.
 #[derive(Default)]
 struct FieldSet(u64);
 
@@ -79,7 +84,7 @@ impl FieldSet {
     }
 }
 
-/// Finds the field of a key.
+/// Reads a JSON key, and looks up the field with that name.
 struct Name(&'static Schema);
 
 impl<'de> DeserializeSeed<'de> for Name {
@@ -110,7 +115,7 @@ struct Value<'o> {
 }
 
 impl Value<'_> {
-    /// `None`: a list is expected.
+    /// The type of the expected value, or `None` if a list is expected.
     fn kind(&self) -> Option<&'static Kind> {
         (self.is_element || !self.field.is_list).then_some(&self.field.kind)
     }
@@ -120,12 +125,13 @@ impl Value<'_> {
         E::custom(format_args!("the field {} takes {expected}", self.field.name))
     }
 
-    fn varint(self, value: u64) {
+    fn append_varint(self, value: u64) {
         encode_key(self.field.number, WireType::Varint, self.out);
         encode_varint(value, self.out);
     }
 
-    fn integer<E: Error>(self, value: Option<i128>) -> Result<(), E> {
+    /// Appends an integer. Refuses it if it is `None` or does not fit the field's type.
+    fn append_integer<E: Error>(self, value: Option<i128>) -> Result<(), E> {
         let encoded = value.and_then(|value| match self.kind()? {
             Kind::Int64 => i64::try_from(value).ok().map(i64::cast_unsigned),
             Kind::Uint64 => u64::try_from(value).ok(),
@@ -134,7 +140,7 @@ impl Value<'_> {
             _ => None,
         });
         let encoded = encoded.ok_or_else(|| self.refusal())?;
-        self.varint(encoded);
+        self.append_varint(encoded);
         Ok(())
     }
 
@@ -143,9 +149,9 @@ impl Value<'_> {
         encode_varint(len as u64, self.out);
     }
 
-    fn base64<E: Error>(mut self, text: &str) -> Result<(), E> {
-        // The tool `base64` breaks lines, and Go skips the breaks.
-        // Two searches for one character are much faster than one for either.
+    fn append_base64<E: Error>(mut self, text: &str) -> Result<(), E> {
+        // Line breaks are removed, because the `base64` tool inserts them and etcd ignores them.
+        // Two searches for one character each are much faster than one search for either.
         let has_breaks = text.contains('\r') || text.contains('\n');
         let joined = has_breaks.then(|| text.replace(['\r', '\n'], ""));
         let text = joined.as_deref().unwrap_or(text);
@@ -163,14 +169,14 @@ impl Value<'_> {
 }
 
 /// The value of a number with a fraction or an exponent, if it is exactly an integer.
-fn whole(number: f64) -> Option<i128> {
+fn exact_integer(number: f64) -> Option<i128> {
     (number.fract() == 0.0 && number.abs() < EXACT_MAX).then_some(number as i128)
 }
 
 /// The value of a JSON number in quotes.
-fn quoted(text: &str) -> Option<i128> {
+fn parse_quoted_integer(text: &str) -> Option<i128> {
     let number: serde_json::Number = text.parse().ok()?;
-    number.as_i128().or_else(|| whole(number.as_f64()?))
+    number.as_i128().or_else(|| exact_integer(number.as_f64()?))
 }
 
 impl<'de> DeserializeSeed<'de> for Value<'_> {
@@ -202,47 +208,49 @@ impl<'de> Visitor<'de> for Value<'_> {
         f.write_str(expected)
     }
 
+    /// `null` leaves a field unset, but is not allowed in a list.
     fn visit_unit<E: Error>(self) -> Result<(), E> {
         if self.is_element { Err(self.refusal()) } else { Ok(()) }
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
         let Some(Kind::Bool) = self.kind() else { return Err(self.refusal()) };
-        self.varint(value.into());
+        self.append_varint(value.into());
         Ok(())
     }
 
     fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
-        self.integer(Some(value.into()))
+        self.append_integer(Some(value.into()))
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
-        self.integer(Some(value.into()))
+        self.append_integer(Some(value.into()))
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
-        self.integer(whole(value))
+        self.append_integer(exact_integer(value))
     }
 
     fn visit_str<E: Error>(mut self, text: &str) -> Result<(), E> {
         match self.kind() {
-            Some(Kind::Bytes) => self.base64(text),
+            Some(Kind::Bytes) => self.append_base64(text),
             Some(Kind::String) => {
                 self.begin_bytes(text.len());
                 self.out.extend_from_slice(text.as_bytes());
                 Ok(())
             }
             Some(Kind::Enum(names)) => {
-                // etcd drops an unknown name from a list, so there none means 0.
+                // In a list, only exact names are accepted. etcd drops an unknown name from a list
+                // instead of treating it as 0.
                 let means_zero = |name: &str| {
                     !self.is_element && (text.is_empty() || name.eq_ignore_ascii_case(text))
                 };
                 let mut names = names.iter();
                 let found =
                     names.find(|(name, number)| name == text || (*number == 0 && means_zero(name)));
-                self.integer(found.map(|(_, number)| (*number).into()))
+                self.append_integer(found.map(|(_, number)| (*number).into()))
             }
-            _ => self.integer(quoted(text)),
+            _ => self.append_integer(parse_quoted_integer(text)),
         }
     }
 
@@ -257,7 +265,8 @@ impl<'de> Visitor<'de> for Value<'_> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, map: A) -> Result<(), A::Error> {
         let Some(Kind::Message(schema)) = self.kind() else { return Err(self.refusal()) };
-        // The length is known only afterwards. Most take one byte, and then nothing is moved.
+        // The length is known only afterwards, so a placeholder of one byte is written and then
+        // replaced. Most lengths fit into one byte, and then nothing has to be moved.
         self.begin_bytes(0);
         let start = self.out.len();
         Object { schema, out: self.out }.visit_map(map)?;

@@ -1,4 +1,9 @@
-//! What only a control plane node needs: the manifest of the store, and kubeadm's configuration.
+//! The steps that only a kubeadm control plane node needs.
+//!
+//! On such a node, etcd runs as a static Pod. A *move in* replaces etcd's image in the Pod's
+//! manifest with the image of core, which is metastore's server. A *move out* returns to etcd. The
+//! ConfigMap `kubeadm-config` must name the same image, because kubeadm uses it for joins and
+//! upgrades.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +19,7 @@ use crate::host::{Host, files, records};
 use crate::output::say;
 use crate::rules::{Details, Record, Route, Server};
 
-/// The repository and the tag. kubeadm requires the name `etcd` between them.
+/// Splits an image into its repository and its tag. kubeadm requires the name `etcd` between them.
 fn image_parts(image: &str) -> Result<(&str, &str)> {
     match image.rsplit_once("/etcd:") {
         Some(parts) => Ok(parts),
@@ -22,6 +27,7 @@ fn image_parts(image: &str) -> Result<(&str, &str)> {
     }
 }
 
+/// Checks that `image` has the form that kubeadm requires and is not etcd's image, and pulls it.
 pub(super) fn check_image(image: Option<&str>, host: &Host) -> Result<()> {
     let image = image.unwrap_or_default();
     image_parts(image)?;
@@ -32,13 +38,15 @@ pub(super) fn check_image(image: Option<&str>, host: &Host) -> Result<()> {
     pods::pull(image)
 }
 
-/// etcd's manifest with core's image and all members. kubeadm lists only some of them.
+/// Returns etcd's manifest with core's image, and with all members in `--initial-cluster`. The list
+/// that kubeadm writes contains only some of the members.
 pub(super) fn cores_manifest(record: &Record) -> Result<Manifest> {
     let image = record.details.image.as_deref().unwrap_or_default();
     let list = members::listed(&record.targets);
     Manifest::of(ETCD)?.with_image(image)?.with_flag("initial-cluster", &list)
 }
 
+/// Saves a copy of etcd's manifest for an undo. Does nothing if the manifest already runs core.
 pub(super) fn keep_etcds_manifest(host: &Host) -> Result<()> {
     let current = Manifest::of(ETCD)?;
     if host.is_cores(&current) {
@@ -47,6 +55,8 @@ pub(super) fn keep_etcds_manifest(host: &Host) -> Result<()> {
     files::write(Path::new(ETCD_BEFORE), &current.text, 0o600)
 }
 
+/// Restores the saved copy of etcd's manifest if the move in has changed anything: the manifest
+/// runs core, or etcd's directory `member` was renamed to `member.old` (`has_old_member`).
 pub(super) fn put_etcds_manifest_back(host: &Host, has_old_member: bool) -> Result<()> {
     if has_old_member || host.is_cores(&Manifest::of(ETCD)?) {
         let before = Manifest::read(Path::new(ETCD_BEFORE))?;
@@ -55,7 +65,9 @@ pub(super) fn put_etcds_manifest_back(host: &Host, has_old_member: bool) -> Resu
     Ok(())
 }
 
-/// After a move out, kubeadm writes the manifest, because the cluster may have been upgraded.
+/// Has kubeadm write a new manifest for etcd if the Pod is stopped and its manifest still runs
+/// core. The copy from before the move in is not used, because Kubernetes may have been upgraded
+/// since.
 pub(super) fn write_etcds_manifest(host: &Host, record: &Record) -> Result<()> {
     if manifest::active_path(ETCD).exists() || !host.is_cores(&Manifest::of(ETCD)?) {
         return Ok(());
@@ -64,17 +76,20 @@ pub(super) fn write_etcds_manifest(host: &Host, record: &Record) -> Result<()> {
     if let Some(patches) = &record.details.kubeadm_patches {
         command.arg("--patches").arg(patches);
     }
-    with_config(command, &record.details).map(drop)
+    run_with_config(command, &record.details).map(drop)
 }
 
-fn with_config(mut command: Command, details: &Details) -> Result<String> {
+/// Runs a kubeadm command with the saved configuration on its standard input, and returns its
+/// output.
+fn run_with_config(mut command: Command, details: &Details) -> Result<String> {
     let config = details.kubeadm_config.as_deref().unwrap_or_default();
     output_with_input(command.args(["--config", "/dev/stdin"]), config)
 }
 
+/// Asks kubeadm which image of etcd it uses with the saved configuration.
 pub(super) fn etcds_image(details: &Details) -> Result<String> {
     let listed =
-        with_config(programs::command("kubeadm", &["config", "images", "list"])?, details)?;
+        run_with_config(programs::command("kubeadm", &["config", "images", "list"])?, details)?;
     match listed.lines().find(|image| image.contains("/etcd:")) {
         Some(image) => Ok(image.to_owned()),
         None => fail!("kubeadm names no image of etcd; its configuration must have etcd.local"),
@@ -90,7 +105,7 @@ fn parsed(configuration: &str) -> Result<Value> {
     serde_saphyr::from_str(configuration).on("read", "the ConfigMap kubeadm-config")
 }
 
-/// What a configuration chooses for the store's image.
+/// The fields `imageRepository` and `imageTag` of `etcd.local` in a ClusterConfiguration.
 struct ChosenImage {
     repository: Option<String>,
     tag: Option<String>,
@@ -102,6 +117,8 @@ fn chosen_image(configuration: &str) -> Result<ChosenImage> {
     Ok(ChosenImage { repository: field("imageRepository"), tag: field("imageTag") })
 }
 
+/// Returns `configuration` with the given image in `etcd.local`. `None` removes a field, so that
+/// kubeadm uses its default. Nothing is changed in the cluster.
 fn with_image(configuration: &str, repository: Option<&str>, tag: Option<&str>) -> Result<String> {
     let patch = json!({"etcd": {"local": {"imageRepository": repository, "imageTag": tag}}});
     let local = ["patch", "--local", "--filename=-", "--type=merge", "--output=yaml", "--patch"];
@@ -113,12 +130,15 @@ fn with_etcds_image(configuration: &str, details: &Details) -> Result<String> {
     with_image(configuration, repository, details.etcd_image_tag.as_deref())
 }
 
+/// Whether the configuration selects core's image: its tag contains "metastore", or equals the tag
+/// of the image in `details`.
 fn names_core(configuration: &str, details: &Details) -> Result<bool> {
     let tag = chosen_image(configuration)?.tag;
     let is_recorded = |tag: &str| details.image.as_ref().is_some_and(|image| image.ends_with(tag));
     Ok(tag.is_some_and(|tag| tag.contains("metastore") || is_recorded(&format!(":{tag}"))))
 }
 
+/// Copies kubeadm's choice of etcd's image to `details`, unless kubeadm already uses core's image.
 pub(super) fn remember_etcds_image(details: &mut Details) -> Result<()> {
     let configuration = cluster_configuration()?;
     if !names_core(&configuration, details)? {
@@ -129,7 +149,8 @@ pub(super) fn remember_etcds_image(details: &mut Details) -> Result<()> {
     Ok(())
 }
 
-/// Saves kubeadm's configuration while the API serves, and pulls etcd's image.
+/// Prepares a move out. Saves kubeadm's configuration in `record` while the API server is still
+/// available, and pulls etcd's image.
 pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> Result<()> {
     let details = &mut record.details;
     details.image = Some(Manifest::of(ETCD)?.container.image);
@@ -159,6 +180,7 @@ fn running_server(host: &Host) -> Result<Server> {
 
 pub(super) fn start_api_server(host: &Host) -> Result<()> {
     programs::find("kubectl")?;
+    // Fail before the wait if the manifest cannot be read.
     Manifest::of(API_SERVER)?;
     say("Waiting until every member votes.");
     health::wait_for_all_voters(host, running_server(host)?)?;
@@ -168,8 +190,9 @@ pub(super) fn start_api_server(host: &Host) -> Result<()> {
     Ok(())
 }
 
-/// This node, and the details of its last migration.
-fn stacked_node() -> Result<(Host, Details)> {
+/// Returns this host and the details of its last migration. Fails unless the store runs as
+/// kubeadm's static Pod and no migration is in progress between a stop and a start.
+fn require_kubeadm_node() -> Result<(Host, Details)> {
     let record = records::load()?;
     let host = Host::detect(record.as_ref());
     if host.route != Route::Kubeadm {
@@ -181,8 +204,9 @@ fn stacked_node() -> Result<(Host, Details)> {
     Ok((host, record.map(|record| record.details).unwrap_or_default()))
 }
 
+/// Updates the ConfigMap `kubeadm-config` to name the image of the server that runs on this node.
 pub(crate) fn configure() -> Result<()> {
-    let (host, details) = stacked_node()?;
+    let (host, details) = require_kubeadm_node()?;
     let server = running_server(&host)?;
     let old = cluster_configuration()?;
     let new = if server == Server::Metastore {
@@ -207,8 +231,9 @@ pub(crate) fn configure() -> Result<()> {
     Ok(())
 }
 
+/// Restarts core with another image, and then makes sure that the API server runs.
 pub(crate) fn change_image(image: &str) -> Result<()> {
-    let (host, _details) = stacked_node()?;
+    let (host, _details) = require_kubeadm_node()?;
     if !host.local(Server::Metastore)?.has_data {
         fail!("this node does not run core");
     }
@@ -216,7 +241,9 @@ pub(crate) fn change_image(image: &str) -> Result<()> {
     let current = Manifest::of(ETCD)?;
     if current.container.image != image {
         let changed = current.with_image(image)?;
-        // A member that does not serve can be restarted without harm, also with the earlier image.
+        // Stopping a member that serves could cost the quorum, so all voters must be available. A
+        // member that does not serve can always be restarted, for example to return to the earlier
+        // image.
         if health::serves(&host, Server::Metastore) {
             health::require_all_voters(&host, Server::Metastore)?;
         }

@@ -1,4 +1,5 @@
-//! Lists of members: in the format of `--initial-cluster`, in settings, and in a stopped store.
+//! Reads and writes lists of members. A list comes from an `--initial-cluster` value, from a
+//! server's settings, or from the data of a stopped metastore.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +10,7 @@ use crate::failure::{OnPath, Result, fail};
 use crate::host::{Service, programs};
 use crate::rules::Member;
 
+/// Formats the members as a value for `--initial-cluster`.
 pub(super) fn listed(members: &[Member]) -> String {
     let pairs = members.iter().flat_map(|Member { name, peer_urls, .. }| {
         peer_urls.iter().map(move |url| format!("{name}={url}"))
@@ -16,6 +18,7 @@ pub(super) fn listed(members: &[Member]) -> String {
     pairs.collect::<Vec<_>>().join(",")
 }
 
+/// Parses a value of `--initial-cluster`. The members are sorted by name.
 pub(super) fn parse(list: &str) -> Result<Vec<Member>> {
     let mut urls = BTreeMap::<_, Vec<_>>::new();
     for pair in list.split(',') {
@@ -28,9 +31,11 @@ pub(super) fn parse(list: &str) -> Result<Vec<Member>> {
     Ok(urls.into_iter().map(|(name, peer_urls)| Member::new(name, peer_urls, &[])).collect())
 }
 
-/// The first members in the settings. etcd ignores them once it has data, so they may be outdated.
+/// Returns the members in the service's `--initial-cluster`, sorted by name. etcd ignores that
+/// setting once it has data, so the list may be outdated.
 pub(super) fn configured(service: &Service) -> Vec<Member> {
-    // The settings do not name the client ports of the others, which usually are the same.
+    // The settings do not contain the client ports of other members. They usually equal this
+    // member's.
     let own = &service.settings.member;
     let member = |listed: &ListedMember| {
         Member::new(&listed.name, listed.peer_urls.clone(), &own.advertise_client_urls)
@@ -63,13 +68,16 @@ struct StoredMember {
     client_urls: Vec<String>,
 }
 
+/// The members that a data directory lists.
 #[derive(Default)]
 pub(super) struct Stored {
+    /// The member that owns the data directory.
     pub own: Option<Member>,
     pub others: Vec<Member>,
 }
 
-/// A stopped store names its members without a connection, a login or a quorum.
+/// Reads the members from the data directory of a stopped metastore. This requires no connection,
+/// login or quorum.
 pub(super) fn stored(metastore: &Service) -> Result<Stored> {
     let data = &metastore.data;
     let mut inspect = programs::command("metastore-core", &["inspect", "--json", "--key", "none"])?;
@@ -78,6 +86,7 @@ pub(super) fn stored(metastore: &Service) -> Result<Stored> {
     let inspected: Inspected = serde_json::from_str(&printed).on("inspect", data)?;
     let mut stored = Stored::default();
     for StoredMember { id, name, peer_urls, client_urls } in inspected.members {
+        // A member that has never started has no name, so its id is used.
         let member =
             Member::new(if name.is_empty() { &id } else { &name }, peer_urls, &client_urls);
         if id == inspected.member_id {

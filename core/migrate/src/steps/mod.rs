@@ -1,10 +1,12 @@
-//! The commands.
+//! The commands of `metastore-migrate`.
 //!
-//! `run.rs` runs a step: `gather.rs` collects the facts, and `perform.rs` performs the actions. The
-//! largest of them have their own files: `rehearsal.rs`, `settings.rs` (the copy of etcd's
-//! settings), `etcd_data.rs` (the restore of a snapshot), `switch.rs` and `kubeadm.rs`.
-//! `drop_in.rs`, `purge.rs` and `parts.rs` have commands that need no record, and `checks.rs` has
-//! the checks that they share with the rehearsal.
+//! A migration is a series of steps, and each host keeps its progress in a *record*. `run.rs` runs
+//! one step: `gather.rs` collects the facts, and `perform.rs` performs the actions. The larger
+//! actions have their own files: `rehearsal.rs`, `settings.rs` (copies etcd's settings),
+//! `etcd_data.rs` (restores a snapshot for etcd), `switch.rs` and `kubeadm.rs`.
+//!
+//! `drop_in.rs`, `purge.rs` and `parts.rs` contain commands that need no record. `checks.rs`
+//! contains the checks that these commands share with the rehearsal.
 
 mod checks;
 pub(crate) mod drop_in;

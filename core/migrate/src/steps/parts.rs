@@ -1,5 +1,8 @@
-//! The parts of a migration as separate commands, for scripts. They keep no record, and do not
-//! check the order of the steps.
+//! The parts of a migration as separate commands, for scripts. Unlike the regular steps, they do
+//! not record their progress, and do not check that they are run in the right order.
+//!
+//! The *route* says where core, metastore's server, runs: in its own systemd units
+//! (`Route::OwnUnits`), or in `etcd.service` through a drop-in (`Route::EtcdUnit`).
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -20,12 +23,15 @@ use crate::host::{Host, SETTINGS_FILE, Service, programs};
 use crate::output::say;
 use crate::rules::{Details, Member, Route, Seen, Server, quorum};
 
+/// The file in which [`check_restore`] saves the member list, so that [`restore`] can verify that
+/// it is given the same list.
 const CHECKED_MEMBERS: &str = "/var/lib/metastore.members";
 
 fn own_units() -> Host {
     Host::new(Route::OwnUnits, None)
 }
 
+/// Prints the data directory of etcd or of metastore.
 pub(crate) fn data_dir(unit: &str) -> Result<()> {
     let server = match unit {
         "etcd" => Server::Etcd,
@@ -41,7 +47,8 @@ fn require_valid(etcd: &Service) -> Result<()> {
     require_no_errors(etcd.validate()?.errors_of_settings(), "the settings of etcd.service")
 }
 
-/// etcd's unit, with valid settings, and with the program that the route requires.
+/// Returns etcd's service. Fails if its settings are invalid, or if it does not run the program
+/// that the route requires.
 fn etcds_unit(host: &Host) -> Result<&Service> {
     let etcd = host.service(Server::Etcd)?;
     let runs_core = etcd.unit.as_ref().is_some_and(|unit| unit.program.ends_with("metastore-core"));
@@ -56,23 +63,27 @@ fn etcds_unit(host: &Host) -> Result<&Service> {
     }
 }
 
-/// The members of the cluster that runs on this host. It is `None` only for a known reason: the
-/// unit is stopped, its member refuses connections, or the configured members have no quorum.
+/// Asks the server that runs on this host for the members of its cluster.
+///
+/// Returns `None` if no answer can be expected: the unit is stopped, its member refuses
+/// connections, or too few of the configured members run to form a quorum. Any other failure is an
+/// error.
 fn actual_members(host: &Host) -> Result<Option<Vec<Member>>> {
     let Some(server) = host.running_server()? else { return Ok(None) };
     let service = host.service(server)?;
-    let is_excused = || {
+    let is_failure_expected = || {
         let all = members::configured(service);
         let others = members::without(&all, &service.settings.member.name);
-        let is_possible =
+        let may_be_running =
             |seen: &Seen| *seen == Seen::Runs(server) || matches!(seen, Seen::Unknown(_));
         let looked_at = look_at_members(&others, &host.services());
-        let possible = looked_at.iter().filter(|other| is_possible(&other.seen)).count();
-        possible + 1 < quorum(all.len()) || !health::serves(host, server)
+        let others_up = looked_at.iter().filter(|other| may_be_running(&other.seen)).count();
+        let lacks_quorum = others_up + 1 < quorum(all.len());
+        lacks_quorum || !health::serves(host, server)
     };
     match Client::connect(service).and_then(|client| client.members()) {
         Ok(view) => Ok(Some(view.members)),
-        Err(_failure) if is_excused() => Ok(None),
+        Err(_failure) if is_failure_expected() => Ok(None),
         Err(failure) => fail!(
             "cannot list the members: {}.\nTo continue without this check, first stop {server} on \
              all of its members, including this one",
@@ -81,7 +92,8 @@ fn actual_members(host: &Host) -> Result<Option<Vec<Member>>> {
     }
 }
 
-/// A list that omits members would create a second cluster.
+/// Fails unless both lists have the same length, because a list that omits members would create a
+/// second cluster. `place` says, for the error, where `listed` comes from.
 fn require_as_many(actual: &[Member], listed: &[Member], place: &str) -> Result<()> {
     if actual.len() != listed.len() {
         let all = members::listed(actual);
@@ -94,7 +106,8 @@ fn require_as_many(actual: &[Member], listed: &[Member], place: &str) -> Result<
     Ok(())
 }
 
-/// Core would also wait for a listed member that has been replaced.
+/// Fails unless the service's settings list the members that the cluster has now. An equal number
+/// is not enough: if a listed member has been replaced, core would wait for it.
 fn require_current_list(host: &Host, service: &Service, place: &str) -> Result<()> {
     let Some(actual) = actual_members(host)? else { return Ok(()) };
     let listed = members::configured(service);
@@ -111,11 +124,14 @@ fn require_current_list(host: &Host, service: &Service, place: &str) -> Result<(
     Ok(())
 }
 
+/// Checks that etcd's settings and data can be converted. With `alone`, etcd must also be the only
+/// member of its cluster.
 pub(crate) fn check_etcd(route: Route, alone: bool) -> Result<()> {
     let host = Host::new(route, None);
     let etcd = etcds_unit(&host)?;
     etcd_data::require_convertible(etcd, systemd::property(ETCD, "MainPID")? != "0")?;
-    // A script would stop etcd, and then call `restore` without that directory.
+    // A separate `--wal-dir` is refused, because a script would stop etcd and then run the
+    // conversion without that directory.
     if let Some(log) = etcd.wal_dir() {
         fail!(
             "etcd's log is in {}; use `metastore-migrate move-in prepare`, or `undo start`",
@@ -137,11 +153,13 @@ pub(crate) fn check_etcd(route: Route, alone: bool) -> Result<()> {
     Ok(())
 }
 
+/// Checks that metastore's own units are ready to receive etcd's data.
 pub(crate) fn check_metastore() -> Result<()> {
     let host = own_units();
     let metastore = host.service(Server::Metastore)?;
     let validation = metastore.validate()?;
-    // The next restore replaces what a killed one has left.
+    // Errors in the data of an interrupted restore are ignored, because the next restore replaces
+    // that data.
     let is_interrupted = metastore.data.join(Name::Restoring).exists();
     let mut errors: Vec<_> = validation.errors_of_settings().collect();
     if !is_interrupted {
@@ -167,7 +185,8 @@ pub(crate) fn retire_etcd() -> Result<()> {
     own_units().stop(Server::Etcd)
 }
 
-/// Members that were added since the migration would keep a quorum beside the old etcd.
+/// Fails if the cluster has more members than etcd's settings list. After an undo, the members that
+/// were added since the migration could keep a quorum of their own beside the old etcd.
 pub(crate) fn check_undo() -> Result<()> {
     programs::find("metastore-core")?;
     let host = Host::detect(None);
@@ -182,7 +201,8 @@ pub(crate) fn check_undo() -> Result<()> {
     }
 }
 
-/// Returns the program that restores a snapshot.
+/// Checks that a snapshot can be restored for etcd with the members `all`. Returns the name of the
+/// program that restores it.
 fn plan_restore(host: &Host, all: &[Member]) -> Result<&'static str> {
     let etcd = etcds_unit(host)?;
     let tool = etcd_data::tool(host, &Details::default())?;
@@ -192,6 +212,7 @@ fn plan_restore(host: &Host, all: &[Member]) -> Result<&'static str> {
     Ok(tool)
 }
 
+/// Checks that [`restore`] can succeed with the members in `list`, and saves the list.
 pub(crate) fn check_restore(route: Route, list: &str) -> Result<()> {
     let host = Host::new(route, None);
     let all = members::parse(list)?;
@@ -204,6 +225,8 @@ pub(crate) fn check_restore(route: Route, list: &str) -> Result<()> {
     files::write(Path::new(CHECKED_MEMBERS), &format!("{list}\n"), 0o644)
 }
 
+/// Replaces etcd's data with the snapshot `file`, which was exported from metastore. `list`
+/// contains the members of the new etcd cluster.
 pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
     let host = Host::new(route, None);
     let all = members::parse(list)?;
@@ -216,6 +239,7 @@ pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
     if route == Route::EtcdUnit {
         require_store(metastore)?;
     }
+    // If no list was saved, there is nothing to compare.
     let checked = fs::read_to_string(CHECKED_MEMBERS).unwrap_or_else(|_missing| list.to_owned());
     if checked.trim_end() != list {
         fail!("the list differs from the one that was checked: {}", checked.trim_end());
@@ -234,31 +258,36 @@ pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
 
     let etcd = host.service(Server::Etcd)?;
     etcd_data::restore(tool, file, etcd, &all)?;
-    // Debian starts an empty etcd when its package is installed.
+    // etcd may be running, because Debian starts an empty etcd when its package is installed.
     systemd::systemctl(&["stop", ETCD])?;
-    let left = etcd_data::install(etcd)?.unwrap_or_else(|| etcd.data.join("left.snapshot/old"));
-    // If the file remained, a repeated restore would replace newer data.
-    fs::create_dir_all(&left).on("create", &left)?;
-    programs::run(programs::command("mv", &["--backup=numbered", "-t"])?.arg(&left).arg(file))?;
-    say(&format!("{} is now in {}.", file.display(), left.display()));
+    let aside = etcd_data::install(etcd)?.unwrap_or_else(|| etcd.data.join("left.snapshot/old"));
+    // Move the snapshot next to etcd's previous data. If it stayed in place, a repeated restore
+    // would overwrite newer data.
+    fs::create_dir_all(&aside).on("create", &aside)?;
+    programs::run(programs::command("mv", &["--backup=numbered", "-t"])?.arg(&aside).arg(file))?;
+    say(&format!("{} is now in {}.", file.display(), aside.display()));
     files::remove(Path::new(CHECKED_MEMBERS)).map(drop)
 }
 
+/// Fails if metastore has written its Raft log after `file` was written, because the snapshot may
+/// then lack writes.
 fn require_newer_than_log(file: &Path, metastore: &Service) -> Result<()> {
-    let written = file.metadata().and_then(|about| about.modified()).on("read", file)?;
+    let written = file.metadata().and_then(|metadata| metadata.modified()).on("read", file)?;
     let log = files::tree(&metastore.data.join(Name::Log))?;
-    if log.iter().any(|about| about.is_file() && about.modified().is_ok_and(|time| time > written))
-    {
+    let is_newer = |entry: &fs::Metadata| entry.modified().is_ok_and(|time| time > written);
+    if log.iter().any(|entry| entry.is_file() && is_newer(entry)) {
         let file = file.display();
         fail!("metastore has run on this host since {file} was written; export the leader again");
     }
     Ok(())
 }
 
+/// Moves the contents of a metastore data directory into a new subdirectory `left.*/old`. The entry
+/// `kept`, `lost+found` and earlier `left.*` directories stay in place.
 pub(crate) fn set_aside(directory: &Path, kept: Option<&OsStr>) -> Result<()> {
     let marks = [Name::Identity.as_str(), Name::Restoring.as_str(), OLD_MEMBER];
-    let is_marked = marks.iter().any(|name| directory.join(name).exists());
-    if !is_marked && !files::is_setting_aside(directory) {
+    let contains_store = marks.iter().any(|name| directory.join(name).exists());
+    if !contains_store && !files::is_setting_aside(directory) {
         fail!("{} contains no store of metastore", directory.display());
     }
     let is_chosen = |name: &OsStr| {

@@ -1,4 +1,7 @@
-//! Performs the actions that the rules have decided on.
+//! Performs the actions that `crate::rules` has chosen for a migration step.
+//!
+//! `Direction::In` moves from etcd to metastore, and `Direction::Out` moves back. The *converter*
+//! is the one member whose data is converted or exported.
 
 use std::path::Path;
 
@@ -18,6 +21,7 @@ use crate::rules::{
 pub(super) struct Performer<'p> {
     pub host: &'p Host,
     pub request: &'p Request,
+    /// The progress of this host's migration, or `None` if no migration has been prepared.
     pub record: Option<Record>,
 }
 
@@ -73,7 +77,8 @@ impl Performer<'_> {
         }
         let was_running = self.host.local(server)?.runs;
         if let Err(failure) = self.host.stop(server) {
-            // A full or read-only disk must not keep metastore running.
+            // A permanent stop writes files, which fails on a full or read-only disk. An undo must
+            // stop metastore anyway, so it tries a stop that writes nothing.
             if self.request.step == Step::UndoStop && self.host.stop_metastore_until_next_boot()? {
                 fail!(
                     "metastore is stopped, but may start at the next boot: {}. Correct that, and \
@@ -103,6 +108,8 @@ impl Performer<'_> {
         }
     }
 
+    /// Converts etcd's data into a store for metastore, unless an earlier attempt has created the
+    /// store.
     fn convert(&self) -> Result<()> {
         let etcd = self.host.service(Server::Etcd)?;
         let metastore = self.host.service(Server::Metastore)?;
@@ -130,6 +137,8 @@ impl Performer<'_> {
         metastore.give(&metastore.data)
     }
 
+    /// Writes metastore's data to an etcd snapshot file, and notes the file's checksum in the
+    /// record.
     fn export(&mut self) -> Result<()> {
         let data = &self.host.service(Server::Metastore)?.data;
         say(&format!("Exporting {}.", data.display()));
@@ -144,7 +153,11 @@ impl Performer<'_> {
         Ok(())
     }
 
-    /// etcd derives its cluster id from the checksum, so equal ids prove that the files are equal.
+    /// Restores the exported snapshot for etcd, and verifies that it is the converter's file.
+    ///
+    /// The converter compares the file with the checksum that it has recorded. Every other host
+    /// compares the restored cluster id with the ids of the etcd members that already run. That id
+    /// is derived from the checksum, so equal ids prove that the files are equal.
     fn restore_export(&mut self) -> Result<()> {
         let record = self.record()?;
         let etcd = self.host.service(Server::Etcd)?;
@@ -152,12 +165,12 @@ impl Performer<'_> {
         let file = Path::new(EXPORT_FILE);
         let tool = etcd_data::tool(self.host, &record.details)?;
         let restored = etcd_data::restore(tool, file, etcd, &record.targets)?;
-        let is_right = if converter == record.name {
+        let is_converters_file = if converter == record.name {
             record.details.export_checksum.as_ref() == Some(&restored.checksum)
         } else {
             self.wait_for_cluster_ids(record)?.contains(&restored.cluster_id)
         };
-        if !is_right {
+        if !is_converters_file {
             files::remove_scratch(&etcd.data)?;
             fail!(
                 "{EXPORT_FILE} is not the file that {converter} has exported, or the hosts were \
@@ -172,7 +185,9 @@ impl Performer<'_> {
         Ok(())
     }
 
-    /// systemd restarts an etcd that waits for a quorum, so the others may be briefly unreachable.
+    /// Waits until etcd responds on at least one other member, and returns the cluster ids of those
+    /// that respond. They may be briefly unreachable, because systemd restarts an etcd that waits
+    /// for a quorum.
     fn wait_for_cluster_ids(&self, record: &Record) -> Result<Vec<u64>> {
         let others = members::without(&record.targets, &record.target_name);
         let mut ids = Vec::new();
@@ -187,7 +202,8 @@ impl Performer<'_> {
     }
 }
 
-/// The snapshot will lack the writes that metastore accepts from now on.
+/// Renames the exported snapshot so that it cannot be restored by mistake: it will lack the writes
+/// that metastore accepts from now on.
 fn set_export_aside() -> Result<()> {
     let file = Path::new(EXPORT_FILE);
     if file.exists() {

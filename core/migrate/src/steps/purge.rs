@@ -1,5 +1,6 @@
-//! Checks that a purge of Debian's `etcd-server`, which deletes `/var/lib/etcd`, leaves metastore
-//! its files. It compares devices and inodes, so it also finds links and bind mounts.
+//! Checks that Debian's package `etcd-server` can be purged safely. A purge deletes
+//! `/var/lib/etcd`, so metastore must not use any file there. The check compares devices and
+//! inodes, so it also detects use through links and bind mounts.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -14,7 +15,7 @@ use crate::output::say;
 use crate::rules::{Route, Server};
 
 const PURGED: &str = "/var/lib/etcd";
-/// As in Linux.
+/// The most symbolic links that are followed in a chain. Linux has the same limit.
 const LINKS_MAX: u32 = 40;
 
 pub(crate) fn check() -> Result<()> {
@@ -42,8 +43,10 @@ pub(crate) fn check() -> Result<()> {
     Ok(())
 }
 
+/// Returns the first of the `needed` paths that would break if the directory `purged` were deleted.
 fn first_purged<'p>(purged: &Path, needed: &'p [PathBuf]) -> Result<Option<&'p PathBuf>> {
     let mut doomed = files::tree(purged)?;
+    // `purged` may itself be a link. If it cannot be resolved, the empty path adds nothing.
     doomed.extend(files::tree(&purged.canonicalize().unwrap_or_default())?);
     // A file with another hard link survives.
     doomed.retain(|file| file.is_dir() || file.nlink() == 1);
@@ -51,7 +54,7 @@ fn first_purged<'p>(purged: &Path, needed: &'p [PathBuf]) -> Result<Option<&'p P
     Ok(needed.iter().find(|path| depends_on(path, &doomed, LINKS_MAX)))
 }
 
-/// Whether the way to `path` leads through one of these directories, links or files.
+/// Whether resolving `path` passes through one of the `doomed` directories, links or files.
 fn depends_on(path: &Path, doomed: &BTreeSet<FileId>, links_left: u32) -> bool {
     path.ancestors().any(|part| {
         if part.symlink_metadata().is_ok_and(|file| doomed.contains(&files::id(&file))) {

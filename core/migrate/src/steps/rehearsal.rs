@@ -1,5 +1,9 @@
-//! The first step of a migration. While the old server serves, it looks for all that would stop a
-//! later step, and lists all of it at once.
+//! The rehearsal, which is the first step of a migration. While the old server still serves, it
+//! looks for everything that would make a later step fail, and reports all problems at once.
+//!
+//! A *move in* replaces etcd with metastore, and a *move out* returns to etcd. The *route* says
+//! where metastore's server, core, runs: in its own systemd units, in etcd's unit, or in kubeadm's
+//! static Pod.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,13 +40,17 @@ const ETCD_DEFAULT_QUOTA: i64 = 2 << 30;
 struct Rehearsal<'r> {
     host: &'r Host,
     record: Record,
-    /// `None` if this host's member does not respond. The record then has the configured members.
+    /// A connection to this host's member. If it is `None`, the member has not responded, and the
+    /// checks that need a snapshot are skipped.
     client: Option<Client>,
+    /// Any problem makes the rehearsal fail.
     problems: Vec<Refusal>,
+    /// Remarks for the operator, which do not make the rehearsal fail.
     notes: Vec<String>,
 }
 
-/// Returns the record of a prepared host. `details` are those of the previous migration.
+/// Runs the rehearsal. If it finds no problem, returns a new record of the migration in the stage
+/// `Prepared`. `details` come from the record of the previous migration.
 pub(super) fn rehearse(
     host: &Host,
     direction: Direction,
@@ -68,24 +76,26 @@ pub(super) fn rehearse(
     rehearsal.attempt(|rehearsal| rehearsal.read_cluster(source));
     rehearsal.record.targets = rehearsal.record.sources.clone();
     rehearsal.attempt(|rehearsal| match direction {
-        Direction::In => rehearsal.move_in(source, request),
-        Direction::Out => rehearsal.move_out(request),
+        Direction::In => rehearsal.rehearse_move_in(source, request),
+        Direction::Out => rehearsal.rehearse_move_out(request),
     });
     rehearsal.finish()
 }
 
 impl Rehearsal<'_> {
-    /// A failure ends only this part of the rehearsal.
+    /// Runs one part of the rehearsal. If the part fails, its error is added to the problems, and
+    /// the rehearsal continues.
     fn attempt(&mut self, part: impl FnOnce(&mut Self) -> Result<()>) {
         if let Err(problem) = part(self) {
             self.problems.push(problem);
         }
     }
 
-    fn problem(&mut self, text: impl ToString) {
+    fn add_problem(&mut self, text: impl ToString) {
         self.problems.push(Refusal::new(text.to_string()));
     }
 
+    /// Prints each distinct note. Returns the record, or one error that lists all problems.
     fn finish(self) -> Result<Record> {
         let mut known = std::collections::BTreeSet::new();
         for note in self.notes.iter().filter(|note| known.insert(*note)) {
@@ -106,6 +116,8 @@ impl Rehearsal<'_> {
         Err(all)
     }
 
+    /// Reads the current members into the record, and checks the health of the cluster. A stopped
+    /// metastore is not asked: its members are read from its data directory.
     fn read_cluster(&mut self, source: &Service) -> Result<()> {
         if self.record.direction == Direction::Out && !self.host.local(Server::Metastore)?.runs {
             let stored = members::stored(source)?;
@@ -118,21 +130,23 @@ impl Rehearsal<'_> {
         let name = &self.record.name;
         let others = look_at_members(&members::without(&view.members, name), &self.host.services());
         self.problems.extend(obstacles(self.record.direction, &view, &others));
-        // A start waits until it finds its own member there.
+        // The step that starts the new server waits until it reaches this host's member at its peer
+        // URL, so that URL must be reachable from this host.
         if !others.is_empty()
             && let Some(own) = members::named(&view.members, name)
             && let Seen::Unknown(cause) = look_at_self(own, source)
         {
-            self.problem(format!("this host cannot reach its own peer URL: {cause}"));
+            self.add_problem(format!("this host cannot reach its own peer URL: {cause}"));
         }
         if others.len() + 1 != view.members.len() {
-            self.problem("several members have the same name; give each its own");
+            self.add_problem("several members have the same name; give each its own");
         }
         self.record.sources = view.members;
+        // This linearizable read proves that the cluster has a quorum.
         client.view()?;
         for alarm in client.alarms()? {
             if alarm.contains("CORRUPT") {
-                self.problem(format!("the cluster reports {alarm}; repair it first"));
+                self.add_problem(format!("the cluster reports {alarm}; repair it first"));
             } else {
                 self.notes.push(format!("this alarm is not carried over: {alarm}"));
             }
@@ -141,17 +155,21 @@ impl Rehearsal<'_> {
         Ok(())
     }
 
-    fn move_in(&mut self, etcd: &Service, request: &Request) -> Result<()> {
+    fn rehearse_move_in(&mut self, etcd: &Service, request: &Request) -> Result<()> {
         self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Etcd));
         self.note_what_is_dropped(etcd);
         let old = etcd.data.join(OLD_MEMBER);
         if self.host.route != Route::OwnUnits && old.exists() {
-            self.problem(format!("{} exists; move it away", old.display()));
+            self.add_problem(format!("{} exists; move it away", old.display()));
         }
         if self.host.route != Route::OwnUnits
             && let Ok(Some(foreign)) = foreign_entries(&etcd.data)
         {
-            self.problem(format!("in {}, {}; move it away", etcd.data.display(), foreign.reason));
+            self.add_problem(format!(
+                "in {}, {}; move it away",
+                etcd.data.display(),
+                foreign.reason
+            ));
         }
 
         let configured;
@@ -178,13 +196,15 @@ impl Rehearsal<'_> {
         };
 
         if metastore.settings.member.force_new_cluster > 0 {
-            self.problem(format!("{} has --force-new-cluster; remove it", metastore.label));
+            self.add_problem(format!("{} has --force-new-cluster; remove it", metastore.label));
         }
         self.attempt(|rehearsal| rehearsal.validate(metastore));
         let converted = self.convert_a_snapshot(metastore);
         files::remove_scratch(&metastore.data).and(converted)
     }
 
+    /// Adds a note for each feature, setting or state of etcd that the migration does not carry
+    /// over.
     fn note_what_is_dropped(&mut self, etcd: &Service) {
         if self.client.as_ref().is_some_and(Client::may_have_v2_keys) {
             self.notes.push("etcd has keys of the v2 API, which are not carried over".to_owned());
@@ -206,12 +226,13 @@ impl Rehearsal<'_> {
         );
     }
 
-    /// Core's advice to remove a setting does not apply while etcd may still need it.
+    /// Adds core's warnings about settings to the notes. For a setting of etcd, only the reason is
+    /// shown: core's advice to remove the setting does not apply while etcd may still need it.
     fn note_warnings(&mut self, warnings: &[Finding]) {
         for warning in warnings {
             let name = warning.written_as.as_ref().unwrap_or(&warning.variable);
             if warning.variable == "METASTORE_ENV_FILE" {
-                // It tells a person how to run `validate` as the units would.
+                // Omitted: this warning only explains how to run `validate` by hand.
             } else if warning.variable.starts_with("METASTORE_") {
                 self.notes.push(warning.to_string());
             } else if !name.to_lowercase().replace('_', "-").ends_with("wal-dir") {
@@ -220,21 +241,23 @@ impl Rehearsal<'_> {
         }
     }
 
-    /// Returns the service with the copied settings.
+    /// Copies etcd's settings to metastore's own units, and checks the result. Returns metastore's
+    /// service with the new settings.
     fn configure_own_units(&mut self, etcd: &Service) -> Result<Service> {
         let before = self.host.service(Server::Metastore)?;
         require_no_store(before)?;
         if Path::new(DROP_IN).exists() {
-            self.problem(format!(
+            self.add_problem(format!(
                 "{DROP_IN} makes etcd's unit run core; remove it, or add --in-place"
             ));
         }
-        etcd.errors.iter().for_each(|error| self.problem(error));
+        etcd.errors.iter().for_each(|error| self.add_problem(error));
         if before.data.join(Name::Restoring).exists() {
             set_own_store_aside(before)?;
         }
 
-        // etcd ignores its own values of these once it has data, so they may be outdated.
+        // These values are taken from the running cluster. etcd ignores the corresponding settings
+        // once it has data, so they may be outdated.
         let mut actual = BTreeMap::from([(INITIAL_CLUSTER, members::listed(&self.record.sources))]);
         if let Some(own) = members::named(&self.record.sources, &self.record.name) {
             actual.insert("METASTORE_NAME", own.name.clone());
@@ -250,11 +273,14 @@ impl Rehearsal<'_> {
             self.attempt(|_rehearsal| require_existing_state(&metastore));
         }
         let sidecar = metastore.settings.sidecar.listen;
-        if TcpListener::bind(sidecar).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        let is_in_use =
+            TcpListener::bind(sidecar).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+        // No problem is added if the setting has an error of its own, or the sidecar is running.
+        if is_in_use
             && !metastore.errors.iter().any(|error| error.variable == "METASTORE_SIDECAR_LISTEN")
             && !systemd::is_running(systemd::SIDECAR)?
         {
-            self.problem(format!(
+            self.add_problem(format!(
                 "{sidecar} is in use; change METASTORE_SIDECAR_LISTEN in {SETTINGS_FILE}"
             ));
         }
@@ -276,7 +302,7 @@ impl Rehearsal<'_> {
         let listed = members::configured(etcd);
         let is_alone = actual.len() == 1 && listed.len() == 1;
         if members::listed(&listed) != members::listed(actual) && !is_alone {
-            self.problem(format!(
+            self.add_problem(format!(
                 "etcd's --initial-cluster is outdated, and core uses it; set it to {}",
                 members::listed(actual)
             ));
@@ -285,15 +311,17 @@ impl Rehearsal<'_> {
 
     fn validate(&mut self, metastore: &Service) -> Result<()> {
         let validation = metastore.validate()?;
-        validation.errors_of_settings().for_each(|error| self.problem(error));
+        validation.errors_of_settings().for_each(|error| self.add_problem(error));
         if self.host.route == Route::OwnUnits {
-            validation.errors_of_data().for_each(|error| self.problem(error));
+            validation.errors_of_data().for_each(|error| self.add_problem(error));
         }
         self.note_warnings(&validation.warnings);
         Ok(())
     }
 
-    /// Core converts it as its own user, in its sandbox, and on the volume of its data.
+    /// Converts a snapshot of the running etcd as a trial. Core does this as its own user, in its
+    /// sandbox, and on the volume of its data directory, so that problems with any of these show
+    /// now.
     fn convert_a_snapshot(&mut self, metastore: &Service) -> Result<()> {
         let Some(client) = &self.client else { return Ok(()) };
         let scratch = files::new_scratch(&metastore.data)?;
@@ -309,7 +337,7 @@ impl Rehearsal<'_> {
         Ok(())
     }
 
-    fn move_out(&mut self, request: &Request) -> Result<()> {
+    fn rehearse_move_out(&mut self, request: &Request) -> Result<()> {
         self.attempt(|_rehearsal| require_no_export());
         self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Metastore));
         let etcd = self.host.service(Server::Etcd)?;
@@ -324,7 +352,9 @@ impl Rehearsal<'_> {
         }
         if self.client.is_some() && self.record.targets.len() != self.record.sources.len() {
             let actual = members::listed(&self.record.sources);
-            self.problem(format!("--initial-cluster must name one member for each of {actual}"));
+            self.add_problem(format!(
+                "--initial-cluster must name one member for each of {actual}"
+            ));
         }
         if self.host.route == Route::Kubeadm {
             kubeadm::prepare_for_etcd(&mut self.record, request.patches.as_deref())?;
@@ -338,7 +368,7 @@ impl Rehearsal<'_> {
 
     fn check_etcds_unit(&mut self, etcd: &Service) -> Result<()> {
         let targets = self.record.targets.clone();
-        etcd_data::obstacles(etcd, &targets).into_iter().for_each(|text| self.problem(text));
+        etcd_data::obstacles(etcd, &targets).into_iter().for_each(|text| self.add_problem(text));
         let Some(own) = members::named(&targets, &self.record.target_name) else {
             fail!("if etcd's members have other names than metastore's, add --initial-cluster");
         };
@@ -349,19 +379,23 @@ impl Rehearsal<'_> {
             })
         };
         if let Some(url) = own.peer_urls.iter().find(|url| targets.len() > 1 && !is_listened(url)) {
-            self.problem(format!(
+            self.add_problem(format!(
                 "etcd would not listen at {url}; correct its --listen-peer-urls, or add \
                  --initial-cluster to this command"
             ));
         }
-        // Core reads the same files as the same user. etcd ignores its list once it has data.
+        // Core's validation also applies to etcd, because core reads the same files as the same
+        // user. Errors in `--initial-cluster` are skipped, because etcd ignores it once it has
+        // data.
         let validation = etcd.validate()?;
         let errors =
             validation.errors_of_settings().filter(|error| error.variable != INITIAL_CLUSTER);
-        errors.for_each(|error| self.problem(error));
+        errors.for_each(|error| self.add_problem(error));
         Ok(())
     }
 
+    /// Restores a snapshot of the running metastore with etcd's `tool` as a trial. Also checks that
+    /// the data fits into etcd's quota, and that there is disk space for the export.
     fn restore_a_snapshot(&mut self, tool: &str, etcd: &Service) -> Result<()> {
         let is_listed = members::named(&self.record.targets, &self.record.target_name).is_some();
         if !is_listed {
@@ -379,11 +413,11 @@ impl Rehearsal<'_> {
             quota => quota,
         };
         if u64::try_from(quota).is_ok_and(|quota| bytes > quota) {
-            self.problem(
+            self.add_problem(
                 "etcd would refuse writes; raise its --quota-backend-bytes above that size",
             );
         }
-        // The export may also copy the store there.
+        // The export writes its file to `/var/lib`, and may also copy the store there.
         Ok(check_space(Path::new("/var/lib"), bytes.saturating_mul(2))?)
     }
 }

@@ -1,4 +1,8 @@
-//! Runs one step, and says what comes next.
+//! Runs one step of a migration on this host, or prints the host's status. Both end by telling the
+//! operator which command to run next.
+//!
+//! A step loads the host's *record* of the migration, gathers facts, lets `crate::rules` choose the
+//! actions, and performs them.
 
 use super::gather::{add_facts_for_undo, add_remote_facts, local_facts};
 use super::perform::Performer;
@@ -12,23 +16,26 @@ use crate::rules::{
 };
 
 pub(crate) fn run(request: &Request) -> Result<()> {
+    // `undo stop` must be able to stop metastore in an emergency. It therefore needs neither a
+    // readable record nor facts about other hosts.
     let is_undo_stop = request.step == Step::UndoStop;
     let stored = match records::load() {
         Err(_unreadable) if is_undo_stop => None,
         loaded => loaded?,
     };
-    // A kill may have come between a change of the drop-in and its reload.
-    if stored
+    // An earlier run may have been killed after it changed the drop-in of etcd's unit, but before
+    // it made systemd reload the unit.
+    let may_have_changed_drop_in = stored
         .as_ref()
-        .is_some_and(|record| record.is_in_outage() && record.route == Route::EtcdUnit)
-    {
+        .is_some_and(|record| record.is_in_outage() && record.route == Route::EtcdUnit);
+    if may_have_changed_drop_in {
         systemd::systemctl(&["daemon-reload"])?;
     }
 
     let mut host = Host::detect(stored.as_ref());
     let mut facts = local_facts(&host, stored.clone())?;
     if !is_undo_stop {
-        require_readable(&host, request.step)?;
+        require_readable_settings(&host, request.step)?;
         match request.step {
             Step::UndoStart => add_facts_for_undo(&host, request, &mut facts)?,
             _ => add_remote_facts(&host, request, &mut facts)?,
@@ -61,12 +68,13 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     Ok(())
 }
 
-/// A server whose settings cannot be read would seem to have no data.
-fn require_readable(host: &Host, step: Step) -> Result<()> {
+/// Fails if the settings of a server that `step` needs cannot be read. Such a server would
+/// otherwise appear to have no data.
+fn require_readable_settings(host: &Host, step: Step) -> Result<()> {
     match (host.route, step) {
         // The rehearsal reports this itself, with its other problems.
         (_, Step::Prepare(_)) => Ok(()),
-        // etcd's package may have been removed.
+        // etcd's settings are required only if its unit exists: its package may have been removed.
         (Route::OwnUnits, Step::UndoStart | Step::Cancel) if systemd::is_loaded(systemd::ETCD)? => {
             host.service(Server::Etcd).and(host.service(Server::Metastore)).map(drop)
         }
@@ -80,7 +88,7 @@ fn current_facts() -> Result<Facts> {
     let host = Host::detect(stored.as_ref());
     let mut facts = local_facts(&host, stored)?;
     if let Some(step) = facts.record.as_ref().map(pending_step) {
-        require_readable(&host, step)?;
+        require_readable_settings(&host, step)?;
         add_remote_facts(&host, &step.into(), &mut facts)?;
     }
     Ok(facts)

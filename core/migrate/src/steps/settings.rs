@@ -1,4 +1,5 @@
-//! Adds etcd's settings to the file of metastore's own units.
+//! Copies etcd's settings into the settings file of metastore's own systemd units. If metastore
+//! could not read the certificates and keys that those settings name, it copies these files too.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,17 +13,22 @@ use crate::host::programs::{self, output_of};
 use crate::host::{SETTINGS_FILE, Service, files};
 use crate::output::say;
 
-const COPIES: &str = "/etc/metastore";
-const STATE: &str = "METASTORE_INITIAL_CLUSTER_STATE";
-const TOKEN: &str = "METASTORE_AUTH_TOKEN";
+/// The directory for copies of certificates and keys.
+const COPIES_DIR: &str = "/etc/metastore";
+const CLUSTER_STATE: &str = "METASTORE_INITIAL_CLUSTER_STATE";
+const AUTH_TOKEN: &str = "METASTORE_AUTH_TOKEN";
+/// The settings that are never copied, without their prefix `METASTORE_`.
 const LEFT_OUT: [&str; 5] =
     ["DATA_DIR", "ENV_FILE", "CONFIG_FILE", "ADMIN_SOCKET", "FORCE_NEW_CLUSTER"];
-/// A purge of Debian's package deletes the first, and the units' sandbox hides the others.
+/// Directories whose files metastore cannot rely on. A purge of Debian's etcd package deletes the
+/// first, and the sandbox of metastore's units hides the others.
 const UNAVAILABLE: [&str; 5] = ["/var/lib/etcd", "/home", "/root", "/tmp", "/var/tmp"];
 
+/// The values of settings, by the name of their variable.
 type Values = BTreeMap<&'static str, String>;
 
-/// The settings that do not have metastore's default.
+/// Returns the settings that were given explicitly, or that take etcd's default instead of
+/// metastore's.
 fn chosen(service: &Service) -> Values {
     let is_chosen = |setting: &&Effective| {
         setting.source.is_given() || setting.source == ValueSource::EtcdDefault
@@ -31,23 +37,28 @@ fn chosen(service: &Service) -> Values {
     settings.map(|setting| (setting.variable.name, setting.text().to_owned())).collect()
 }
 
-/// A value that the file already has stays, unless `actual` has one: those describe the cluster.
+/// Appends etcd's settings to metastore's settings file. A value that is already in the file is
+/// kept. The exception is `actual`: these values were read from the running cluster, and override
+/// both etcd's settings and the file.
 pub(super) fn copy(etcd: &Service, metastore: &Service, actual: Values) -> Result<()> {
     let present = chosen(metastore);
     let mut added = chosen(etcd);
-    added.insert(STATE, "existing".to_owned());
-    added.retain(|name, value| {
+    added.insert(CLUSTER_STATE, "existing".to_owned());
+    added.retain(|name, _value| {
         let short = name.trim_start_matches("METASTORE_");
-        if LEFT_OUT.contains(&short) || short.starts_with("DEFAULT_") || actual.contains_key(name) {
-            return false;
-        }
+        let is_left_out = LEFT_OUT.contains(&short) || short.starts_with("DEFAULT_");
+        !is_left_out && !actual.contains_key(name)
+    });
+    // Drop the settings that the file already contains, and report those that differ from etcd's.
+    added.retain(|name, value| {
         let Some(kept) = present.get(name) else { return true };
-        if kept != value && !kept.contains(COPIES) {
+        if kept != value && !kept.contains(COPIES_DIR) {
             say(&format!("{name} remains as it is in {SETTINGS_FILE}, although etcd's differs."));
         }
         false
     });
     added.extend(actual.into_iter().filter(|(name, value)| present.get(name) != Some(value)));
+    // Each value is written on one line, in single quotes.
     if let Some((name, _value)) = added.iter().find(|(_name, value)| value.contains(['\'', '\n'])) {
         fail!("cannot copy {name}; add it to {SETTINGS_FILE}");
     }
@@ -61,7 +72,8 @@ pub(super) fn copy(etcd: &Service, metastore: &Service, actual: Values) -> Resul
     Ok(())
 }
 
-/// Earlier lines for the same variables become comments.
+/// Returns the text `old` with the `added` settings appended. Earlier lines for the same variables
+/// are commented out.
 fn with_values(old: &str, added: &Values) -> String {
     let is_replaced = |line: &str| {
         let line = line.trim_start().trim_start_matches("export ");
@@ -73,9 +85,10 @@ fn with_values(old: &str, added: &Values) -> String {
     kept.chain(["\n# From etcd.service.\n".to_owned()]).chain(new).collect()
 }
 
-/// The name of a copy and the path, for each file that a setting names.
+/// Returns a pair for each file that a setting names: the file name for its copy, and its current
+/// path.
 fn files_of(name: &str, value: &str) -> Vec<(String, String)> {
-    if name == TOKEN {
+    if name == AUTH_TOKEN {
         let options = value.split(',').filter_map(|option| option.split_once('='));
         let keys = options.filter(|(option, _path)| ["pub-key", "priv-key"].contains(option));
         return keys.map(|(option, path)| (format!("jwt-{option}"), path.to_owned())).collect();
@@ -84,6 +97,8 @@ fn files_of(name: &str, value: &str) -> Vec<(String, String)> {
     if name.ends_with("_FILE") { vec![(copy, value.to_owned())] } else { Vec::new() }
 }
 
+/// Whether metastore can use `path` as it is: the path is absolute, is outside etcd's data
+/// directory and [`UNAVAILABLE`], and is readable by the user `metastore`.
 fn stays_readable(etcd: &Service, path: &str) -> bool {
     let Ok(real) = Path::new(path).canonicalize() else { return false };
     let is_unavailable = |path: &Path| {
@@ -95,7 +110,9 @@ fn stays_readable(etcd: &Service, path: &str) -> bool {
         && output_of("runuser", &["-u", "metastore", "--", "test", "-r", path]).is_ok()
 }
 
-/// All files are copied or none, so that a renewal cannot separate a certificate from its key.
+/// If metastore cannot use one of the files that `added` names, copies all of them to
+/// [`COPIES_DIR`], and changes the values to name the copies. If only some were copied, a renewal
+/// of the originals could leave a certificate with a key that does not match.
 fn copy_files(etcd: &Service, added: &mut Values) -> Result<()> {
     let named: Vec<_> = added.iter().flat_map(|(name, value)| files_of(name, value)).collect();
     if let Some((_copy, path)) = named.iter().find(|(_copy, path)| !etcd.absolute(path).is_file()) {
@@ -104,10 +121,10 @@ fn copy_files(etcd: &Service, added: &mut Values) -> Result<()> {
     if named.iter().all(|(_copy, path)| stays_readable(etcd, path)) {
         return Ok(());
     }
-    output_of("install", &["-d", "-m", "750", "-g", "metastore", COPIES])?;
+    output_of("install", &["-d", "-m", "750", "-g", "metastore", COPIES_DIR])?;
     for (name, value) in added {
         for (copy, path) in files_of(name, value) {
-            let target = format!("{COPIES}/{copy}");
+            let target = format!("{COPIES_DIR}/{copy}");
             let options = ["--backup=numbered", "-m", "640", "-g", "metastore"];
             programs::output(
                 programs::command("install", &options)?.arg(etcd.absolute(&path)).arg(&target),
@@ -121,7 +138,7 @@ fn copy_files(etcd: &Service, added: &mut Values) -> Result<()> {
             };
         }
     }
-    files::sync_volume(Path::new(COPIES))
+    files::sync_volume(Path::new(COPIES_DIR))
 }
 
 #[cfg(test)]

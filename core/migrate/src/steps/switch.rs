@@ -1,4 +1,9 @@
-//! Puts the data and the configuration of a stopped server in place of the other's.
+//! Switches a host between etcd and metastore while both are stopped, by putting one server's data
+//! and configuration in place of the other's.
+//!
+//! No store is deleted: it is *set aside*, which means moved into a subdirectory `left.*/old`.
+//! Unless metastore has its own systemd units, both servers use the same data directory, and a
+//! drop-in for `etcd.service` or kubeadm's manifest decides which of them runs.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,6 +17,7 @@ use crate::host::systemd::{DROP_IN, systemctl};
 use crate::host::{Host, Service, manifest, programs};
 use crate::rules::{Record, Route, Server};
 
+/// Makes etcd's unit or static Pod run metastore. With its own units, metastore needs no switch.
 pub(super) fn to_metastore(host: &Host, record: &Record) -> Result<()> {
     if host.route == Route::OwnUnits {
         return Ok(());
@@ -25,6 +31,7 @@ pub(super) fn to_metastore(host: &Host, record: &Record) -> Result<()> {
     write_drop_in(&unit.drop_in(&programs::find("metastore-core")?))
 }
 
+/// Installs the data that was restored for etcd, and takes metastore's store or drop-in out of use.
 pub(super) fn to_etcd(host: &Host) -> Result<()> {
     etcd_data::install(host.service(Server::Etcd)?)?;
     match host.route {
@@ -34,18 +41,23 @@ pub(super) fn to_etcd(host: &Host) -> Result<()> {
     }
 }
 
-/// It stays the same while the store is moved within its volume.
+/// Returns the inode of the store's file `IDENTITY`. It identifies the store even after the store
+/// was moved within its volume.
 pub(super) fn identity_inode(directory: &Path) -> Option<u64> {
     directory.join(Name::Identity).metadata().ok().map(|file| file.ino())
 }
 
-/// etcd's data from before the move in stays aside, because its log may have been replaced.
+/// Reverts [`to_etcd`]: sets etcd's data aside, and puts metastore's store and configuration back.
+///
+/// etcd's data from before the migration to metastore stays aside, because its log may have been
+/// replaced.
 pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
     let details = &record.details;
     let etcd = host.service(Server::Etcd)?;
     let metastore = host.service(Server::Metastore)?;
     files::remove_scratch(&etcd.data)?;
-    // This also completes a switch that was interrupted while it set data aside.
+    // Set aside what belongs to etcd. If an interrupted switch has moved only a part of the data,
+    // the rest is moved too.
     let is_restored = etcd.member_directory().is_dir();
     let is_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
     files::set_aside(&etcd.data, |name| {
@@ -53,6 +65,8 @@ pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
             || (is_restored && name == Name::EtcdMember.as_str())
             || (is_half_moved && is_data(name))
     })?;
+    // If the switch has set metastore's store aside, find it among the `left.*` directories and
+    // move it back. A move that was interrupted is completed first.
     if !has_store(&metastore.data) {
         if files::is_setting_aside(&metastore.data) {
             set_own_store_aside(metastore)?;
@@ -73,6 +87,8 @@ pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
     }
 }
 
+/// Undoes a migration to metastore: sets metastore's store aside, and puts etcd's earlier data and
+/// configuration back.
 pub(super) fn revert(host: &Host) -> Result<()> {
     if host.route == Route::OwnUnits {
         return set_own_store_aside(host.service(Server::Metastore)?);
@@ -89,7 +105,8 @@ pub(super) fn revert(host: &Host) -> Result<()> {
     remove_drop_in()
 }
 
-/// Core refuses a directory with etcd's `member`. Beside `member.old`, it never starts empty.
+/// Renames etcd's directory `member` to `member.old`. metastore refuses a data directory that
+/// contains `member`. If it finds `member.old`, it never starts with an empty store.
 pub(super) fn rename_member(etcd: &Service) -> Result<()> {
     files::remove_scratch(&etcd.data)?;
     let member = etcd.member_directory();
@@ -100,12 +117,14 @@ pub(super) fn rename_member(etcd: &Service) -> Result<()> {
     Ok(())
 }
 
+/// Sets aside the store in metastore's data directory. etcd's directory `member` stays in place.
 pub(super) fn set_own_store_aside(metastore: &Service) -> Result<()> {
     if !metastore.data.exists() {
         return Ok(());
     }
-    let has_etcds = metastore.member_directory().is_dir();
-    let is_own = |name: &_| is_data(name) && !(has_etcds && name == Name::EtcdMember.as_str());
+    let has_etcd_member = metastore.member_directory().is_dir();
+    let is_own =
+        |name: &_| is_data(name) && !(has_etcd_member && name == Name::EtcdMember.as_str());
     files::set_aside(&metastore.data, is_own).map(drop)
 }
 

@@ -1,4 +1,5 @@
-//! Why a request has failed, until its handler turns that into a [`Status`].
+//! The error type of request handling. A handler can match on it, and finally converts it to a gRPC
+//! [`Status`].
 
 use metastore_domain::Rejection;
 use tonic::Status;
@@ -6,7 +7,7 @@ use tonic::Status;
 use super::status::{self, StaticStatus};
 use crate::replica::Unavailable;
 
-/// It is displayed with the text that a client would get.
+/// Why a request has failed. `Display` shows the same text that a client would get.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{}", Status::from(self.clone()).message())]
 pub enum RequestError {
@@ -16,9 +17,9 @@ pub enum RequestError {
     Unavailable(#[from] Unavailable),
     /// Only the leader serves the request.
     NotLeader,
-    /// A change of members could cost the quorum.
+    /// The requested membership change could cost the cluster its quorum.
     Unhealthy,
-    /// No caller tells these apart, except by their code.
+    /// Any other error. Callers distinguish these only by their status code.
     Other(#[from] Status),
 }
 

@@ -84,8 +84,9 @@ fn claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Claim, St
 /// Proposes the hand-over and waits until it is applied. A claim that is rejected as out of order
 /// is not an error: the caller reads the result from the description.
 async fn propose(call: &Call, claim: Claim) -> Result<(), Status> {
-    let audit_line = call.actor().changes(format!("successor {:x}", claim.successor.cluster_id));
-    match audit_line.ended(call.propose(Command::Follow(Follow::HandOver(claim))).await) {
+    let audit_line =
+        call.actor().begin_change(format!("successor {:x}", claim.successor.cluster_id));
+    match audit_line.finish(call.propose(Command::Follow(Follow::HandOver(claim))).await) {
         Ok(_) | Err(RequestError::Rejected(Rejection::OutOfOrder)) => Ok(()),
         Err(other) => Err(other.into()),
     }

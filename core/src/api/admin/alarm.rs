@@ -1,5 +1,9 @@
-//! The RPC `Alarm`. Core guards its disk itself, but sidecars of earlier versions raise and clear
-//! the alarm NOSPACE by thresholds of their own.
+//! The admin RPC `Alarm`, which raises or clears the alarm NOSPACE.
+//!
+//! Core monitors its disk itself, and clears the alarm when there is enough space. Sidecars of
+//! earlier versions, however, raise the alarm by their own, possibly stricter, thresholds. Core
+//! therefore *holds* a disk alarm that was raised through this RPC: it does not clear it for some
+//! time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +19,10 @@ use super::observe;
 use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::replica::MemberStatus;
 
-/// How long core keeps a disk alarm that a sidecar has raised by a stricter threshold than core's
-/// own. A sidecar that still wants the alarm raises it again.
+/// How long core holds a disk alarm. A sidecar that still wants the alarm raises it again.
 const HOLD: Duration = Duration::from_secs(300);
 
-/// The task that ends the hold of the newest call.
+/// Serves the RPC. Contains the timer task that ends the current hold, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Alarms(Mutex<Option<AbortHandle>>);
 
@@ -40,7 +43,7 @@ impl Alarms {
         };
         let status = &worker.context.replica.status;
         if cause == AlarmCause::Disk {
-            self.hold(status, request.raise);
+            self.set_hold(status, request.raise);
         }
         let member = worker.context.identity.member_id;
         let kind = AlarmKind::NoSpace;
@@ -52,7 +55,8 @@ impl Alarms {
         Ok(pb::AlarmResponse { alarms: status.alarms().into_iter().map(observe::alarm).collect() })
     }
 
-    fn hold(&self, status: &Arc<MemberStatus>, is_held: bool) {
+    /// Starts a new hold of [`HOLD`] if `is_held` is true, and otherwise ends the current hold.
+    fn set_hold(&self, status: &Arc<MemberStatus>, is_held: bool) {
         let mut timer = self.0.lock();
         if let Some(earlier) = timer.take() {
             earlier.abort();

@@ -1,4 +1,5 @@
-//! The service `Backups` of the admin API: checkpoints and log entries for the sidecar.
+//! The service `Backups` of the admin API. It gives the sidecar what it uploads as backups: RocksDB
+//! checkpoints, and the entries of the Raft log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +18,16 @@ use crate::api::worker::context::Context;
 use crate::clock;
 use crate::replica::{DatedEntry, Input, LogBatch, LogRead, Phase};
 
-/// The sidecar stores what is applied, also without a quorum, so it cannot wait for an election.
+/// How long `read_log` waits for a ReadIndex. After that, it returns the entries that are applied
+/// locally, because the sidecar must be able to back them up even without a quorum.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub struct BackupsService {
     admin: AdminService,
     checkpoints: Arc<Checkpoints>,
-    /// Allows one read at a time on the consensus thread, even if callers give up while it hangs.
+    /// Allows one read at a time on the consensus thread. The permit is released when the read
+    /// ends, not when its caller gives up, so reads do not pile up while the thread hangs.
     reading: Arc<Semaphore>,
 }
 
@@ -33,24 +36,25 @@ impl BackupsService {
         Self { admin, checkpoints: Arc::default(), reading: Arc::new(Semaphore::new(1)) }
     }
 
+    /// Asks the consensus thread for the log entries that start at `from_index`.
     async fn read(&self, context: &Context, from_index: u64) -> Result<LogBatch, Status> {
-        let permit = Arc::clone(&self.reading).acquire_owned().await.map_err(stopping)?;
+        let permit = Arc::clone(&self.reading).acquire_owned().await.map_err(stopping_error)?;
         let (sender, batch) = oneshot::channel();
         let respond = Box::new(move |read| {
             drop(sender.send(read));
             drop(permit);
         });
         let read = Input::ReadLog(LogRead { from_index, respond });
-        context.replica.inbox.put(read).map_err(stopping)?;
-        batch.await.map_err(stopping)?.map_err(|fault| unreadable(&fault))
+        context.replica.inbox.put(read).map_err(stopping_error)?;
+        batch.await.map_err(stopping_error)?.map_err(|fault| unreadable_error(&fault))
     }
 }
 
-fn stopping<E>(_gone: E) -> Status {
+fn stopping_error<E>(_gone: E) -> Status {
     Status::unavailable("metastore: core is stopping; try again later")
 }
 
-fn unreadable(fault: &Fault) -> Status {
+fn unreadable_error(fault: &Fault) -> Status {
     Status::internal(format!("the log cannot be read: {}", fault.cause()))
 }
 
@@ -88,10 +92,12 @@ impl Backups for BackupsService {
             && matches!(timeout(READ_INDEX_TIMEOUT, worker.linearize()).await, Ok(Ok(())));
         let LogBatch { entries, previous_term, first_index, applied_index, revision } =
             self.read(context, from_index).await?;
-        // The revisions are on the disk, for which the admin thread never waits.
+        // `date` adds a revision and a time to each entry. It reads from the disk, so it must not
+        // run on the admin thread.
         let reader = context.replica.reader.clone();
         let dated = tokio::task::spawn_blocking(move || reader.date(entries));
-        let entries = dated.await.map_err(stopping)?.map_err(|fault| unreadable(&fault))?;
+        let entries =
+            dated.await.map_err(stopping_error)?.map_err(|fault| unreadable_error(&fault))?;
         Ok(Response::new(pb::ReadLogResponse {
             entries: entries.into_iter().map(to_wire).collect(),
             is_gone: from_index < first_index,
@@ -104,6 +110,8 @@ impl Backups for BackupsService {
         }))
     }
 
+    /// Records how much of the log the sidecar has uploaded, and tells the sidecar whether core is
+    /// stopping and waits for the rest.
     async fn keep_log(
         &self,
         request: Request<pb::KeepLogRequest>,

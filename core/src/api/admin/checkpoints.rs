@@ -1,7 +1,9 @@
-//! Holds checkpoints for the sidecar, which uploads their files from the shared volume.
+//! Creates RocksDB checkpoints for backups, and keeps them while the sidecar uploads their files
+//! from the shared volume.
 //!
-//! A checkpoint keeps tables on the disk that the store has replaced. So there are at most two,
-//! and each ends with its stream, after twelve hours, or when the disk fills.
+//! A checkpoint keeps table files on the disk even after the store has replaced them. Therefore at
+//! most two checkpoints exist at a time, and each is removed when the sidecar closes its stream,
+//! after twelve hours, or when the disk fills up.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +26,7 @@ use crate::store::columns::FORMAT;
 use crate::store::read::hash::KvHash;
 use crate::store::snapshot::{Checkpoint, Frozen, Summary, has_unfinished_change};
 
-/// A scheduled backup and one that an operator asks for.
+/// Allows for a scheduled backup and a backup that an operator requests.
 const HELD_MAX: usize = 2;
 const HELD_MS_MAX: i64 = 12 * 3_600_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,6 +35,7 @@ const NICE: i32 = 10;
 
 type Message = Result<pb::HeldCheckpoint, Status>;
 
+/// A checkpoint that is open for reading, with its files and the time at which it was taken.
 struct Taken {
     frozen: Frozen,
     files: Vec<pb::CheckpointFile>,
@@ -54,7 +57,9 @@ impl Default for Checkpoints {
 }
 
 impl Checkpoints {
-    /// Returns the stream of a new checkpoint.
+    /// Starts a thread that takes a checkpoint. The returned stream carries one message that
+    /// describes the checkpoint, and an error if core gives it up. Closing the stream removes the
+    /// checkpoint.
     pub(super) fn hold(
         self: &Arc<Self>,
         context: &Arc<Context>,
@@ -63,7 +68,7 @@ impl Checkpoints {
         if let Some(why) = status.distrust() {
             return Err(Status::failed_precondition(why));
         }
-        // A checkpoint flushes, and a flush that fails ends the member.
+        // Taking a checkpoint flushes the store, and a flush that fails stops the member.
         if status.space.free() == 0 || !status.space.left_for_deletes().is_enough {
             return Err(Status::resource_exhausted(
                 "the disk of this member is full; see docs/operations/space.md, \"Full disk\"",
@@ -94,7 +99,8 @@ impl Checkpoints {
         Ok(messages)
     }
 
-    /// Returns when the checkpoint is removed.
+    /// Takes a checkpoint, sends its description, and keeps it until the sidecar closes the stream.
+    /// The checkpoint has been removed when this function returns.
     fn serve(
         &self,
         context: &Context,
@@ -104,10 +110,13 @@ impl Checkpoints {
         let status = &*context.replica.status;
         let since_ms = clock::monotonic_ms();
         let was_low = status.space.level() == Level::Low;
-        // Waits for a moment. Returns whether the sidecar still wants the checkpoint.
-        let is_still_wanted = || {
+        // Waits for up to `POLL_INTERVAL`, and returns whether the sidecar's stream is still open.
+        // Fails if the checkpoint must be given up.
+        let wait_and_check_stream = || {
             let held_ms = clock::monotonic_ms() - since_ms;
-            if let Some(why) = excess(status, was_low, held_ms).or_else(|| status.distrust()) {
+            if let Some(why) =
+                reason_to_give_up(status, was_low, held_ms).or_else(|| status.distrust())
+            {
                 return Err(Status::aborted(why));
             }
             Ok(runtime.block_on(async { timeout(POLL_INTERVAL, stream.closed()).await }).is_err())
@@ -121,18 +130,20 @@ impl Checkpoints {
         let taken = loop {
             match take(context).map_err(failed)? {
                 Some(taken) => break taken,
-                None if is_still_wanted()? => {}
+                // A large delete is in progress, so try again after the wait.
+                None if wait_and_check_stream()? => {}
                 None => return Ok(()),
             }
         };
         drop(stream.try_send(Ok(self.describe(context, &taken).map_err(failed)?)));
-        while is_still_wanted()? {}
+        while wait_and_check_stream()? {}
         Ok(())
     }
 
     fn describe(&self, context: &Context, taken: &Taken) -> Result<pb::HeldCheckpoint, Fault> {
         let Taken { frozen, files, unix_ms } = taken;
-        // The priority is lowered only now: the flush took locks that the consensus thread needs.
+        // The priority is lowered only now, because the flush for the checkpoint took locks that
+        // the consensus thread needs. A failure leaves the priority unchanged.
         let _same_priority = setpriority_process(None, NICE);
         let mut known = self.hash.lock();
         let Summary { state, keys, users } = Summary::of(frozen.reads(), *known)?;
@@ -157,7 +168,8 @@ impl Checkpoints {
     }
 }
 
-/// `None`: a large delete is being written, and a backup must not have a part of it.
+/// Takes a checkpoint. Returns `None` while a large delete is being written in several parts,
+/// because a backup must not contain only some of them.
 fn take(context: &Context) -> Result<Option<Taken>, Fault> {
     let reader = &context.replica.reader;
     let status = &context.replica.status;
@@ -178,22 +190,27 @@ fn take(context: &Context) -> Result<Option<Taken>, Fault> {
 }
 
 fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
-    // Both lists begin with the tables, in the same order.
+    // `names()` begins with the table files, in the same order as `tables()`. The other files get
+    // the default `end_hash`.
     let mut tables = checkpoint.tables()?.into_iter();
     let file = |name: String| {
         let bytes = checkpoint.path().join(&name).metadata()?.len();
         let end_hash = tables.next().map(|table| table.end_hash).unwrap_or_default();
         Ok(pb::CheckpointFile { name, bytes, end_hash })
     };
-    // RocksDB never reads its file of options, which would be most of an idle store's backup.
+    // The OPTIONS file is left out. RocksDB never reads it, and it would make up most of an idle
+    // store's backup.
     checkpoint.names()?.into_iter().filter(|name| !name.starts_with("OPTIONS-")).map(file).collect()
 }
 
-/// Why a checkpoint has to end. One that began on a low disk stays until the disk is full: such a
-/// member needs backups, too.
-fn excess(status: &MemberStatus, was_low: bool, held_ms: i64) -> Option<&'static str> {
+/// Returns why a checkpoint must be given up now, or `None` if it may stay.
+///
+/// It is given up when disk space becomes low. If space was already low at the start (`was_low`),
+/// it stays until the disk is full, because such a member needs backups too.
+fn reason_to_give_up(status: &MemberStatus, was_low: bool, held_ms: i64) -> Option<&'static str> {
     let is_enough = status.space.left_for_deletes().is_enough;
-    if status.space.level() == Level::Low && !was_low || !is_enough {
+    let has_become_low = status.space.level() == Level::Low && !was_low;
+    if has_become_low || !is_enough {
         return Some("the disk of this member fills, and the backup keeps old files on it");
     }
     (held_ms > HELD_MS_MAX).then_some("the backup has taken more than twelve hours")
@@ -214,11 +231,13 @@ mod tests {
 
     #[test]
     fn a_checkpoint_ends_when_the_disk_fills_or_its_time_is_over() {
-        assert_eq!(excess(&status(Level::Ample, 100 << 20), false, HELD_MS_MAX), None);
-        assert!(excess(&status(Level::Ample, 100 << 20), false, HELD_MS_MAX + 1).is_some());
-        assert!(excess(&status(Level::Low, 100 << 20), false, 0).is_some());
-        assert_eq!(excess(&status(Level::Low, 100 << 20), true, 0), None);
-        assert!(excess(&status(Level::Low, 1 << 20), true, 0).is_some());
+        assert_eq!(reason_to_give_up(&status(Level::Ample, 100 << 20), false, HELD_MS_MAX), None);
+        assert!(
+            reason_to_give_up(&status(Level::Ample, 100 << 20), false, HELD_MS_MAX + 1).is_some()
+        );
+        assert!(reason_to_give_up(&status(Level::Low, 100 << 20), false, 0).is_some());
+        assert_eq!(reason_to_give_up(&status(Level::Low, 100 << 20), true, 0), None);
+        assert!(reason_to_give_up(&status(Level::Low, 1 << 20), true, 0).is_some());
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Compacts history in a core without a sidecar, if METASTORE_AUTO_COMPACTION_RETENTION asks for
-//! it. The rule is the sidecar's: `proto/settings/src/compaction.rs`.
+//! Compacts the history of a core that runs without a sidecar, if
+//! `METASTORE_AUTO_COMPACTION_RETENTION` is set. Normally the sidecar schedules compactions. Both
+//! use the policy in `proto/settings/src/compaction.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,8 @@ const POLL: Duration = Duration::from_millis(500);
 /// The pause after a failure.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Never returns. A run that is due while this member does not lead stays due.
+/// Compacts at the configured interval while this member is the leader, and never returns. A
+/// compaction that becomes due on a follower runs as soon as that member leads.
 pub async fn compact_without_sidecar(worker: Arc<Worker>) {
     let current = || worker.context.settings().sidecar.compaction.clone();
     let first_pause = |it: &CompactionSettings| FIRST_RUN.min(it.check_interval);
@@ -37,9 +39,12 @@ pub async fn compact_without_sidecar(worker: Arc<Worker>) {
             settings.auto_compact && settings.has_retention && !status.sidecar.is_present();
         let leads = status.phase() == Phase::Serving && status.role() == Role::Leader;
         // A standby follows the compactions of its source.
-        let is_asked = is_enabled && !status.is_standby();
+        let is_responsible = is_enabled && !status.is_standby();
+        // If a delete was recently refused for lack of disk space, compact at once, and keep less
+        // history.
         let is_urgent = status.space.has_refused_lately(clock::monotonic_ms());
-        if !(is_asked && leads && (is_urgent || since.elapsed() >= pause)) {
+        let is_due = is_urgent || since.elapsed() >= pause;
+        if !(is_responsible && leads && is_due) {
             continue;
         }
         let urgent = is_urgent.then(|| policy::urgent(&settings));
@@ -52,7 +57,7 @@ pub async fn compact_without_sidecar(worker: Arc<Worker>) {
     }
 }
 
-/// Whether the run has succeeded.
+/// Proposes a compaction if the policy asks for one. Returns `false` if the compaction has failed.
 async fn compact(worker: &Worker, settings: &CompactionSettings) -> bool {
     let status = &worker.context.replica.status;
     let history = history(status);
@@ -63,7 +68,7 @@ async fn compact(worker: &Worker, settings: &CompactionSettings) -> bool {
             tracing::info!(revision, removed, "history was compacted");
             true
         }
-        // A client was faster.
+        // A client has compacted to this revision in the meantime.
         Err(_) if status.compacted() >= revision => true,
         Err(refused) => {
             tracing::warn!(error = refused.to_string(), "compaction failed");

@@ -10,20 +10,23 @@ use crate::api::facts;
 use crate::clock;
 use crate::replica::{DiskCall, MemberStatus, Operation, Phase, ReplayProgress, Role};
 
-/// Identifies this process. Known before the store is open.
+/// Identifies this process. These values are known before the store is open.
 #[derive(Debug, Clone)]
 pub struct Process {
+    /// Reported as `boot_id`. It is 0 until the data directory has been read.
     pub boot: u64,
     pub name: String,
     pub cluster_id: u64,
     pub member_id: u64,
 }
 
+/// Builds the part of the report that is available even before the store is open. `physical_bytes`
+/// is the store's size on the disk, and `waiting_proposals` the length of the proposal queue.
 pub fn observe(
     status: &MemberStatus,
     process: &Process,
-    physical: i64,
-    waiting: usize,
+    physical_bytes: i64,
+    waiting_proposals: usize,
 ) -> pb::ObserveResponse {
     pb::ObserveResponse {
         process: Some(process_of(status, process)),
@@ -32,7 +35,7 @@ pub fn observe(
         disk: Some(pb::Disk {
             logical_bytes: status.logical_bytes(),
             history_bytes: Some(status.kept_history_bytes()),
-            physical_bytes: physical,
+            physical_bytes,
             quota_bytes: status.quota_bytes(),
             writable: status.state().is_writable,
             last_sync_us: status.last_sync_us(),
@@ -43,7 +46,7 @@ pub fn observe(
         }),
         liveness: Some(liveness(status)),
         queues: Some(pb::Queues {
-            proposals_waiting: waiting as u64,
+            proposals_waiting: waiting_proposals as u64,
             proposals_pending: status.pending_proposals.load(Ordering::Relaxed) as u64,
             watchers: status.watchers.load(Ordering::Relaxed) as u64,
             lagging_watchers: status.lagging_watchers.load(Ordering::Relaxed) as u64,
@@ -140,21 +143,22 @@ pub(super) fn history(status: &MemberStatus) -> pb::History {
     }
 }
 
-/// The replicated marks, and one for the newest revision with the time since which it is the
-/// newest. Without it, revisions written shortly after the last mark would have none until the next
-/// write.
+/// Returns the time marks, each of which says which revision was the newest at a given time.
+///
+/// A mark for the newest revision is appended to the replicated marks. Without it, revisions that
+/// were written shortly after the last replicated mark would not be covered until the next write.
 fn marks(status: &MemberStatus) -> Vec<pb::TimeMark> {
-    let (settled_at, settled) = status.settled();
+    let (settled_at, settled_revision) = status.settled();
     let marks = status.marks();
     // There is no mark before the store is open.
-    let (last_mark_at, marked) = marks.last().copied().unwrap_or_default();
-    let is_new = settled_at >= last_mark_at && settled > marked;
-    let newest = is_new.then_some((settled_at, settled));
+    let (last_mark_at, last_mark_revision) = marks.last().copied().unwrap_or_default();
+    let is_new = settled_at >= last_mark_at && settled_revision > last_mark_revision;
+    let newest = is_new.then_some((settled_at, settled_revision));
     let mark = |(unix_ms, revision)| pb::TimeMark { unix_ms, revision };
     marks.iter().copied().chain(newest).map(mark).collect()
 }
 
-/// Long operations under way.
+/// Returns the long operations that are in progress. Only the reclaiming of disk space is reported.
 fn operations(status: &MemberStatus) -> Vec<pb::LongOperation> {
     let Some(since_ms) = status.state().reclaiming_since else { return Vec::new() };
     let age_ms = (clock::monotonic_ms() - since_ms).max(0).cast_unsigned();

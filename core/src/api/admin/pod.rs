@@ -1,9 +1,12 @@
-//! The RPCs about this member's pod. That of the preStop hook makes the member unready, and says
-//! whether a rollout must wait for the quorum (`metastore_domain::cluster::rollout`).
+//! The admin RPCs about this member's Kubernetes pod.
 //!
-//! With the others, the sidecar keeps the members equal to the pods of its StatefulSet. It decides
-//! (`sidecar/src/kubernetes/scaling/policy.rs`); the leader checks each removal as it does an
-//! operator's.
+//! The preStop hook calls `Drain`. It makes the member unready, and says whether the pod must keep
+//! running because the quorum still needs it (`metastore_domain::cluster::rollout`).
+//!
+//! The sidecar calls `Scale` and `RemoveMember` to keep the member list equal to the pods of its
+//! StatefulSet. The sidecar decides which member to remove
+//! (`sidecar/src/kubernetes/scaling/policy.rs`), and the leader checks that removal like one
+//! requested by an operator.
 
 use std::time::Duration;
 
@@ -24,7 +27,8 @@ use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::{Drain, MemberStatus, Phase, Role};
 
-/// `context` is `None` before the store is open.
+/// Serves `Drain`, which the hook repeats until `waits_for` in the response is empty. An empty
+/// response therefore lets the pod stop. `context` is `None` before the store is open.
 pub(super) fn drain(
     status: &MemberStatus,
     context: Option<&Context>,
@@ -57,7 +61,7 @@ pub(super) fn drain(
     });
     let waits_for = waits_for(&decision);
     if drain.decision.as_ref() != Some(&decision) {
-        log(&decision, &waits_for, status.scale.is_waiting());
+        log_decision(&decision, &waits_for, status.scale.is_waiting());
     }
     status.scale.update(|scale| scale.drain = Some(Drain { decision: Some(decision), ..drain }));
     pb::DrainResponse { waits_for }
@@ -72,7 +76,7 @@ fn waits_for(decision: &Decision) -> String {
     }
 }
 
-fn log(decision: &Decision, waits_for: &str, was_waiting: bool) {
+fn log_decision(decision: &Decision, waits_for: &str, was_waiting: bool) {
     match decision {
         Decision::WaitForLeader | Decision::WaitForVoters(_) => tracing::info!(
             "this pod is outdated, and keeps voting until the quorum can spare it; it waits for \
@@ -86,10 +90,12 @@ fn log(decision: &Decision, waits_for: &str, was_waiting: bool) {
     }
 }
 
-/// Followers exchange no packets, and only measure their round trip every 2 s.
+/// A peer counts as connected if it was heard from within this time. Followers exchange no Raft
+/// messages with each other, and only measure their round trip every 2 s.
 const CONTACT_MS: i64 = 5000;
 
-/// `context` is `None` before the store is open.
+/// Serves `Scale`: records what the sidecar knows about the StatefulSet, and returns what core
+/// knows about the members. `context` is `None` before the store is open.
 pub(super) fn exchange(
     status: &MemberStatus,
     context: Option<&Context>,
@@ -101,7 +107,8 @@ pub(super) fn exchange(
             None => Replicas::Unknown(harmless(&request.unknown_because)),
         });
         scale.may_stop = request.may_stop;
-        // A rollback does not end the wait: the pod is deleted all the same.
+        // Once the pod is outdated, it stays so even if the rollout is reverted, because the pod is
+        // deleted in either case.
         scale.is_outdated = scale.is_outdated.max(request.is_outdated);
     });
     let may_leave = status.scale.get().may_leave;
@@ -114,6 +121,7 @@ pub(super) fn exchange(
     }
 }
 
+/// Returns the members whose peer URLs belong to a pod of this StatefulSet.
 fn pods(context: &Context) -> Vec<pb::PodMember> {
     let settings = context.settings();
     let now_ms = clock::monotonic_ms();
@@ -130,7 +138,7 @@ fn pods(context: &Context) -> Vec<pb::PodMember> {
 
 pub(super) async fn remove(worker: &Worker, id: u64) -> Result<pb::RemoveMemberResponse, Status> {
     let request = MembersRequest { kind: Kind::Remove.into(), id, ..MembersRequest::default() };
-    let line = Actor::local("RemoveMember").changes(members::subject(&request));
-    line.ended(members::change(worker, request, None).await)?;
+    let line = Actor::local("RemoveMember").begin_change(members::subject(&request));
+    line.finish(members::change(worker, request, None).await)?;
     Ok(pb::RemoveMemberResponse {})
 }

@@ -1,5 +1,6 @@
-//! What core reports to the sidecar about its clients (the use of each limit, the busiest clients,
-//! and slow calls), and about each member of the cluster, as far as this member knows its state.
+//! Builds the parts of core's report to the sidecar that describe clients and members: the use of
+//! each rate limit, the busiest clients, slow calls, the state of each member as far as this member
+//! knows it, and warnings about the member list.
 
 use metastore_domain::cluster::member::{Member, without_user};
 use metastore_domain::usage::names::{prefixes, shown};
@@ -33,7 +34,8 @@ pub(super) fn add_clients(context: &Context, report: &mut pb::ObserveResponse) {
         context.telemetry.slow.newest().iter().map(|call| slow_call(call)).collect();
 }
 
-/// `depth`: the levels of prefixes that may be named.
+/// Describes one client. The key that it has listed is shortened to a prefix of at most `depth`
+/// levels, which is as much as a caller without a user may see.
 fn client(client: &ClientUse, depth: u32) -> pb::Client {
     let key = client.listed.as_deref().unwrap_or_default();
     pb::Client {
@@ -72,7 +74,7 @@ fn slow_call(call: &CallRecord) -> pb::SlowCall {
 
 const BEHIND: &str = "a snapshot: the leader has removed the log entries that it needs";
 
-/// All members by name, this one too.
+/// Describes all members, including this one, sorted by name.
 pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
     let status = &context.replica.status;
     let now_ms = clock::monotonic_ms();
@@ -86,6 +88,11 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
         let version = || peer.as_ref().map(|peer| peer.version()).unwrap_or_default();
         let contact_at = peer.as_ref().map_or(0, |peer| peer.contact_at());
         let connection_failure = peer.as_deref().and_then(connection_failure);
+        let measurements = if is_own {
+            own_state(context, now_ms)
+        } else {
+            peer.as_deref().map(|peer| peer_state(peer, now_ms)).unwrap_or_default()
+        };
         pb::ClusterMember {
             id: member.id,
             name: member.name.clone(),
@@ -96,11 +103,7 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
             waits_for: waits_for(connection_failure.as_deref(), progress),
             is_disconnected: Some(connection_failure.is_some()),
             connection_failure: connection_failure.unwrap_or_default(),
-            ..if is_own {
-                own_state(context, now_ms)
-            } else {
-                peer.as_deref().map(|peer| peer_state(peer, now_ms)).unwrap_or_default()
-            }
+            ..measurements
         }
     };
     let mut members: Vec<_> = status.members().iter().map(member).collect();
@@ -108,6 +111,7 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
     members
 }
 
+/// Returns this member's measurements. [`members`] fills in the other fields.
 fn own_state(context: &Context, now_ms: i64) -> pb::ClusterMember {
     let status = &context.replica.status;
     pb::ClusterMember {
@@ -120,6 +124,7 @@ fn own_state(context: &Context, now_ms: i64) -> pb::ClusterMember {
     }
 }
 
+/// Returns the measurements of another member. [`members`] fills in the other fields.
 fn peer_state(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
     let is_linked = peer.is_linked();
     let known = peer.facts.lock();
@@ -137,18 +142,19 @@ fn peer_state(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
     }
 }
 
-/// A warning if the member list has this member at none of its own peer URLs, as after a restore on
-/// another host.
+/// Returns a warning if the member list contains none of this member's advertised peer URLs. That
+/// happens, for example, after a restore on another host.
 pub fn wrong_peer_url(context: &Context) -> Option<String> {
     let members = context.replica.status.members();
     let settings = context.settings();
     let listed = members.iter().find(|it| it.id == context.identity.member_id)?;
     let own_urls = &settings.member.advertise_peer_urls;
-    // Until the names have resolved, the settings say whether they are meant to be the same.
-    let is_meant = listed.is_at(settings.member.listed_peer_urls());
+    // Outside Kubernetes, a listed URL is also accepted if it resolves to the same address as an
+    // advertised one. Until the names are resolved, it is accepted if the settings list it too.
+    let is_configured = listed.is_at(settings.member.listed_peer_urls());
     let is_alias = |url: &String| {
         settings.pod.is_none()
-            && own_urls.iter().any(|it| had_same_address(url, it).unwrap_or(is_meant))
+            && own_urls.iter().any(|it| had_same_address(url, it).unwrap_or(is_configured))
     };
     if listed.is_at(own_urls) || listed.peer_urls.iter().any(is_alias) {
         return None;
@@ -162,13 +168,13 @@ pub fn wrong_peer_url(context: &Context) -> Option<String> {
     ))
 }
 
-/// A warning if `METASTORE_LEADER_PRIORITY` has names that no member has.
+/// Returns a warning if `METASTORE_LEADER_PRIORITY` contains names that no member has.
 pub(super) fn unknown_priority_names(context: &Context) -> Option<String> {
     let members = context.replica.status.members();
     let settings = context.settings();
     let is_unknown = |name: &&str| members.iter().all(|member| member.name != *name);
     let unknown: Vec<_> = settings.leader.priority.names().filter(is_unknown).take(5).collect();
-    // A member that has not started may have one of the names.
+    // A member has no name until it has started, so an unknown name may belong to such a member.
     let are_all_named = members.iter().all(|member| member.has_started());
     if !are_all_named || unknown.is_empty() {
         return None;
@@ -184,10 +190,10 @@ fn connection_failure(peer: &Peer) -> Option<String> {
     peer.trouble().map(|why| shortened(&why))
 }
 
-/// What a member waits for; empty: nothing.
+/// Describes what a member is waiting for. Returns an empty string if it waits for nothing.
 fn waits_for(connection_failure: Option<&str>, progress: Option<&Progress>) -> String {
     if let Some(why) = connection_failure {
-        // Released sidecars recognize an unreachable member by these two words.
+        // Released sidecars recognize an unreachable member by the prefix "a connection".
         return format!("a connection: {why}");
     }
     let is_behind = progress.is_some_and(|it| it.is_behind);

@@ -1,6 +1,6 @@
-//! Reports to the sidecar how many requests came lately, how long they took, and which calls have
-//! failed. All of it is the difference of counters that the metrics have anyway, so it costs a
-//! request nothing.
+//! Reports to the sidecar how many requests have arrived recently, how long they took, and which
+//! calls have failed. The figures are differences between samples of existing metrics, so they add
+//! no work to a request.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,9 +15,10 @@ use crate::api::telemetry::rpc_metrics::RpcMetrics;
 
 /// The time between two samples of the counters.
 const SAMPLE_MS: i64 = 5_000;
-/// The request rate covers the last minute. The count of failed calls covers five minutes.
-const REQUESTS_MS: i64 = 60_000;
-const FAILURES_MS: i64 = 300_000;
+/// The request rate covers the last minute.
+const RATE_WINDOW_MS: i64 = 60_000;
+/// The counts of failed calls cover the last five minutes.
+const FAILURES_WINDOW_MS: i64 = 300_000;
 
 const READS: [Request; 2] = [Request::Range, Request::ReadonlyTxn];
 const WRITES: [Request; 3] = [Request::Put, Request::DeleteRange, Request::Txn];
@@ -36,7 +37,7 @@ struct Sample {
     failed: Vec<(&'static str, u64)>,
 }
 
-/// A bucket of a histogram. The last bucket has all requests.
+/// A bucket of a cumulative histogram. The last bucket counts all requests.
 #[derive(Debug)]
 struct Bucket {
     longest_seconds: f64,
@@ -45,11 +46,12 @@ struct Bucket {
 }
 
 impl Requests {
-    /// To be called about once a second.
+    /// Takes a new sample if one is due, and returns the current figures. The sidecar causes a call
+    /// about once a second.
     pub(super) fn report(&self, metrics: &Metrics, now_ms: i64) -> pb::Requests {
         let mut samples = self.0.lock();
         // No sidecar has asked for five minutes, so the samples are stale.
-        if samples.back().is_some_and(|last| now_ms - last.at_ms > FAILURES_MS) {
+        if samples.back().is_some_and(|last| now_ms - last.at_ms > FAILURES_WINDOW_MS) {
             samples.clear();
         }
         if samples.back().is_none_or(|last| now_ms - last.at_ms >= SAMPLE_MS) {
@@ -60,16 +62,16 @@ impl Requests {
                 failed: RpcMetrics::failed(metrics.rpcs),
             });
         }
-        while samples.get(1).is_some_and(|second| now_ms - second.at_ms >= FAILURES_MS) {
+        while samples.get(1).is_some_and(|second| now_ms - second.at_ms >= FAILURES_WINDOW_MS) {
             samples.pop_front();
         }
-        let is_old = |sample: &&Sample| now_ms - sample.at_ms >= REQUESTS_MS;
+        let is_old = |sample: &&Sample| now_ms - sample.at_ms >= RATE_WINDOW_MS;
         let (Some(first), Some(last)) = (samples.front(), samples.back()) else {
             return pb::Requests::default();
         };
         let before = samples.iter().rfind(is_old).unwrap_or(first);
         // Divides by at least a minute: a rate extrapolated from a few seconds would mislead.
-        let span_ms = (last.at_ms - before.at_ms).max(REQUESTS_MS).unsigned_abs();
+        let span_ms = (last.at_ms - before.at_ms).max(RATE_WINDOW_MS).unsigned_abs();
         let failed: u64 = failures(before, last).iter().map(|failure| failure.calls).sum();
         pb::Requests {
             reads: Some(rate(&before.reads, &last.reads, span_ms)),
@@ -80,6 +82,7 @@ impl Requests {
     }
 }
 
+/// Adds up the histograms of the given kinds of requests, bucket by bucket.
 fn buckets(durations: &Durations, requests: &[Request]) -> Vec<Bucket> {
     let mut sums: Vec<Bucket> = Vec::new();
     for histogram in requests.iter().flat_map(|request| durations.of(*request)) {
@@ -111,6 +114,8 @@ fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
         .map(|(bucket, earlier)| Bucket { count: bucket.count - earlier, ..*bucket })
         .collect();
     let all = added.last().map_or(0, |it| it.count);
+    // Returns the bound, in milliseconds, of the first bucket that contains `percent` of the
+    // requests.
     let within = |percent: u64| {
         let bucket = added.iter().find(|it| all > 0 && it.count * 100 >= all * percent)?;
         // The last bucket has no bound.
@@ -124,6 +129,8 @@ fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
     }
 }
 
+/// Counts the calls that failed between two samples, by status code. The most frequent code is
+/// first.
 fn failures(first: &Sample, last: &Sample) -> Vec<pb::Failure> {
     let mut failures = Vec::new();
     for (&(code, calls_now), &(_, calls_then)) in last.failed.iter().zip(&first.failed) {
@@ -182,12 +189,12 @@ mod tests {
         for code in
             [Code::Ok, Code::Cancelled, Code::NotFound, Code::Unavailable, Code::Unavailable]
         {
-            rpc.handled(code, None);
+            rpc.record_end(code, None);
         }
         let both = [("Unavailable".to_owned(), 2), ("NotFound".to_owned(), 1)];
         assert_eq!(failures(SAMPLE_MS), both);
-        assert_eq!(failures(FAILURES_MS), both);
-        assert_eq!(failures(SAMPLE_MS + FAILURES_MS), []);
+        assert_eq!(failures(FAILURES_WINDOW_MS), both);
+        assert_eq!(failures(SAMPLE_MS + FAILURES_WINDOW_MS), []);
         for second in 0..1000 {
             requests.report(&metrics, 1_000_000 + 1000 * second);
         }

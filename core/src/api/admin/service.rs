@@ -1,4 +1,4 @@
-//! The methods of the admin API.
+//! The service `Admin`, which core serves on a Unix socket to its sidecar and to local commands.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,7 +24,8 @@ use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::clock;
 use crate::replica::MemberStatus;
 
-/// Clients choose the names, and the sidecar refuses an observation of more than 256 KiB.
+/// How many of the largest key prefixes `observe` reports. The number is small because clients
+/// choose the prefixes, and the sidecar refuses a response of more than 256 KiB.
 const PREFIXES_OBSERVED: usize = 10;
 const NO_READ_YET: &str = "no linearizable read has completed since the start";
 
@@ -69,8 +70,8 @@ impl AdminService {
     }
 }
 
-/// The identity before the data directory has been read.
-fn unknown(name: &str) -> Process {
+/// Returns the placeholder identity that is reported until the data directory has been read.
+fn unknown_process(name: &str) -> Process {
     Process { boot: 0, name: name.to_owned(), cluster_id: 0, member_id: 0 }
 }
 
@@ -92,12 +93,14 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ObserveRequest>,
     ) -> Result<Response<pb::ObserveResponse>, Status> {
+        // A local command such as `probe` marks its calls, so that it is not mistaken for a
+        // sidecar.
         if !request.metadata().contains_key(FROM_COMMAND) {
             self.status.sidecar.note_call(request.into_inner());
         }
         let now_ms = clock::monotonic_ms();
         self.status.set_admin_call(now_ms);
-        let process = self.process.get().cloned().unwrap_or_else(|| unknown(&self.name));
+        let process = self.process.get().cloned().unwrap_or_else(|| unknown_process(&self.name));
         let context = self.worker.get().map(|worker| &worker.context);
         let physical = context.map_or(0, |context| context.replica.quota.physical_bytes());
         let waiting = context.map_or(0, |context| context.replica.inbox.waiting());
@@ -111,7 +114,7 @@ impl Admin for AdminService {
             report.standby = context.standby_report();
             report.warnings.extend(wrong_peer_url(context));
             report.warnings.extend(reports::unknown_priority_names(context));
-            report.warnings.extend(context.open_peer_port().map(str::to_owned));
+            report.warnings.extend(context.peer_port_warning().map(str::to_owned));
             report.warnings.extend(context.readiness.refusal_warning().map(str::to_owned));
             let data_dir = context.settings().member.absolute_data_dir();
             report.data_dir = data_dir.to_string_lossy().into_owned();
@@ -161,6 +164,8 @@ impl Admin for AdminService {
         Ok(Response::new(pb::MetricsResponse { text }))
     }
 
+    /// Applies the settings that the sidecar sends. Returns the errors or warnings about them, and
+    /// the values in force of all settings that can change at run time.
     async fn configure(
         &self,
         request: Request<pb::ConfigureRequest>,
@@ -220,8 +225,8 @@ impl Admin for AdminService {
             return Err(Status::failed_precondition(text));
         }
         let change = AuthChange::ResetRoot { password: PasswordHash(hash) };
-        let line = Actor::local("SetRootPassword").changes(audit::subject(&change));
-        line.ended(worker.propose(Command::Auth(change), AS_MEMBER).await)?;
+        let line = Actor::local("SetRootPassword").begin_change(audit::subject(&change));
+        line.finish(worker.propose(Command::Auth(change), AS_MEMBER).await)?;
         Ok(Response::new(pb::SetRootPasswordResponse {}))
     }
 

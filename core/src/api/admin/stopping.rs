@@ -1,4 +1,5 @@
-//! Gathers what the rules for a stop need (`metastore_domain::cluster::stopping`).
+//! Reports whether this member can stop without costing the cluster its quorum. This file gathers
+//! the facts about the voters, and `metastore_domain::cluster::stopping` decides.
 
 use std::time::Duration;
 
@@ -11,10 +12,12 @@ use crate::api::transport::peer_facts::ReportedFacts;
 use crate::api::transport::peers::Timed;
 use crate::api::worker::context::Context;
 
-/// A voter that lacks more entries would stall writes while it catches up.
+/// A voter that lags by more entries than this counts as unavailable, because writes would stall
+/// while it catches up.
 const LAG_MAX: u64 = 5000;
 
 pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
+    // Zero means that there is a leader, so the time without a leader is at least 1 ms.
     let leaderless_for = match context.reaches_leader() {
         true => Duration::ZERO,
         false => between(context.measured.leader_seen_ms(), now_ms).max(Duration::from_millis(1)),
@@ -58,33 +61,39 @@ pub(super) fn other_voters(context: &Context, now_ms: i64) -> Vec<Voter> {
     others.map(|member| voter(context, member, now_ms)).collect()
 }
 
+/// Returns the time between two clock readings, or zero if they are in the wrong order.
 pub(super) fn between(earlier_ms: i64, later_ms: i64) -> Duration {
     Duration::from_millis(later_ms.saturating_sub(earlier_ms).max(0).unsigned_abs())
 }
 
+/// Collects what this member knows about another voter.
 fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     // A member that has never started has only an id.
     let name = if member.name.is_empty() { id(member.id) } else { member.name.clone() };
+    // A report is trusted only while it is younger than `FRESH`, so this age marks a voter without
+    // a connection as unknown.
     let mut voter = Voter { id: member.id, name, age: FRESH, ..Voter::default() };
     let Some(peer) = context.peers.get(member.id).filter(|peer| peer.is_linked()) else {
         return voter;
     };
-    let Timed { value: availability, at_ms: said_at } = peer.availability();
+    let Timed { value: availability, at_ms: availability_at_ms } = peer.availability();
     let progress = context.replica.status.progress();
     let lags = progress.iter().any(|it| it.id == member.id && (it.is_behind || it.lag > LAG_MAX));
     voter.availability = if lags { Availability::Unavailable } else { availability };
-    voter.age = between(said_at, now_ms);
+    voter.age = between(availability_at_ms, now_ms);
     voter.has_lower_ordinal = context.settings().pod.as_ref().is_some_and(|pod| {
         pod.ordinal_at(&member.peer_urls).is_some_and(|ordinal| ordinal < pod.ordinal)
     });
+    // Older releases report only this list. A detailed report replaces it below.
     voter.unlinked = peer.unlinked_members();
     let known = peer.facts.lock();
     voter.is_stalled = known.is_stalled(now_ms);
     voter.is_older = !known.will_report;
     if let Some(ReportedFacts { facts, at_ms: reported_ms }) = &known.reported {
-        let ids = |test: fn(&&pb::Link) -> bool| facts.links.iter().filter(test).map(|it| it.to);
-        voter.unlinked = ids(|link| !link.works).collect();
-        voter.sound = ids(|link| link.is_sound).collect();
+        let targets_where =
+            |test: fn(&&pb::Link) -> bool| facts.links.iter().filter(test).map(|it| it.to);
+        voter.unlinked = targets_where(|link| !link.works).collect();
+        voter.sound = targets_where(|link| link.is_sound).collect();
         let own_id = context.identity.member_id;
         let links = facts.links.iter().filter(|link| link.works && link.to != own_id);
         let oldest = Duration::from_millis(links.map(|it| it.response_age_ms).max().unwrap_or(0));
@@ -93,7 +102,7 @@ fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
         let settings = facts.settings.unwrap_or_default();
         voter.election_timeout = Duration::from_millis(settings.election_timeout_ms);
     } else if known.will_report {
-        // Its first report follows the handshake, and its links are not known until then.
+        // The voter sends its first report after the handshake. Its links are unknown until then.
         voter.availability = Availability::Unavailable;
     }
     voter

@@ -1,4 +1,7 @@
-//! The admin service of `metastore-core take-over`.
+//! The admin service behind the command `metastore-core take-over`.
+//!
+//! A *standby* is a live copy of another cluster, its *source*. A take-over makes the standby
+//! writable in place of the source. Attempts are numbered, and their state is replicated.
 
 use metastore_domain::role::{Phase, TakeOver};
 use metastore_messages::admin as pb;
@@ -12,8 +15,9 @@ const NO_STANDBY: &str = "this cluster is not a standby, so it has no source to 
                           a cluster becomes one only if it has METASTORE_FOLLOW at its first start";
 
 impl AdminService {
-    /// The context, once this member knows the newest attempt.
-    async fn current(&self) -> Result<&Context, Status> {
+    /// Waits for a linearizable read, so that this member knows the newest attempt, and returns the
+    /// context.
+    async fn linearized_context(&self) -> Result<&Context, Status> {
         let worker = self.worker()?;
         worker.linearize().await.map_err(|why| {
             Status::unavailable(format!("this member does not reach its cluster's leader ({why})"))
@@ -21,8 +25,8 @@ impl AdminService {
         Ok(&worker.context)
     }
 
-    /// The cluster id of the source.
-    fn source(&self) -> Result<u64, Status> {
+    /// Returns the cluster id of the source. Fails if this cluster is not a standby.
+    fn require_source(&self) -> Result<u64, Status> {
         let standby =
             self.status.standby().ok_or_else(|| Status::failed_precondition(NO_STANDBY))?;
         Ok(standby.source_cluster_id)
@@ -35,25 +39,28 @@ impl pb::take_over_server::TakeOver for AdminService {
         &self,
         request: Request<pb::CheckTakeOverRequest>,
     ) -> Result<Response<pb::TakeOverPlan>, Status> {
-        let context = self.current().await?;
+        let context = self.linearized_context().await?;
         let is_thorough = request.get_ref().is_thorough;
-        self.source()?;
+        self.require_source()?;
         context.take_over.ask(standby::Request::Check { is_thorough }).await.map(Response::new)
     }
 
+    /// Begins a new attempt, unless an attempt is already fencing the source. The request must name
+    /// the source's cluster id.
     async fn begin(
         &self,
         request: Request<pb::BeginTakeOverRequest>,
     ) -> Result<Response<pb::TakeOverState>, Status> {
-        let context = self.current().await?;
-        let source = self.source()?;
+        let context = self.linearized_context().await?;
+        let source = self.require_source()?;
         if request.get_ref().source_cluster_id != source {
             return Err(Status::invalid_argument(format!("the source is the cluster {source:x}")));
         }
         if !self.status.state().take_over_is(Phase::Fencing) {
             let attempt = TakeOver::next_attempt(self.status.state().take_over);
             let asked = context.take_over.ask(standby::Request::Begin { attempt }).await;
-            // Another command may have begun it.
+            // An error is ignored if the attempt has begun anyway, for example through a concurrent
+            // command.
             if self.status.state().take_over.is_none_or(|it| it.attempt < attempt) {
                 asked?;
             }
@@ -65,6 +72,6 @@ impl pb::take_over_server::TakeOver for AdminService {
         &self,
         _request: Request<pb::TakeOverStateRequest>,
     ) -> Result<Response<pb::TakeOverState>, Status> {
-        Ok(Response::new(self.current().await?.take_over.state(&self.status)))
+        Ok(Response::new(self.linearized_context().await?.take_over.state(&self.status)))
     }
 }

@@ -1,4 +1,7 @@
-//! The admin service of `metastore-core undo`.
+//! The admin service behind the command `metastore-core undo`, which restores the keys under a
+//! prefix to their state at an earlier revision. The command reads pages of keys, compares them,
+//! and sends conditional writes. It can also list past deletions, to help the operator find the
+//! revision.
 
 use std::sync::OnceLock;
 
@@ -17,11 +20,14 @@ use crate::api::read_pool::on_pool;
 use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::replica::Unreadable;
 
-/// These proposals take no permits, so they must leave most of the queue to clients.
+/// The most proposals that one call has in flight. They bypass the limit of the proposal queue, so
+/// this number must leave most of the queue to clients.
 const IN_FLIGHT: usize = 250;
 
 #[tonic::async_trait]
 impl pb::undo_server::Undo for AdminService {
+    /// Returns one page of keys at a revision. If the store rejects the read, for example because
+    /// the revision is compacted, the response has `is_unreadable` set.
     async fn read(
         &self,
         request: Request<pb::UndoReadRequest>,
@@ -57,6 +63,8 @@ impl pb::undo_server::Undo for AdminService {
         }))
     }
 
+    /// Applies a batch of conditional writes. A failure is reported inside the response, so that
+    /// the caller also learns which writes were applied.
     async fn write(
         &self,
         request: Request<pb::UndoWriteRequest>,
@@ -70,14 +78,16 @@ impl pb::undo_server::Undo for AdminService {
         let keys = writes.len();
         let subject =
             format!("prefix '{prefix}', revision {to_revision} of {source}, keys: {keys}");
-        let mut line = Actor::local("Undo").changes(subject);
-        let (mut response, result) = write(worker, writes).await;
+        let mut line = Actor::local("Undo").begin_change(subject);
+        let (mut response, result) = propose_writes(worker, writes).await;
         line.add_to_subject(&format!(", written: {}", response.written));
         response.has_no_space = matches!(result, Err(RequestError::Rejected(Rejection::NoSpace)));
-        response.failure = line.ended(result).err().map(|error| error.to_string());
+        response.failure = line.finish(result).err().map(|error| error.to_string());
         Ok(Response::new(response))
     }
 
+    /// Returns the keys that were deleted, or marked for deletion, again after the undo had put
+    /// them.
     async fn check(
         &self,
         request: Request<pb::UndoCheckRequest>,
@@ -159,23 +169,28 @@ fn check_writes(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), 
     }
 }
 
-/// Begins no write after one has failed, and waits for those in flight.
-async fn write(
+/// Proposes the writes in order, up to [`IN_FLIGHT`] at a time. A write whose key has changed since
+/// it was read is reported as a conflict. After the first error, no further write begins, but the
+/// writes in flight are awaited and counted. Returns the counts and that error.
+async fn propose_writes(
     worker: &Worker,
     writes: Vec<pb::UndoWrite>,
 ) -> (pb::UndoWriteResponse, Result<(), RequestError>) {
+    // Only the first error is kept.
     let failure = &OnceLock::new();
-    let fail = |error: RequestError| drop(failure.set(error));
-    // Writes are admitted one at a time, because one may wait here, and must not be overtaken.
+    let note_failure = |error: RequestError| drop(failure.set(error));
+    // Each write first reserves space in the quotas of its prefixes. This is done for one write at
+    // a time, because a reservation may wait, and later writes must not overtake it.
     let admit = |pb::UndoWrite { key, value, mod_revision }| async move {
         let is_put = value.is_some();
         let command = Command::from(Write { key: key.clone(), value, modified: mod_revision });
-        let reservation = worker.reserve_in_prefixes(None, &command).await.map_err(fail).ok()?;
+        let reservation =
+            worker.reserve_in_prefixes(None, &command).await.map_err(note_failure).ok()?;
         Some((key, is_put, command, reservation))
     };
     let propose = |(key, is_put, command, reservation)| async move {
         let options = ProposeOptions { in_prefixes: Some(reservation), ..AS_MEMBER };
-        let executed = worker.propose(command, options).await.map_err(fail).ok()?;
+        let executed = worker.propose(command, options).await.map_err(note_failure).ok()?;
         Some((key, is_put, executed.response, executed.revision))
     };
     let writes = stream::iter(writes).take_while(|_| future::ready(failure.get().is_none()));

@@ -1,4 +1,5 @@
-//! The admin service that returns the usage with all names.
+//! The admin service that reports how much space each key prefix uses. Unlike the public reports,
+//! it includes all prefixes and key names, which is why only the admin socket serves it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,6 +17,9 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 #[tonic::async_trait]
 impl pb::usage_server::Usage for AdminService {
+    /// With a prefix or a limit, runs a separate scan for this call. Otherwise requests a shared
+    /// scan, waits for up to `wait_ms`, and returns the newest complete report. If `wait_ms` is 0,
+    /// no shared scan is requested.
     async fn measure(
         &self,
         request: Request<pb::MeasureRequest>,
@@ -32,6 +36,7 @@ impl pb::usage_server::Usage for AdminService {
         let mut scanned_percent = None;
         if !wait.is_zero() {
             match tokio::time::timeout(wait, usage.measure()).await {
+                // The scan has succeeded.
                 Ok(None) => {}
                 Ok(Some(failure)) => return Err(Status::data_loss(failure)),
                 Err(_elapsed) => {
@@ -43,6 +48,7 @@ impl pb::usage_server::Usage for AdminService {
     }
 }
 
+/// Runs a scan for this caller alone. The scan is cancelled if it takes longer than `wait`.
 async fn measure_alone(
     usage: &Usage,
     query: Query,

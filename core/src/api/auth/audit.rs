@@ -1,7 +1,8 @@
-//! The audit lines of the log: one for each change of users, roles and members, and for refusals.
-//! The member that serves the client writes them, whatever the log level is.
+//! Writes the audit lines of the log: one for each change of users, roles or members, and lines for
+//! refused requests. The member that serves the client writes them, regardless of the log level.
 //!
-//! Names are the text of clients. They are fields, which the log quotes and escapes.
+//! Clients choose the names in these lines. Names are therefore logged as fields, which the log
+//! quotes and escapes.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -14,14 +15,15 @@ use tonic::Status;
 
 use crate::tls::Socket;
 
-/// Equal refusals get one line at once, and one with their number after 10 s.
+/// The interval between summaries. The first of several equal refusals is logged at once, and the
+/// next summary logs how often it was repeated.
 pub const SUMMARY_SECONDS: u64 = 10;
-/// Different refusals that get lines between two summaries. Further ones are only counted.
+/// The most distinct refusals that are logged between two summaries. Further ones are only counted.
 const KINDS_MAX: usize = 256;
 /// The most bytes of a name or a key in a line.
 const TEXT_MAX: usize = 256;
 
-/// Who has made which request.
+/// The user and the address that a request came from, and the name of the request.
 #[derive(Debug, Clone)]
 pub struct Actor {
     user: String,
@@ -40,8 +42,8 @@ impl Actor {
         Self { user: String::new(), address: None, request }
     }
 
-    /// Begins the line of a change.
-    pub fn changes(self, subject: String) -> Change {
+    /// Begins the audit line of a change. Pass the result of the change to [`Change::finish`].
+    pub fn begin_change(self, subject: String) -> Change {
         Change { actor: self, subject, failure: Some("unknown: the call was cancelled".to_owned()) }
     }
 
@@ -58,12 +60,13 @@ impl Actor {
     }
 }
 
-/// The name of a caller in a line; empty if it has none.
+/// Returns the caller's user name for an audit line, or an empty string if it has none.
 pub fn user(caller: Option<&Caller>) -> &str {
     caller.and_then(Caller::as_client).map_or("", |(name, _)| name)
 }
 
-/// Writes its line when it is dropped: a proposal is applied even if its client cancels the call.
+/// The pending audit line of a change. The line is written when this value is dropped, so it also
+/// appears if the client cancels its call, in which case the proposal may still be applied.
 #[derive(Debug)]
 pub struct Change {
     actor: Actor,
@@ -73,12 +76,13 @@ pub struct Change {
 }
 
 impl Change {
-    /// Adds what is known only at the end.
+    /// Appends details that are known only after the change, such as the number of keys written.
     pub fn add_to_subject(&mut self, text: &str) {
         self.subject += text;
     }
 
-    pub fn ended<T, E: Clone + Into<Status>>(mut self, result: Result<T, E>) -> Result<T, E> {
+    /// Writes the line with the outcome of the change, and returns `result` unchanged.
+    pub fn finish<T, E: Clone + Into<Status>>(mut self, result: Result<T, E>) -> Result<T, E> {
         self.failure = result.as_ref().err().map(|error| error.clone().into().message().to_owned());
         result
     }
@@ -102,7 +106,7 @@ impl Drop for Change {
     }
 }
 
-/// What a change is about, without its password.
+/// Describes the users, roles and keys that a change affects. Passwords are left out.
 pub fn subject(change: &AuthChange) -> String {
     let named = |kind: &str, name: &str| format!("{kind} '{}'", shortened(name.as_bytes()));
     let keys = |range: &KeyRange| {
@@ -143,7 +147,7 @@ struct Counts {
     others: u64,
 }
 
-/// Refusals are equal if all of this is equal.
+/// Two refusals count as equal if all of these fields are equal.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Kind {
     user: String,
@@ -154,13 +158,15 @@ struct Kind {
 
 #[derive(Debug)]
 struct Repeated {
-    /// The actor of the first refusal, which has had its line.
+    /// The actor of the first refusal, which has already been logged.
     actor: Actor,
     /// The number of refusals that followed it.
     count: u64,
 }
 
 impl Refusals {
+    /// Logs a refusal if it is the first of its kind since the last summary, and otherwise counts
+    /// it.
     pub fn note(&self, actor: Actor, reason: &'static str) {
         let kind = Kind {
             user: actor.user.clone(),
@@ -176,16 +182,16 @@ impl Refusals {
         } else {
             counts.repeated.insert(kind, Repeated { actor: actor.clone(), count: 0 });
             drop(counts);
-            refused(&actor, reason, 1);
+            log_refusal(&actor, reason, 1);
         }
     }
 
-    /// Logs the refusals that have had no line.
+    /// Logs the refusals that were only counted, and resets the counts.
     pub fn summarize(&self) {
         let Counts { repeated, others } = std::mem::take(&mut *self.0.lock());
         for (kind, Repeated { actor, count }) in &repeated {
             if *count > 0 {
-                refused(actor, kind.reason, *count);
+                log_refusal(actor, kind.reason, *count);
             }
         }
         if others > 0 {
@@ -194,7 +200,7 @@ impl Refusals {
     }
 }
 
-fn refused(actor: &Actor, reason: &str, count: u64) {
+fn log_refusal(actor: &Actor, reason: &str, count: u64) {
     let user = actor.user.as_str();
     let address = actor.address();
     let request = actor.request;

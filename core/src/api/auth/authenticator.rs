@@ -1,4 +1,8 @@
-//! What all workers share to tell who calls.
+//! The state that all worker threads share to verify passwords and tokens.
+//!
+//! Tokens are either JWTs, or *simple tokens*: random text whose hash is replicated. A simple token
+//! expires when it is not used, so once in each *period* this member reports the tokens that it has
+//! seen.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,10 +21,10 @@ use crate::replica::Reader;
 #[derive(Debug)]
 pub struct Authenticator {
     pub passwords: Passwords,
-    /// `None`: tokens are simple.
+    /// `None` if the cluster issues simple tokens instead of JWTs.
     pub jwt: Option<Jwt>,
     pub in_use: InUse,
-    /// Counts the reports of tokens in use. A connection verifies its token once between two.
+    /// The number of the current period. A connection verifies its token once in each period.
     period: AtomicU64,
 }
 
@@ -32,6 +36,7 @@ pub(super) struct Verified {
     pub hash: Option<TokenHash>,
     /// When a JWT expires, in seconds since the epoch.
     pub expires_s: Option<i64>,
+    /// The period in which the token was verified.
     period: u64,
 }
 
@@ -45,11 +50,13 @@ impl Authenticator {
         })
     }
 
-    /// `None`: the token is invalid, or this member has not applied it yet.
+    /// Verifies a token, and notes the use of a simple token. Returns `None` if the token is
+    /// invalid, or if this member has not yet applied the entry that issued it.
     pub(super) fn verify(&self, token: &[u8], reader: &Reader) -> Result<Option<Verified>, Fault> {
         let period = self.period.load(Ordering::Acquire);
         if let Some(jwt) = &self.jwt {
-            // The revision 0 would pass for a certificate, which no new password ends.
+            // A JWT with the auth revision 0 is refused. That revision stands for a client
+            // certificate, so a change of password would not invalidate the token.
             let claims = jwt.verify(token, clock::unix_ms() / 1000).filter(|it| it.revision > 0);
             return Ok(claims.map(|claims| {
                 let caller = Caller::client(&claims.user, claims.revision);
@@ -65,20 +72,21 @@ impl Authenticator {
         Ok(Some(Verified { caller: stored.caller(), hash: Some(hash), expires_s: None, period }))
     }
 
-    /// Whether the token need not be verified again. A new password ends it regardless: that is
-    /// checked with the rights.
+    /// Whether an earlier verification still holds: it is from this period, and the token has not
+    /// expired. A change of password is detected separately, when the caller's rights are checked.
     pub(super) fn is_fresh(&self, verified: &Verified) -> bool {
         verified.period == self.period.load(Ordering::Acquire)
             && verified.expires_s.is_none_or(|at| clock::unix_ms() / 1000 < at)
     }
 
     /// Begins the next period. Returns the simple tokens that were used in the last one.
-    pub fn next_period(&self) -> Vec<TokenHash> {
+    pub fn begin_next_period(&self) -> Vec<TokenHash> {
         self.period.fetch_add(1, Ordering::AcqRel);
         self.in_use.take()
     }
 
-    /// The error as etcd has it: there an outdated simple token does not exist any more.
+    /// Translates an error to the one that etcd returns. etcd deletes outdated simple tokens, so it
+    /// reports them as invalid.
     pub fn explain(&self, error: AuthError) -> AuthError {
         match error {
             AuthError::OldRevision if self.jwt.is_none() => AuthError::InvalidToken,

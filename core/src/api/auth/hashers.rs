@@ -1,8 +1,8 @@
-//! The threads `bcrypt`, and the queue before them.
+//! The threads that compute bcrypt hashes, and the queue of jobs for them.
 //!
-//! Each address has a lane of its own, and new passwords have one more. The lanes take turns, so a
-//! flood fills only its own lane. After a wrong password its lane pauses, so a flood from one
-//! address gets only a part of one thread.
+//! The queue consists of *lanes*: one for the logins from each address, and one for new passwords.
+//! The lanes take turns, so a flood of logins fills only its own lane. After a wrong password, the
+//! lane of that login pauses, so a flood from one address gets only a part of one thread's time.
 
 use std::collections::VecDeque;
 use std::num::NonZero;
@@ -19,10 +19,11 @@ use tracing::warn;
 use super::throttle::Origin;
 use crate::api::limits::TooMany;
 
-/// Beside a busy thread, a hash gets a quarter of the processor. With the lowest priority a login
-/// would take seconds on a busy member.
+/// The nice value of the threads. When competing with a busy thread, a hash gets a quarter of the
+/// processor. With the lowest priority, a login would take seconds on a busy member.
 const NICE: i32 = 5;
 const THREADS_MAX: usize = 4;
+/// The most jobs that may wait in one lane, and in all lanes together.
 const LANE_JOBS_MAX: usize = 128;
 const JOBS_MAX: usize = 1024;
 /// The pause after a wrong password, as a multiple of the time that its hash took.
@@ -62,17 +63,21 @@ struct Queue {
 }
 
 impl Queue {
-    /// Takes the lane out of the order, or makes one.
-    fn remove(&mut self, purpose: HashPurpose) -> Lane {
+    /// Removes the lane for `purpose` from the queue and returns it. Returns an empty lane if there
+    /// is none.
+    fn take_lane(&mut self, purpose: HashPurpose) -> Lane {
         let at = self.lanes.iter().position(|lane| lane.purpose == purpose);
         let known = at.and_then(|at| self.lanes.remove(at));
         known.unwrap_or(Lane { purpose, jobs: VecDeque::new(), paused_until: None })
     }
 
-    /// If the whole queue is full, the longest lane loses its newest job.
+    /// Adds a job to its lane, or refuses it if the lane is full. If the whole queue is full, the
+    /// newest job of the longest lane is dropped to make room, provided that this lane is longer
+    /// than the new job's lane would become.
     fn push(&mut self, purpose: HashPurpose, job: Job) -> Result<(), TooMany> {
         let mut waiting = 0;
         if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.purpose == purpose) {
+            // Jobs whose callers have given up do not count.
             lane.jobs.retain(|job| !job.reply.is_closed());
             waiting = lane.jobs.len();
         }
@@ -93,22 +98,24 @@ impl Queue {
         Ok(())
     }
 
-    /// The next job whose caller still waits.
+    /// Takes the next job from the first lane that is not paused, and moves that lane to the back.
     fn pop(&mut self, now: Instant) -> Option<(HashPurpose, Job)> {
+        // First drop the jobs whose callers have given up, the pauses that are over, and the idle
+        // lanes.
         self.lanes.retain_mut(|lane| {
             lane.jobs.retain(|job| !job.reply.is_closed());
             lane.paused_until = lane.paused_until.filter(|until| *until > now);
             !lane.jobs.is_empty() || lane.paused_until.is_some()
         });
         let purpose = self.lanes.iter().find(|lane| lane.paused_until.is_none())?.purpose;
-        let mut lane = self.remove(purpose);
+        let mut lane = self.take_lane(purpose);
         let job = lane.jobs.pop_front();
         self.lanes.push_back(lane);
         job.map(|job| (purpose, job))
     }
 
     fn pause(&mut self, purpose: HashPurpose, until: Instant) {
-        let lane = self.remove(purpose);
+        let lane = self.take_lane(purpose);
         self.lanes.push_back(Lane { paused_until: Some(until), ..lane });
     }
 }
@@ -123,7 +130,7 @@ impl Shared {
     fn serve(&self) {
         // On Linux this affects only the calling thread. On failure the priority stays as it is.
         let _same_priority = setpriority_process(None, NICE);
-        while let Some((purpose, Job { work, reply })) = self.next() {
+        while let Some((purpose, Job { work, reply })) = self.wait_for_job() {
             let began = Instant::now();
             let hash = work();
             if hash.is_none() {
@@ -134,8 +141,8 @@ impl Shared {
         }
     }
 
-    /// Waits for a job. `None`: the thread must end.
-    fn next(&self) -> Option<(HashPurpose, Job)> {
+    /// Waits for a job. Returns `None` when the queue is closed and the thread must end.
+    fn wait_for_job(&self) -> Option<(HashPurpose, Job)> {
         let mut queue = self.queue.lock();
         while !queue.is_closed {
             if let Some(next) = queue.pop(Instant::now()) {
@@ -164,6 +171,7 @@ impl Hashers {
     ) -> Result<Option<Bytes>, TooMany> {
         let (reply, replied) = oneshot::channel();
         self.submit(purpose, Job { work: Box::new(work), reply })?;
+        // A timeout, and a job that was dropped from a full queue, are both reported as `BUSY`.
         tokio::time::timeout(WAIT_MAX, replied).await.ok().and_then(Result::ok).ok_or(BUSY)
     }
 

@@ -12,7 +12,8 @@ use serde_json::{Map, Value, json};
 
 use super::jwt_keys::{KeyError, Keys};
 
-/// Leaves room for the further claims of tokens that another program signs.
+/// Longer tokens are refused. The limit leaves room for additional claims in tokens that another
+/// program signs.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// What a valid token says.
@@ -53,14 +54,16 @@ impl Jwt {
         self.keys.can_sign()
     }
 
-    /// A new token. `None` if there is only a public key.
+    /// Issues a token for `user` at the given auth revision. Returns `None` if there is only a
+    /// public key.
     pub fn sign(&self, user: &str, revision: u64, now_s: i64) -> Option<String> {
         let header = json!({ "alg": self.method.as_str(), "typ": "JWT" });
         let expires_s = now_s.saturating_add(self.ttl_s);
-        self.signed(&header, &json!({ "exp": expires_s, "revision": revision, "username": user }))
+        let claims = json!({ "exp": expires_s, "revision": revision, "username": user });
+        self.encode_and_sign(&header, &claims)
     }
 
-    fn signed(&self, header: &Value, claims: &Value) -> Option<String> {
+    fn encode_and_sign(&self, header: &Value, claims: &Value) -> Option<String> {
         let [header, claims] = [header, claims].map(|it| URL_SAFE_NO_PAD.encode(it.to_string()));
         let message = format!("{header}.{claims}");
         let signature = URL_SAFE_NO_PAD.encode(self.keys.sign(message.as_bytes())?);
@@ -77,16 +80,17 @@ impl Jwt {
         if !self.keys.verify(message.as_bytes(), &URL_SAFE_NO_PAD.decode(signature).ok()?) {
             return None;
         }
-        let header = object(header)?;
+        let header = decode_object(header)?;
         // `crit` lists extensions that a verifier must understand, and none is understood here.
         if header.get("alg")?.as_str()? != self.method.as_str() || header.contains_key("crit") {
             return None;
         }
-        valid_claims(&object(claims)?, now_s)
+        valid_claims(&decode_object(claims)?, now_s)
     }
 }
 
-fn object(part: &str) -> Option<Map<String, Value>> {
+/// Decodes the header or the claims of a token into a JSON object.
+fn decode_object(part: &str) -> Option<Map<String, Value>> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
@@ -104,10 +108,10 @@ fn valid_claims(claims: &Map<String, Value>, now_s: i64) -> Option<Claims> {
         return None;
     }
     let user = claims.get("username")?.as_str().filter(|it| !it.is_empty())?.to_owned();
-    // Some libraries write every number with a fraction.
+    // Some libraries write every number with a fraction, so a revision such as `7.0` is accepted.
     let revision = claims.get("revision")?;
-    let rounded = revision.as_f64().filter(|it| *it >= 0.0).map(|it| it as u64);
-    Some(Claims { user, revision: revision.as_u64().or(rounded)?, expires_s })
+    let truncated = revision.as_f64().filter(|it| *it >= 0.0).map(|it| it as u64);
+    Some(Claims { user, revision: revision.as_u64().or(truncated)?, expires_s })
 }
 
 #[cfg(test)]

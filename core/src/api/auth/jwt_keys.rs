@@ -17,7 +17,8 @@ use x509_parser::pem::Pem;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// It has no `Debug`, because it has secrets.
+/// A shared secret, or a public key with an optional private key. It does not implement `Debug`, so
+/// that secrets cannot be logged.
 pub(super) enum Keys {
     Hmac(Box<hmac::Key>),
     Pair { public: ParsedPublicKey, private: Option<PrivateKey> },
@@ -29,11 +30,11 @@ pub(super) enum PrivateKey {
     Ed25519(Ed25519KeyPair),
 }
 
-/// How a method with two keys signs.
+/// The signing algorithm of a method that uses a key pair.
 #[derive(Clone, Copy)]
 enum Signing {
     Rsa(&'static dyn RsaEncoding),
-    /// With the name of the curve.
+    /// The string is the name of the curve, for error messages.
     Ecdsa(&'static EcdsaSigningAlgorithm, &'static str),
     Ed25519,
 }
@@ -106,12 +107,13 @@ impl Keys {
                             KeyError::new("there is no public key", "add pub-key=FILE")
                         })?,
                 };
-                Self::Pair { public, private }.checked()
+                Self::Pair { public, private }.check_pair()
             }
         }
     }
 
-    fn checked(self) -> Result<Self, KeyError> {
+    /// Verifies that the private and the public key belong together, by signing a test message.
+    fn check_pair(self) -> Result<Self, KeyError> {
         let message = b"a test of the keys";
         if self.can_sign() && !self.sign(message).is_some_and(|it| self.verify(message, &it)) {
             let reason = "pub-key and priv-key do not belong together";
@@ -140,7 +142,7 @@ impl Keys {
 }
 
 impl PrivateKey {
-    /// Takes PKCS#8, and also PKCS#1 for RSA and SEC1 for ECDSA.
+    /// Parses a private key in PKCS#8 format. PKCS#1 is also accepted for RSA, and SEC1 for ECDSA.
     fn parse(signing: Signing, der: &[u8]) -> Option<Self> {
         match signing {
             Signing::Rsa(padding) => {
@@ -208,7 +210,8 @@ impl KeyFile {
         Ok(Self { name, content })
     }
 
-    /// The PEM blocks. A key may follow others, such as `EC PARAMETERS` or a certificate.
+    /// Returns all PEM blocks of the file. The key may follow other blocks, such as `EC PARAMETERS`
+    /// or a certificate.
     fn blocks(&self) -> impl Iterator<Item = Pem> {
         Pem::iter_from_buffer(&self.content).map_while(Result::ok)
     }
@@ -219,12 +222,12 @@ impl KeyFile {
                 let reason = format!("{} is encrypted", self.name);
                 KeyError::new(reason, "decrypt it, for example with openssl pkey")
             } else {
-                self.lacks("private key", signing)
+                self.missing_key_error("private key", signing)
             }
         })
     }
 
-    /// Takes a SubjectPublicKeyInfo or a certificate, and also PKCS#1 for RSA.
+    /// Finds the public key: a SubjectPublicKeyInfo, a certificate, or for RSA also PKCS#1.
     fn public_key(
         &self,
         signing: Signing,
@@ -235,11 +238,12 @@ impl KeyFile {
             ParsedPublicKey::new(verifying, certified.unwrap_or(pem.contents)).ok()
         };
         let key = self.blocks().find_map(parse);
-        key.filter(|key| !matches!(signing, Signing::Rsa(_)) || has_usable_size(key))
-            .ok_or_else(|| self.lacks("public key or certificate", signing))
+        let is_rsa = matches!(signing, Signing::Rsa(_));
+        key.filter(|key| !is_rsa || has_usable_size(key))
+            .ok_or_else(|| self.missing_key_error("public key or certificate", signing))
     }
 
-    fn lacks(&self, what: &str, signing: Signing) -> KeyError {
+    fn missing_key_error(&self, what: &str, signing: Signing) -> KeyError {
         let name = &self.name;
         let needed = signing.needed_key();
         let reason = format!("{name} has no {what} for this sign-method");
@@ -247,13 +251,15 @@ impl KeyFile {
     }
 }
 
-/// An RSA key of another size is parsed, but then verifies no token.
+/// Whether an RSA key has 2048 to 8192 bits. A key of another size can be parsed, but would verify
+/// no token. `PublicEncryptingKey` is used only because its constructor checks the size.
 fn has_usable_size(rsa: &ParsedPublicKey) -> bool {
     let der: Result<PublicKeyX509Der<'static>, _> = rsa.as_der();
     der.is_ok_and(|der| PublicEncryptingKey::from_der(der.as_ref()).is_ok())
 }
 
-/// A pipe might block, and a device may have no end.
+/// Reads a regular file of at most [`FILE_BYTES_MAX`]. Other kinds of files are refused, because a
+/// pipe might block, and a device may have no end.
 fn read_small(path: &Path) -> io::Result<Vec<u8>> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));

@@ -149,7 +149,7 @@ fn a_header_with_another_algorithm_or_an_extension_is_refused() {
     let claims = json!({ "username": "root", "revision": 1 });
     let critical = json!({ "alg": "HS256", "crit": ["a"] });
     for header in [json!({ "alg": "none" }), json!({ "alg": "HS384" }), json!({}), critical] {
-        let token = jwt.signed(&header, &claims).unwrap();
+        let token = jwt.encode_and_sign(&header, &claims).unwrap();
         let unsigned = format!("{}.", token.rsplit_once('.').unwrap().0);
         assert_eq!(jwt.verify(token.as_bytes(), NOW), None, "{header}");
         assert_eq!(jwt.verify(unsigned.as_bytes(), NOW), None, "{header}");
@@ -180,7 +180,7 @@ fn the_claims_need_a_user_and_a_revision_and_their_times_hold() {
         (json!({ "revision": 1 }), false),
         (json!(["a", 1]), false),
     ] {
-        let token = jwt.signed(&json!({ "alg": "HS256" }), &claims).unwrap();
+        let token = jwt.encode_and_sign(&json!({ "alg": "HS256" }), &claims).unwrap();
         assert_eq!(jwt.verify(token.as_bytes(), NOW).is_some(), is_valid, "{claims}");
     }
 }

@@ -1,8 +1,9 @@
-//! Who calls: passwords, tokens and certificates, and the audit log. What a caller may do is
+//! Authentication by passwords, tokens and certificates, and the audit log. Authorization is
 //! decided in `domain/src/auth`.
 //!
-//! [`Authenticator`] holds what all workers share, and a [`Remote`] what one connection has shown.
-//! `api/worker/call.rs` asks both for each call, and `api/etcd/auth/` has the service Auth.
+//! [`Authenticator`] holds the state that all worker threads share, and a [`Remote`] holds the
+//! credentials that one connection has presented. `api/worker/call.rs` uses both to identify each
+//! call. The gRPC service Auth is in `api/etcd/auth/`.
 
 pub mod audit;
 mod authenticator;

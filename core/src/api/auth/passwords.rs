@@ -1,13 +1,15 @@
-//! Hashes new passwords, and checks those of logins.
+//! Hashes new passwords, and verifies the passwords of logins.
 //!
-//! The logins of one user from one address take turns. In its turn a login waits for the throttle,
-//! and only then is looked up among the recent right logins. If it is not there, it counts as a
-//! failure until its hash proves it right. So neither parallel guesses nor cancelled ones get round
-//! the throttle, and equal right logins cost one hash together.
+//! The logins of one user from one address are handled one at a time. Each first waits for the
+//! throttle, which delays logins after repeated failures. Only then is it looked up in a cache of
+//! recent successful logins. If it is not cached, it counts as a failure until bcrypt proves the
+//! password right. As a result, neither parallel nor cancelled guesses avoid the throttle, and
+//! identical successful logins cost only one hash.
 //!
-//! A wrong password that an address repeats is no new guess. It is refused without being counted,
-//! so a client with an outdated password does not lock out other clients. It still waits for the
-//! throttle, or a guesser could test at full speed which passwords other clients have tried.
+//! If an address repeats a wrong password, that is not a new guess. The login is refused without
+//! being counted, so that a client with an outdated password does not lock out other clients. It
+//! still waits for the throttle, or an attacker could test at full speed which passwords other
+//! clients have tried.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -38,12 +40,13 @@ const WAITING_MAX: usize = 4096;
 /// same applies to wrong ones.
 const REMEMBERED: usize = 8192;
 
-/// An attempt to log in. It has no `Debug`, because it has a password.
+/// An attempt to log in. It does not implement `Debug`, so that the password cannot be logged.
 pub struct Login {
     pub user: String,
     pub address: IpAddr,
     pub password: String,
-    /// What is stored for the user, which may be anything. `None`: there is no such user.
+    /// The user's stored hash, which is not necessarily well-formed. `None` if there is no such
+    /// user.
     pub hash: Option<Bytes>,
 }
 
@@ -68,14 +71,14 @@ fn parsed(bytes: &[u8]) -> Option<(&str, u32)> {
 
 pub struct Passwords {
     cost: u32,
-    /// Random, and never leaves the process.
+    /// The key for the digests of logins. It is random, and never leaves the process.
     key: hmac::Key,
     hashers: Hashers,
     turns: Turns,
     throttle: Mutex<Throttle>,
     right_logins: Arc<Mutex<RecentLogins>>,
-    /// Their digests include the address. Otherwise a quick refusal would tell a guesser that
-    /// another client has tried this password.
+    /// These digests include the client's address. Otherwise a quick refusal would tell an attacker
+    /// that another client has tried this password.
     wrong_logins: Arc<Mutex<RecentLogins>>,
 }
 
@@ -94,7 +97,8 @@ enum LoginStep {
 }
 
 impl Passwords {
-    /// `cost` is that of new hashes. Starts no thread.
+    /// `cost` is the bcrypt cost of new hashes. No thread is started until the first hash is
+    /// needed.
     pub fn new(cost: u32) -> Self {
         Self {
             cost: cost.clamp(COST_MIN, COST_MAX),
@@ -127,19 +131,20 @@ impl Passwords {
         let deadline = Instant::now() + DELAY_MAX;
         let Login { user, address, password, hash } = login;
         let caller = Caller { user: self.digest(&[user.as_bytes()]), address };
-        // bcrypt would ignore the end of a long password, and accept it.
+        // bcrypt ignores the end of an overlong password, and could accept it. Such a login
+        // continues with an empty hash, which matches nothing.
         let (password, hash) = match password.len() {
             0..=PASSWORD_BYTES_MAX => (password, hash.unwrap_or_default()),
             _ => (String::new(), Bytes::new()),
         };
         let digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
-        let attempt = self.attempt(digest, address);
+        let attempt = self.attempt_digest(digest, address);
 
         let place = self.turns.enter(caller)?;
         let _turn = tokio::time::timeout(WAIT_MAX, place.turn.lock()).await.map_err(|_| BUSY)?;
         let origin = loop {
             let now = Instant::now();
-            match self.step(caller, digest, attempt, now) {
+            match self.decide_and_charge(caller, digest, attempt, now) {
                 LoginStep::Wait(delay) if now + delay > deadline => {
                     return Err(TooMany { again_after: delay });
                 }
@@ -153,7 +158,8 @@ impl Passwords {
         let cost = self.cost;
         let right_logins = Arc::clone(&self.right_logins);
         let wrong_logins = Arc::clone(&self.wrong_logins);
-        // The thread remembers the login, so a client that gave up finds it at its next attempt.
+        // The hashing thread caches the result itself, so a client that gives up waiting finds the
+        // result at its next attempt.
         let work = move || {
             if is_match(&password, &hash, cost) {
                 right_logins.lock().insert(digest);
@@ -170,8 +176,19 @@ impl Passwords {
         Ok(is_right)
     }
 
-    /// Charges before the hash: a guesser learns enough from not being accepted at once.
-    fn step(&self, caller: Caller, digest: u128, attempt: u128, now: Instant) -> LoginStep {
+    /// Decides what a login does next. `digest` identifies the user, the stored hash and the
+    /// password, and `attempt` also the address.
+    ///
+    /// A login that needs a hash is counted as a failure now, before the hash is computed. An
+    /// attacker need not wait for the hash: not being accepted at once can already reveal that a
+    /// guess is wrong.
+    fn decide_and_charge(
+        &self,
+        caller: Caller,
+        digest: u128,
+        attempt: u128,
+        now: Instant,
+    ) -> LoginStep {
         let mut throttle = self.throttle.lock();
         let delay = throttle.delay(caller, now);
         if !delay.is_zero() {
@@ -186,12 +203,13 @@ impl Passwords {
         LoginStep::Hash(throttle.charge(caller, now))
     }
 
-    /// The digest of a login at one address.
-    fn attempt(&self, digest: u128, address: IpAddr) -> u128 {
+    /// Combines the digest of a login with the client's address.
+    fn attempt_digest(&self, digest: u128, address: IpAddr) -> u128 {
         self.digest(&[&digest.to_le_bytes(), address.to_string().as_bytes()])
     }
 
-    /// 128 bits of the MAC of the parts. Their lengths keep the parts apart.
+    /// Returns 128 bits of the HMAC of the parts. Each part is preceded by its length, so that
+    /// different lists of parts cannot produce the same input.
     fn digest(&self, parts: &[&[u8]]) -> u128 {
         let mut mac = hmac::Context::with_key(&self.key);
         for part in parts {
@@ -207,7 +225,8 @@ pub fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
     Some(parts.format_for_version(Version::TwoA).into())
 }
 
-/// A refusal takes at least the time of one hash of `cost`, whatever is stored.
+/// Whether `password` matches the `stored` hash. A mismatch takes at least as long as one hash of
+/// `cost`, so that the response time reveals nothing about what is stored.
 fn is_match(password: &str, stored: &[u8], cost: u32) -> bool {
     let spend = |cost| _ = std::hint::black_box(new_hash(password, cost));
     let usable =
@@ -218,14 +237,15 @@ fn is_match(password: &str, stored: &[u8], cost: u32) -> bool {
     };
     let is_right = bcrypt::verify(password, hash).unwrap_or(false);
     if !is_right {
-        // Each cost takes twice the time of the one before, so these add up to what is missing.
+        // Each cost takes twice as long as the previous one. Together with the hash above, these
+        // hashes therefore take as long as one hash of `cost`.
         (stored_cost..cost).for_each(spend);
     }
     is_right
 }
 
-/// The digests of recent logins. The stored hash is a part of each, so a new password makes
-/// the old digest useless.
+/// A cache of the digests of recent logins, in two generations. When `newer` is full, it replaces
+/// `older`. Each digest covers the stored hash, so a change of password invalidates it.
 #[derive(Default)]
 struct RecentLogins {
     newer: HashSet<u128>,
@@ -240,7 +260,7 @@ impl RecentLogins {
         self.newer.insert(digest);
     }
 
-    /// Whether the login is known. Keeps it for longer if so.
+    /// Returns whether the digest is cached, and if so moves it to the newer generation.
     fn touch(&mut self, digest: u128) -> bool {
         if self.older.remove(&digest) {
             self.insert(digest);
@@ -261,7 +281,8 @@ struct InFlight {
     logins: usize,
 }
 
-/// One login's place among those of its caller.
+/// Counts one login among the logins in flight of its caller, until it is dropped. The login may
+/// proceed while it holds the lock `turn`.
 struct Place<'t> {
     turns: &'t Turns,
     caller: Caller,

@@ -106,9 +106,9 @@ async fn a_repeated_wrong_password_counts_once_for_each_address_and_stored_hash(
 
     let elsewhere = Caller { address: IpAddr::from([192, 0, 2, 2]), ..caller(&passwords) };
     let digest = passwords.digest(&[b"root", &hash, b"old"]);
-    let attempt = passwords.attempt(digest, elsewhere.address);
+    let attempt = passwords.attempt_digest(digest, elsewhere.address);
     assert!(matches!(
-        passwords.step(elsewhere, digest, attempt, Instant::now()),
+        passwords.decide_and_charge(elsewhere, digest, attempt, Instant::now()),
         LoginStep::Hash(_)
     ));
 

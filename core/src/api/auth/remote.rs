@@ -1,4 +1,5 @@
-//! The other end of a client connection, and the identity of each of its calls.
+//! The state of one client connection ([`Remote`]), and the identification of each of its calls by
+//! a token or by the client's certificate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,10 +18,13 @@ use crate::api::limits::{Budget, ClientName, Connection, ConnectionMemory, Rates
 use crate::replica::Reader;
 
 static TOKEN: HeaderName = HeaderName::from_static("token");
-/// A JSON gateway in front of the member sets it. The certificate is then the gateway's.
+/// The header that a JSON gateway in front of the member sets. The certificate of such a call
+/// belongs to the gateway, so it does not identify the caller.
 pub(crate) static FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
-/// A frozen client keeps its connection for up to this time in any case, until a ping times out.
+/// A connection with a fragile watch (see [`Remote::has_fragile_watch`]) is not reset until it has
+/// stalled for this long. A frozen client keeps its connection for up to this time in any case,
+/// until a ping times out.
 const FRAGILE_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a listener serves.
@@ -52,19 +56,22 @@ pub struct Remote {
     pub serves: Serves,
     /// The identity of calls without a token.
     caller: Caller,
-    /// The limits of such calls: by the certificate, else by the address.
+    /// The rate limits for calls without a token. The client is identified by its certificate, or
+    /// else by its address.
     pub connection: Arc<Connection>,
     pub has_tls: bool,
-    /// It is beyond the limit of connections, and serves one request for metrics or health.
+    /// The connection was accepted although the limit of connections was reached. It serves only
+    /// one request for metrics or health.
     pub is_beyond_limit: bool,
-    /// What the connection holds without a user.
+    /// The memory that is charged to the connection until a valid user has called on it.
     pub memory: Arc<ConnectionMemory>,
-    /// It has created a watch, so it may hold events.
+    /// The connection has created a watch, so it may be holding memory for events.
     pub has_watch: AtomicBool,
-    /// It has a watch whose client resumes after the last header, and whose headers may be ahead of
-    /// its events. That client would miss events after a reset.
+    /// The connection has a watch whose headers may be ahead of its events, and whose client
+    /// resumes after the revision of the last header. That client would miss events after a reset.
     pub has_fragile_watch: AtomicBool,
-    /// The newest valid token. Most connections have only one, so most calls verify none.
+    /// Caches the newest valid token. Most connections use only one token, so most calls need no
+    /// verification.
     session: Mutex<Option<Session>>,
 }
 
@@ -74,16 +81,16 @@ struct Session {
     connection: Arc<Connection>,
 }
 
-/// What a call has shown.
+/// The identity that a call has presented.
 #[derive(Debug, Clone)]
 pub struct Credentials {
-    /// `None`: its token is invalid.
+    /// `None` if the call's token is invalid.
     pub caller: Option<Caller>,
-    /// The hash of its simple token.
+    /// The hash of the call's token, if that is a simple token rather than a JWT.
     pub token: Option<TokenHash>,
-    /// It has a token, which was not looked at because auth is off.
+    /// The call has a token, which was not verified because auth is disabled.
     pub has_unread_token: bool,
-    /// When its JWT expires, in seconds since the epoch.
+    /// When the call's JWT expires, in seconds since the epoch.
     pub expires_s: Option<i64>,
 }
 
@@ -94,7 +101,7 @@ impl std::fmt::Debug for Remote {
 }
 
 impl Remote {
-    /// `common_name` is that of a verified certificate, if certificates name users.
+    /// `common_name` comes from the client's verified certificate, if certificates identify users.
     pub fn new(
         rates: &Rates,
         address: SocketAddr,
@@ -122,7 +129,8 @@ impl Remote {
         }
     }
 
-    /// Whether the connection, or one of its streams, is reset after a stall of this length.
+    /// Whether the connection, or one of its streams, must be reset because the client has stopped
+    /// reading for the time `stalled`, and other calls need the memory that it holds.
     pub fn must_yield(&self, budget: &Budget, stalled: Duration) -> bool {
         let session = self.session.lock();
         let connection = session.as_ref().map_or(&self.connection, |session| &session.connection);
@@ -136,8 +144,8 @@ impl Remote {
         Self { serves, ..self }
     }
 
-    /// Returns whether `caller` is an existing user whose token has not ended. Its connection then
-    /// leaves the budget of unauthenticated callers.
+    /// Returns whether `caller` is an existing user whose token is still valid. If so, this
+    /// connection stops counting against the memory budget for unauthenticated callers.
     pub fn note_caller(&self, caller: Option<&Caller>, tables: &Tables) -> bool {
         let is_user = caller.is_some_and(|caller| {
             matches!(caller, Caller::User { name, .. } if tables.user(name).is_some())
@@ -149,13 +157,14 @@ impl Remote {
         is_user
     }
 
-    /// A certificate names its user before the first call.
+    /// Applies [`Self::note_caller`] to the user of the certificate, who is known before the first
+    /// call.
     pub fn note_certificate(&self, tables: &Tables) {
         self.note_caller(Some(&self.caller), tables);
     }
 
-    /// The credentials of a call, and the connection under which its limits count. A token wins
-    /// over the certificate.
+    /// Returns the credentials of a call, and the connection whose rate limits apply to it. A token
+    /// takes precedence over the certificate.
     pub fn identify(
         &self,
         metadata: &HeaderMap,
@@ -165,6 +174,7 @@ impl Remote {
     ) -> Result<(Credentials, Arc<Connection>), Fault> {
         let token = match token(metadata) {
             Some(token) if reader.status.auth().is_enabled() => token,
+            // There is no token, or auth is disabled.
             unread => {
                 let uses_certificate =
                     self.caller != Caller::Anonymous && !metadata.contains_key(&FROM_GATEWAY);

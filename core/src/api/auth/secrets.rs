@@ -1,5 +1,5 @@
-//! The keys and the password that the settings name. They are read before anything is started, so
-//! that a wrong file is an error of the settings.
+//! Loads the JWT keys and the passwords that the settings refer to. They are read before anything
+//! is started, so that a bad file is reported as an error in the settings.
 
 use std::sync::Arc;
 
@@ -18,9 +18,14 @@ pub struct Secrets {
 }
 
 impl Secrets {
+    /// Reads all secrets. If any cannot be read, returns all errors together.
     pub fn load(settings: &Settings) -> Result<Self, Vec<ConfigError>> {
         let mut warnings = Vec::new();
-        let mut read = |password: Option<&Password>, variable: &str, further_remedy: &str| {
+        // Reads one password, if it is set, and adds a warning if it contains an invisible
+        // character. `further_remedy` is appended to the advice in that warning.
+        let mut read_password = |password: Option<&Password>,
+                                 variable: &str,
+                                 further_remedy: &str| {
             let Some(password) = password else { return Ok(None) };
             let suffix = if matches!(password, Password::File(_)) { "_FILE" } else { "" };
             let finding =
@@ -35,13 +40,15 @@ impl Secrets {
         };
 
         let reset = ", and if root already exists, run `metastore-core root-password`";
-        let root = read(settings.auth.root_password.as_ref(), "METASTORE_ROOT_PASSWORD", reset);
+        let root =
+            read_password(settings.auth.root_password.as_ref(), "METASTORE_ROOT_PASSWORD", reset);
         let follow = &settings.follow;
         let mut errors = Vec::new();
-        // Each connection to the source reads these files again.
+        // A standby follows another cluster, its source. Its password and TLS files are only
+        // checked here, because each connection to the source reads them again.
         if !follow.urls.is_empty() {
             let password = follow.login.as_ref().map(|login| &login.password);
-            if let Err(error) = read(password, "METASTORE_FOLLOW_PASSWORD", "") {
+            if let Err(error) = read_password(password, "METASTORE_FOLLOW_PASSWORD", "") {
                 errors.push(error);
             }
             if let Err(error) = Outgoing::load(&follow.tls, &settings.tls) {

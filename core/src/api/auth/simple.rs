@@ -1,5 +1,6 @@
-//! Simple tokens: random text whose hash is replicated (`domain/src/auth/tokens.rs`). This file
-//! makes them, and notes which ones this member has seen in use.
+//! Simple tokens, which are random text whose hash is replicated (`domain/src/auth/tokens.rs`).
+//! This file generates them, and tracks which of them are in use on this member. Each member
+//! reports those tokens periodically, which keeps them from expiring.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use parking_lot::Mutex;
 use rand::distr::{Alphanumeric, SampleString};
 use sha2::{Digest, Sha256};
 
-/// 190 random bits, so a fast hash is enough to keep a token from those who read the disk.
+/// The length of a token. It has 190 random bits, so a fast hash is enough to hide it from anyone
+/// who reads the disk.
 const LETTERS: usize = 32;
 const PERIOD_MIN: Duration = Duration::from_millis(100);
 const PERIOD_MAX: Duration = Duration::from_secs(30);
@@ -34,26 +36,27 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// A report may be late by one period, the clock by another, and a new leader may advance it
-    /// early by a third.
+    /// A token is kept for three periods longer than `ttl`, so that it never expires early. Its
+    /// report may be late by one period, the cluster's clock by another, and a new leader may
+    /// advance that clock early by a third.
     pub fn of(ttl: Duration) -> Self {
         let period = (ttl / 10).clamp(PERIOD_MIN, PERIOD_MAX);
         Self { period, keep: ttl.saturating_add(3 * period) }
     }
 }
 
-/// The valid tokens that were used here since the last report. The cluster's limit of tokens bounds
-/// them.
+/// The valid tokens that were used on this member since the last report. Each `Arc` counts the
+/// streams that still use its token. The cluster's limit on tokens bounds the size of the map.
 #[derive(Debug, Default)]
 pub struct InUse(Mutex<HashMap<TokenHash, Arc<()>>>);
 
 impl InUse {
-    /// Notes a use. The token stays in use for as long as the result lives.
+    /// Records a use of the token. The token counts as in use until the returned value is dropped.
     pub fn note(&self, hash: TokenHash) -> Arc<()> {
         Arc::clone(self.0.lock().entry(hash).or_default())
     }
 
-    /// The tokens to report.
+    /// Returns the tokens to report, and forgets those that no stream holds any longer.
     pub fn take(&self) -> Vec<TokenHash> {
         let mut all = self.0.lock();
         let hashes = all.keys().copied().collect();

@@ -1,10 +1,10 @@
-//! How failed logins slow further ones. Pure: the time is an argument.
+//! Delays logins after repeated failures. The code is pure: the time is an argument.
 //!
-//! Failures count by user and address together, so a guesser cannot lock a user out of other
-//! machines. Each failure is forgotten [`INTERVAL`] after the one before it. A success forgets no
-//! failure: a guesser may share its address with the real user.
+//! Failures are counted for each pair of user and address, so an attacker cannot lock a user out
+//! from other machines. One failure is forgotten in each [`INTERVAL`]. A successful login does not
+//! clear earlier failures, because an attacker may share an address with the real user.
 //!
-//! An IPv6 /64 may be a LAN with many hosts, or one host with many addresses. So 16 of its
+//! An IPv6 /64 may be a LAN with many hosts, or one host with many addresses. Therefore 16 of its
 //! addresses are counted separately, and all further ones together.
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,9 +17,10 @@ use crate::api::limits::Address;
 pub(super) const FREE_FAILURES: u32 = 5;
 /// After the free failures, one attempt is allowed in this time.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
-/// All further users of an address share one record, and so do all further addresses. No record is
-/// evicted: a guesser could otherwise clear its own with other names.
+/// The most users of one address that have their own record. All further users share one record. No
+/// record is evicted, or an attacker could clear its own record by trying other names.
 const USERS_MAX: usize = 256;
+/// The same limit for the number of hosts, and for the number of networks.
 const ADDRESSES_MAX: usize = 1024;
 /// The addresses of one /64 that are counted separately.
 const HOSTS_MAX: usize = 16;
@@ -34,7 +35,8 @@ pub(super) struct Caller {
     pub(super) address: IpAddr,
 }
 
-/// The time at which all failures are forgotten.
+/// The remembered failures, stored as the time at which all of them will be forgotten. Each failure
+/// moves that time one [`INTERVAL`] later.
 #[derive(Clone, Copy, Debug, Default)]
 struct Record(Option<Instant>);
 
@@ -53,6 +55,7 @@ pub(super) enum Origin {
     Network(Address),
 }
 
+/// The failures of one [`Origin`], by user.
 #[derive(Debug, Default)]
 struct Records {
     users: HashMap<UserId, Record>,
@@ -106,7 +109,7 @@ impl Throttle {
     /// Counts an attempt as a failure. Returns where it was counted.
     pub(super) fn charge(&mut self, caller: Caller, now: Instant) -> Origin {
         let origin = self.origin(caller.address);
-        let record = self.record(origin, caller.user);
+        let record = self.record_mut(origin, caller.user);
         record.0 = Some(now + record.remaining(now) + INTERVAL);
         origin
     }
@@ -115,11 +118,13 @@ impl Throttle {
     pub(super) fn refund(&mut self, origin: Origin, user: UserId, now: Instant) {
         let record = match origin {
             Origin::Host(host) if !self.hosts.contains_key(&host) => return,
-            _ => self.record(origin, user),
+            _ => self.record_mut(origin, user),
         };
         record.0 = Some(now + record.remaining(now).saturating_sub(INTERVAL));
     }
 
+    /// Decides where the failures of an address are counted. An IPv6 address is counted separately
+    /// if it already has a record, or if there is room for another one.
     fn origin(&self, address: IpAddr) -> Origin {
         let IpAddr::V6(host) = address else { return Origin::Network(address.into()) };
         // These are the first and the last address of the host's /64.
@@ -134,7 +139,9 @@ impl Throttle {
         }
     }
 
-    fn record(&mut self, origin: Origin, user: UserId) -> &mut Record {
+    /// Returns the record that counts this user's failures at `origin`, and creates it if there is
+    /// room.
+    fn record_mut(&mut self, origin: Origin, user: UserId) -> &mut Record {
         let is_full = self.networks.len() >= ADDRESSES_MAX;
         match origin {
             Origin::Host(host) => self.hosts.entry(host).or_default().entry(user),

@@ -1,8 +1,9 @@
-//! A response while it is being made: encoded fields, and rows copied from the store.
+//! Builds a protobuf response from encoded fields and from rows that are read from the store.
 //!
-//! gRPC sends the length of a message before the message. Rows for which there is no memory are
-//! therefore read twice: first without their large values, to add up their lengths, and again while
-//! the client takes them.
+//! Rows are copied into the response while the memory budget allows it. The remaining rows are
+//! *deferred*: they are read while the client receives the response. gRPC sends the length of a
+//! message first, so deferred rows are read twice. The first read skips large values, and only adds
+//! up the lengths.
 
 use std::collections::VecDeque;
 
@@ -19,32 +20,36 @@ use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, Later, UNCOUNTED_BYTES};
 use crate::replica::{Slices, Taken, Unreadable};
 
-/// Length of a part, unless a single row is longer.
+/// The maximum length of a part of the response, unless a single row is longer.
 const PART_BYTES: usize = 64 << 10;
-/// Rows with large values are held only up to this length. Adding up the lengths of the others
-/// reads no values, and the client gets its first bytes sooner.
+/// If rows have large values, only this many bytes of them are held in memory, and the rest are
+/// deferred. Measuring deferred rows reads no large values, so the client gets its first bytes
+/// sooner.
 const HELD_BYTES: usize = 1 << 20;
-/// The same while memory is ample. Most pages are then read once.
+/// Replaces [`HELD_BYTES`] while plenty of memory is free. Most pages of a list are then read only
+/// once.
 const AMPLE_HELD_BYTES: usize = 4 << 20;
 /// The number of rows that are read at a time to add up their lengths.
 const SLICE_ROWS: usize = 10_000;
 
-/// A message that is being made.
+/// A response under construction.
 #[derive(Debug)]
 pub struct ResponseBuilder {
     fields: Fields,
     /// Bytes of rows that are in memory.
     held: usize,
     memory: Share,
-    /// The rows that follow are read while the client takes them.
+    /// No further rows are held in memory: all rows that follow are deferred.
     is_full: bool,
     /// The length of the first row, if there was no memory for it.
     pub refused_first_row: Option<usize>,
-    /// The memory that the cursors of unread rows keep.
+    /// The total memory of the cursors that will read the deferred rows.
     cursor_bytes: usize,
 }
 
-/// Encoded fields in parts. A part is not moved when others follow.
+/// Encoded fields, as a list of finished parts and an `open` buffer for the next part. A finished
+/// part is never copied when more fields follow. `len` is the total length, including deferred
+/// rows.
 #[derive(Debug, Default)]
 struct Fields {
     parts: Vec<Part>,
@@ -54,12 +59,14 @@ struct Fields {
 
 #[derive(Debug)]
 enum Part {
+    /// Bytes that are in memory.
     Held(Bytes),
+    /// Deferred rows.
     Later(Later),
 }
 
 impl Part {
-    /// The length of its longest row, or more.
+    /// Returns an upper bound for the length of the part's longest row.
     fn longest(&self) -> usize {
         match self {
             Self::Held(bytes) => bytes.len(),
@@ -76,7 +83,7 @@ impl Part {
 }
 
 impl ResponseBuilder {
-    /// All rows are charged to `memory`, also those of the first part.
+    /// Rows that are held in memory are charged to `memory`, including the rows of the first part.
     pub fn new(memory: Share) -> Self {
         Self {
             fields: Fields::default(),
@@ -106,8 +113,8 @@ impl ResponseBuilder {
         Ok(())
     }
 
-    /// Appends the next rows as the repeated field `tag`, until `is_enough` is true for their
-    /// number and length.
+    /// Appends the next rows as the repeated field `tag`. Stops when there is no memory for a row,
+    /// or when `is_enough` returns true for the number and the total length of the appended rows.
     pub fn some_rows(
         &mut self,
         tag: u8,
@@ -141,24 +148,27 @@ impl ResponseBuilder {
                 return Taken::Refused;
             }
             count += 1;
-            self.row(tag, row, len);
+            self.append_row(tag, row, len);
             continue_if(!is_enough(count, self.fields.len - before))
         })
     }
 
-    /// Appends all remaining rows.
+    /// Appends all remaining rows as the repeated field `tag`. Rows that are not held are deferred.
     pub fn rows(&mut self, tag: u8, rows: &mut impl Slices) -> Result<(), Unreadable> {
         if !self.is_full {
             let held = if self.memory.is_ample() { AMPLE_HELD_BYTES } else { HELD_BYTES };
+            // Stop at `held` bytes only if the average row is large enough for its value to be
+            // stored separately. Measuring smaller rows would cost as much as reading them.
             self.some_rows(tag, rows, |count, len| len >= held.max(count * APART_BYTES))?;
         }
         if !rows.has_more() {
             return Ok(());
         }
-        // A response must not hold later rows while it waits for the memory of these.
+        // All further rows are deferred too. Otherwise the response would hold their memory while
+        // it waits for memory to read these rows.
         self.is_full = true;
         rows.prepare()?;
-        let cursor = self.cursor_memory(size_of_val(rows) + rows.held_bytes())?;
+        let cursor = self.reserve_cursor(size_of_val(rows) + rows.held_bytes())?;
 
         // This read only adds up the lengths. The clone reads the rows again when they are sent.
         let sent = rows.clone();
@@ -176,11 +186,13 @@ impl ResponseBuilder {
         }
         self.fields.close();
         self.fields.len += len;
-        self.fields.parts.push(Part::Later(in_slices(tag, sent, len, longest, cursor)));
+        self.fields.parts.push(Part::Later(deferred_rows(tag, sent, len, longest, cursor)));
         Ok(())
     }
 
-    fn cursor_memory(&mut self, bytes: usize) -> Result<Share, Unreadable> {
+    /// Reserves memory for the cursor of deferred rows. The first few cursors of a response are not
+    /// charged.
+    fn reserve_cursor(&mut self, bytes: usize) -> Result<Share, Unreadable> {
         self.cursor_bytes += bytes;
         let mut memory = self.memory.of_kind(Held::Buffers);
         let fits = self.cursor_bytes <= 2 * UNCOUNTED_BYTES || memory.grow(bytes);
@@ -196,8 +208,9 @@ impl ResponseBuilder {
         has_space
     }
 
-    /// `len` is [`framed_len`] of the row.
-    fn row(&mut self, tag: u8, row: RowRef<'_>, len: usize) {
+    /// Appends one row, and begins a new part if the open part would become too long. `len` is the
+    /// [`framed_len`] of the row.
+    fn append_row(&mut self, tag: u8, row: RowRef<'_>, len: usize) {
         let open = &self.fields.open;
         if !open.is_empty() && open.len() + len > PART_BYTES {
             self.fields.close();
@@ -209,6 +222,8 @@ impl ResponseBuilder {
     pub fn into_response(mut self) -> EncodedResponse {
         self.memory.resize(self.memory.bytes().min(self.held));
         self.fields.close();
+        // The parts before the first deferred part are sent directly. All others keep their order
+        // in `later`.
         let mut held = Vec::new();
         let mut later = VecDeque::new();
         for part in self.fields.parts {
@@ -235,6 +250,7 @@ impl Fields {
         self.len += self.open.len() - before;
     }
 
+    /// Appends `message` as the length-delimited field `tag`.
     fn nest(&mut self, tag: u8, message: Self) {
         self.append(|open| {
             open.put_u8(tag);
@@ -250,6 +266,7 @@ impl Fields {
         self.open = message.open;
     }
 
+    /// Turns the open buffer into a finished part.
     fn close(&mut self) {
         if !self.open.is_empty() {
             self.parts.push(Part::Held(std::mem::take(&mut self.open).freeze()));
@@ -259,7 +276,13 @@ impl Fields {
 
 /// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
 /// length of the longest row.
-fn in_slices(tag: u8, mut rows: impl Slices, len: usize, longest: usize, cursor: Share) -> Later {
+fn deferred_rows(
+    tag: u8,
+    mut rows: impl Slices,
+    len: usize,
+    longest: usize,
+    cursor: Share,
+) -> Later {
     let mut left = len;
     let next = move |bytes: usize| {
         // The closure owns the share, so the cursor stays charged for as long as it exists.
@@ -278,7 +301,7 @@ fn in_slices(tag: u8, mut rows: impl Slices, len: usize, longest: usize, cursor:
     Later { len, longest, next: Box::new(next) }
 }
 
-/// Several parts as one.
+/// Chains several parts into one deferred part.
 fn joined(mut parts: VecDeque<Part>) -> Later {
     let len = parts.iter().map(Part::len).sum();
     let longest = parts.iter().map(Part::longest).max().unwrap_or(0);

@@ -1,5 +1,5 @@
-//! Refuses requests of KV that are malformed, or whose compares would take too long. Only the
-//! latter check looks at more than the request.
+//! Validates the requests of the KV service. Most checks look only at the request. [`check_cost`]
+//! also reads the store, to refuse a transaction whose compares would take too long.
 
 use std::collections::HashSet;
 
@@ -42,9 +42,9 @@ pub fn delete(request: &pb::DeleteRangeRequest) -> Result<(), StaticStatus> {
     if request.key.is_empty() { Err(status::EMPTY_KEY) } else { Ok(()) }
 }
 
-/// The most operations of a transaction, with those of all transactions nested in it. The setting
-/// `max_txn_ops` counts only a transaction and its parents, not its siblings. This limit keeps a
-/// decoded transaction below 10 MB.
+/// The maximum number of operations in a transaction, including all nested transactions. The
+/// setting `max_txn_ops` does not bound this total, because it counts a nested transaction together
+/// with its parents, but not with its siblings. This limit keeps a decoded transaction below 10 MB.
 const ALL_OPERATIONS_MAX: usize = 16_384;
 
 /// Refuses a transaction with too many operations before it is decoded. An operation can take two
@@ -52,16 +52,16 @@ const ALL_OPERATIONS_MAX: usize = 16_384;
 pub fn encoded_txn(bytes: &[u8], max_txn_ops: usize) -> Result<(), StaticStatus> {
     // A transaction without nested ones has three lists, each with up to `max_txn_ops`.
     let mut left = ALL_OPERATIONS_MAX.max(max_txn_ops.saturating_mul(3));
-    if has_at_most(&mut left, bytes, TXN_DEPTH_MAX) {
+    if subtract_operations(&mut left, bytes, TXN_DEPTH_MAX) {
         Ok(())
     } else {
         Err(status::TOO_MANY_OPERATIONS)
     }
 }
 
-/// Subtracts the operations of `txn` from `left`. Returns `false` if there are more than that, or
-/// if transactions are nested more than `depth` deep.
-fn has_at_most(left: &mut usize, txn: &[u8], depth: usize) -> bool {
+/// Subtracts the operations of the encoded `txn` from `left`. Returns `false` if there are more
+/// than `left`, or if transactions are nested more than `depth` deep.
+fn subtract_operations(left: &mut usize, txn: &[u8], depth: usize) -> bool {
     /// `compare`, `success` and `failure` of a `TxnRequest`.
     const OPERATIONS: std::ops::RangeInclusive<u32> = 1..=3;
     /// `request_txn` of a `RequestOp`.
@@ -73,7 +73,7 @@ fn has_at_most(left: &mut usize, txn: &[u8], depth: usize) -> bool {
         }
         *left -= 1;
         for (_, nested) in fields(operation).filter(|(tag, _)| *tag == NESTED) {
-            if !has_at_most(left, nested, depth) {
+            if !subtract_operations(left, nested, depth) {
                 return false;
             }
         }
@@ -82,15 +82,15 @@ fn has_at_most(left: &mut usize, txn: &[u8], depth: usize) -> bool {
 }
 
 pub fn txn(request: &pb::TxnRequest, max_txn_ops: usize) -> Result<(), StaticStatus> {
-    operations(request, max_txn_ops, TXN_DEPTH_MAX)?;
-    let _written = written(&request.success)?;
-    let _written = written(&request.failure)?;
+    check_operations(request, max_txn_ops, TXN_DEPTH_MAX)?;
+    check_writes(&request.success)?;
+    check_writes(&request.failure)?;
     Ok(())
 }
 
 /// Checks a transaction and its nested transactions. The limit for a nested transaction is its
 /// parent's limit minus the length of the parent's longest list.
-fn operations(
+fn check_operations(
     request: &pb::TxnRequest,
     max_txn_ops: usize,
     depth: usize,
@@ -111,7 +111,7 @@ fn operations(
             Some(Request::RequestRange(request)) => range(request)?,
             Some(Request::RequestPut(request)) => put(request)?,
             Some(Request::RequestDeleteRange(request)) => delete(request)?,
-            Some(Request::RequestTxn(request)) => operations(request, rest, depth)?,
+            Some(Request::RequestTxn(request)) => check_operations(request, rest, depth)?,
             None => return Err(status::KEY_NOT_FOUND),
         }
     }
@@ -125,14 +125,16 @@ struct Written {
     deletes: Spans,
 }
 
-/// Refuses a branch that puts a key twice, or puts and deletes it. The two branches of a nested
-/// transaction may write the same key, because only one of them is executed.
-fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
+/// Returns the keys that a branch writes. Refuses a branch that puts a key twice, or both puts and
+/// deletes it. The two branches of a nested transaction may write the same key, because only one of
+/// them is executed.
+fn check_writes(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
     let mut branch = Written::default();
     for operation in operations {
         if let Some(Request::RequestDeleteRange(delete)) = &operation.request {
-            // etcd overlooks a range without an end here, so such a delete never collides with a
-            // put.
+            // A `range_end` of `\0` means all keys from `key` on. etcd overlooks such a range in
+            // this check, so it never collides with a put here either. An empty `range_end` means a
+            // single key.
             match delete.range_end.as_ref() {
                 [0] => {}
                 [] => branch.deletes.insert(delete.key.clone(), successor(&delete.key)),
@@ -142,7 +144,7 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
     }
     for operation in operations {
         if let Some(Request::RequestTxn(nested)) = &operation.request {
-            merge(&mut branch, written(&nested.success)?, written(&nested.failure)?)?;
+            merge(&mut branch, check_writes(&nested.success)?, check_writes(&nested.failure)?)?;
         }
     }
     for operation in operations {
@@ -156,6 +158,8 @@ fn written(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
     Ok(branch)
 }
 
+/// Adds the writes of both branches of a nested transaction to `branch`. Fails if one of their puts
+/// collides with a write that `branch` already contains.
 fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(), StaticStatus> {
     for key in success.puts.iter().chain(&failure.puts) {
         if branch.puts.contains(key) || branch.deletes.contains(key) {
@@ -169,14 +173,15 @@ fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(),
     Ok(())
 }
 
-/// Keys that the compares of a transaction may look at; that takes less than a second.
+/// The most keys that the compares of a transaction may read. Reading that many takes less than a
+/// second.
 const KEYS_MAX: i64 = 2_000_000;
 /// The keys are not counted if a transaction has fewer expensive compares than this, and each of
 /// them reads a single key.
 const COUNTED_MIN: usize = 16;
 
-/// Bounds the compares of a transaction. All writes wait while a transaction is decided, so one
-/// whose compares would take long is refused before it is proposed.
+/// Refuses a transaction whose compares would read more than `KEYS_MAX` keys. This is checked
+/// before the proposal, because all other writes wait while a transaction is evaluated.
 pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     let mut long = Vec::new();
     txn.visit_compares(&mut |compare| {
@@ -187,7 +192,8 @@ pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     if long.len() < COUNTED_MIN && long.iter().all(|compare| compare.range.as_single().is_some()) {
         return Ok(());
     }
-    // The count takes time, and its refusal tells how many keys there are.
+    // Check the caller's rights first: counting is expensive, and a refusal reveals something about
+    // the number of keys.
     call.authorize(txn).await?;
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();

@@ -1,4 +1,4 @@
-//! The service Cluster: the list of members, and changes of it.
+//! The service Cluster, which lists and changes the members.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -30,6 +30,8 @@ pub async fn member_list(
     Ok(EncodedResponse::of(&pb::MemberListResponse { header, members: listed(&call) }))
 }
 
+/// Returns the members for a response. In this member's own client URLs, a wildcard address is
+/// replaced by the address that the client has used.
 fn listed(call: &Call) -> Vec<pb::Member> {
     let context = &call.worker.context;
     let members = context.replica.status.members();
@@ -56,13 +58,13 @@ pub async fn member_add(
     call: Call,
     request: pb::MemberAddRequest,
 ) -> Result<EncodedResponse, Status> {
-    let peer_urls = checked(request.peer_ur_ls)?;
+    let peer_urls = validate_peer_urls(request.peer_ur_ls)?;
     let is_learner = request.is_learner;
     let add = MembersRequest { peer_urls, is_learner, ..members_request(Kind::Add) };
     let id = change(&call, add).await?;
     let members = listed(&call);
-    // Clients read the new member from the response, and this member may not have applied it in
-    // time.
+    // Clients read the new member from the response. If this member has not applied the addition in
+    // time, the call therefore fails with a timeout.
     let member = members.iter().find(|member| member.id == id).ok_or(status::TIMED_OUT)?;
     let member = Some(member.clone());
     Ok(EncodedResponse::of(&pb::MemberAddResponse { header: Some(header(&call)), member, members }))
@@ -81,7 +83,7 @@ pub async fn member_update(
     call: Call,
     request: pb::MemberUpdateRequest,
 ) -> Result<EncodedResponse, Status> {
-    let peer_urls = checked(request.peer_ur_ls)?;
+    let peer_urls = validate_peer_urls(request.peer_ur_ls)?;
     let update = MembersRequest { id: request.id, peer_urls, ..members_request(Kind::Update) };
     change(&call, update).await?;
     let members = listed(&call);
@@ -101,15 +103,15 @@ fn members_request(kind: Kind) -> MembersRequest {
     MembersRequest { kind: kind.into(), ..MembersRequest::default() }
 }
 
-/// Has the leader make the change, and waits until this member has applied it. Returns the id of
-/// the member.
+/// Asks the leader to make the change, and then waits for a limited time until this member has
+/// applied it. Returns the id of the affected member.
 async fn change(call: &Call, mut request: MembersRequest) -> Result<u64, Status> {
     request.client = client::to_wire(&call.authorize_write(&Need::Root).await?);
-    let line = call.actor().changes(members::subject(&request));
+    let line = call.actor().begin_change(members::subject(&request));
     let kind = request.kind();
     let requested_id = request.id;
     let changed = members::change(&call.worker, request, call.record.deadline).await;
-    let id = line.ended(changed)?.id;
+    let id = line.finish(changed)?.id;
 
     let until = Instant::now() + call.worker.context.request_timeout();
     let status = &call.worker.context.replica.status;
@@ -121,7 +123,8 @@ async fn change(call: &Call, mut request: MembersRequest) -> Result<u64, Status>
     };
     if matches!(kind, Kind::Update | Kind::Promote) {
         // The change is committed, so the call succeeds even if this read fails. An addition or a
-        // removal may leave no quorum for a linearizable read, so these two poll the member list.
+        // removal may leave no quorum for a linearizable read, so those poll the member list
+        // instead.
         drop(call.linearize().await);
     }
     while !is_applied() && Instant::now() < until {
@@ -130,9 +133,10 @@ async fn change(call: &Call, mut request: MembersRequest) -> Result<u64, Status>
     Ok(id)
 }
 
-/// Returns the peer URLs of a request if there are any, and each is `http[s]://HOST:PORT`. A user
-/// and a password are dropped: members never send them, and every user can list the members.
-fn checked(urls: Vec<String>) -> Result<Vec<String>, Status> {
+/// Validates the peer URLs of a request: there must be at least one, and each must be
+/// `SCHEME://HOST:PORT`. Returns them without any user name and password, because members never
+/// send those, and every user can list the members.
+fn validate_peer_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
     // As in etcd, nothing may follow the port, not even a slash.
     let is_url = |text: &String| {
         let authority = text.parse::<Uri>().ok().and_then(|url| url.into_parts().authority);
@@ -145,9 +149,9 @@ fn checked(urls: Vec<String>) -> Result<Vec<String>, Status> {
     Ok(urls.iter().map(|url| without_user(url)).collect())
 }
 
-/// The URLs at which clients reach this member. Without an advertised URL these are the URLs on
-/// which it listens. If such a URL means every address of the host, or any port, it is replaced by
-/// the authority that the client has used.
+/// Returns the URLs at which clients can reach a member. If the member advertises none, `urls` are
+/// its listen URLs, which may contain a wildcard address or port 0. Such a URL gets the host and
+/// port that the client has `used`.
 fn reachable(urls: &[String], used: Option<&Authority>) -> Vec<String> {
     let replaced = |url: &String| used.and_then(|used| replacement(url, used));
     let mut urls: Vec<_> = urls.iter().map(|url| replaced(url).unwrap_or(url.clone())).collect();

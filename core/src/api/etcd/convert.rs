@@ -1,4 +1,5 @@
-//! Turns requests into commands, and parts of outcomes into messages. Refuses nothing.
+//! Converts etcd's request messages to commands, and alarms to and from their wire form. Nothing is
+//! validated here; `check.rs` does that.
 
 use bytes::Bytes;
 use metastore_domain::KeyRange;
@@ -11,7 +12,8 @@ use metastore_messages::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget as WireTarget};
 use pb::request_op::Request;
 
-/// Field 2 of `RangeResponse`, a message.
+/// The protobuf tag of field 2 of `RangeResponse`. A tag is the field number shifted left by three
+/// bits, plus the wire type, which is 2 for a message.
 pub const RANGE_KVS_TAG: u8 = (2 << 3) | 2;
 /// Field 2 of `PutResponse`, a message.
 pub const REPLACED_KV_TAG: u8 = (2 << 3) | 2;

@@ -1,5 +1,6 @@
-//! The service `grpc.health.v1.Health`. It knows only the service "", which is serving unless the
-//! member sends its clients to other members.
+//! The service `grpc.health.v1.Health`. It knows only the empty service name, which stands for the
+//! whole server. The status is `SERVING` unless this member is turning its clients away to other
+//! members.
 
 use std::time::Duration;
 
@@ -18,29 +19,30 @@ use crate::replica::MemberStatus;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn check(call: Call, request: pb::HealthCheckRequest) -> Result<EncodedResponse, Status> {
-    known(&request)?;
-    Ok(response(status(&call.worker.context.replica.status)))
+    require_known_service(&request)?;
+    Ok(response(serving_status(&call.worker.context.replica.status)))
 }
 
-/// Sends the status, and then each change of it.
+/// Sends the current status, and then each change of the status.
 pub async fn watch(call: Call, request: pb::HealthCheckRequest) -> Result<ResponseStream, Status> {
-    known(&request)?;
-    let changes = unfold((call.worker, None), |(worker, sent)| async move {
+    require_known_service(&request)?;
+    let changes = unfold((call.worker, None), |(worker, last_sent)| async move {
         loop {
-            match status(&worker.context.replica.status) {
-                now if Some(now) == sent => sleep(POLL_INTERVAL).await,
-                now => return Some((Ok(response(now)), (worker, Some(now)))),
+            let current = serving_status(&worker.context.replica.status);
+            if Some(current) != last_sent {
+                return Some((Ok(response(current)), (worker, Some(current))));
             }
+            sleep(POLL_INTERVAL).await;
         }
     });
     Ok(Box::pin(changes))
 }
 
-fn known(request: &pb::HealthCheckRequest) -> Result<(), Status> {
+fn require_known_service(request: &pb::HealthCheckRequest) -> Result<(), Status> {
     if request.service.is_empty() { Ok(()) } else { Err(Status::not_found("unknown service")) }
 }
 
-fn status(status: &MemberStatus) -> ServingStatus {
+fn serving_status(status: &MemberStatus) -> ServingStatus {
     let serves = status.unfit().is_none() && status.withholds_data_despite_quorum().is_none();
     if serves { ServingStatus::Serving } else { ServingStatus::NotServing }
 }

@@ -1,4 +1,7 @@
 //! The service KV: Range, Put, DeleteRange, Txn, Compact. RangeStream is in `range_stream.rs`.
+//!
+//! A *standby* cluster may forward writes to the cluster that it copies. `forward::write` then
+//! returns that cluster's response, which is relayed to the client, instead of `Written::Here`.
 
 use std::sync::atomic::Ordering;
 
@@ -31,8 +34,8 @@ use crate::replica::{Reader, Slices, Unreadable};
 /// etcd limits the size of a request's entry in the raft log. An entry has this many bytes besides
 /// the request: header, field number, length.
 const PAYLOAD_OVERHEAD: usize = 20;
-/// The worker reads a list up to this number of rows and bytes. Its other clients wait meanwhile,
-/// so a pool thread reads the rest of a longer list.
+/// The worker thread reads a list itself up to this number of rows and bytes. Its other clients
+/// wait meanwhile, so a pool thread reads the rest of a longer list.
 const SHORT_ROWS: usize = 1000;
 const SHORT_BYTES: usize = 256 << 10;
 
@@ -58,7 +61,7 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedRespo
         // Boxed, so that it does not make the future of every get larger.
         None => Box::pin(list(&call, query)).await?,
     };
-    // The read may have seen keys that were written after a revocation.
+    // Check again: the read may have seen keys written after the caller's rights were revoked.
     call.authorize(&need).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();
@@ -82,7 +85,8 @@ async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Stat
     let reader = &context.replica.reader;
     let pools = &context.admission.read_pools;
     let key = query.range.start();
-    // A key in the block cache does not wait behind the gets that miss it.
+    // If recent gets had to wait for the disk, this one moves to a pool thread, unless its key is
+    // in the block cache. A cached key thus never waits behind gets that miss the cache.
     let (version, revision) = if pools.misses.are_recent() && !reader.is_cached(key) {
         let reader = reader.clone();
         let key = key.clone();
@@ -116,6 +120,8 @@ async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Stat
     }))
 }
 
+/// Serves any range request. A short list in key order is read at once. If rows remain, or counting
+/// them is expensive, a pool thread completes the response.
 async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let header = header::before_read(context);
@@ -139,7 +145,8 @@ async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
     pools.read_rows(left, &pools.lists, Some(&call.record), make).await
 }
 
-/// Makes the response to a write or a transaction. `long` is the pool for many rows.
+/// Builds the response to a write or a transaction with `fill`. If `rows` says that many rows must
+/// be read, this runs on the pool `long`.
 async fn respond(
     call: &Call,
     long: &ReadPool,
@@ -162,6 +169,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse,
     check::put(&request)?;
     let context = &call.worker.context;
     check_size(&call, &request)?;
+    // This guard keeps the replaced version readable, even if a compaction follows the put.
     let kept = request.prev_kv.then(|| context.replica.reader.keep());
     let (previous, revision) =
         match forward::write(&call, Command::Put(convert::put(request))).await? {
@@ -175,12 +183,13 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse,
     let rows = StoredRows::of_put(previous.as_ref());
     let fill =
         move |builder: &mut _, reader: &_| responses::put(builder, reader, &kept, previous, header);
-    applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
+    mark_as_applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
 }
 
-/// The response to a write that was applied. Its rows may be read now or while it is sent, and no
-/// failure of either must look like a refusal.
-fn applied(response: Result<EncodedResponse, Status>) -> Result<EncodedResponse, Status> {
+/// Wraps the response to a write that was applied. Reading its rows may fail, now or while they are
+/// sent. Such errors are rewritten, so that the client does not conclude that the write was
+/// refused.
+fn mark_as_applied(response: Result<EncodedResponse, Status>) -> Result<EncodedResponse, Status> {
     let mut response = response.map_err(status::after_write)?;
     response.later = response.later.map(|Later { len, longest, mut next }| Later {
         len,
@@ -208,10 +217,10 @@ pub async fn delete(
     let fill = move |builder: &mut _, reader: &_| {
         responses::deleted(builder, reader, &kept, deleted, header)
     };
-    applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
+    mark_as_applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
 }
 
-/// A transaction that only reads is not proposed.
+/// A transaction that only reads is served like a range request, without a proposal.
 pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let max_txn_ops = context.settings().limits.max_txn_ops;
@@ -240,7 +249,7 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
     let fill =
         move |builder: &mut _, reader: &_| responses::txn(builder, reader, &kept, response, header);
     let response = respond(&call, &context.admission.read_pools.txns, rows, fill).await;
-    if is_read { response } else { applied(response) }
+    if is_read { response } else { mark_as_applied(response) }
 }
 
 async fn read_txn(
@@ -261,7 +270,7 @@ async fn read_txn(
     let rows = StoredRows::few_if(txn.compares_few_keys());
     let read = move || reader.txn(txn);
     let (response, revision) = pools.read_rows(rows, &pools.txns, Some(&call.record), read).await?;
-    // The read may have seen keys that were written after a revocation.
+    // Check again: the read may have seen keys written after the caller's rights were revoked.
     call.authorize(&checked).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();

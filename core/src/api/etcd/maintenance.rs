@@ -1,5 +1,5 @@
-//! The service Maintenance: status, alarms, hashes, defragmentation, and a downgrade that does
-//! nothing.
+//! The service Maintenance: status, alarms, leadership transfer, defragmentation, hashes, and a
+//! downgrade that does nothing. Its RPC Snapshot is in `snapshot.rs`.
 
 use metastore_domain::Command;
 use metastore_domain::alarm::{Alarm, AlarmCause, AlarmKind, Alarms};
@@ -25,9 +25,12 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedRe
     let status = &context.replica.status;
     let header = header::now(context);
     let mut errors = Vec::new();
-    // While its disk hangs, a leader does not learn that another member leads.
+    // A leader whose disk hangs would not learn that another member has taken over, so it reports
+    // no leader.
     let is_stale = status.role() == Role::Leader && status.unfit() == Some(Unfit::DiskHangs);
     let leader = if is_stale { 0 } else { status.leader() };
+    // `unfit` says why this member turns its clients away, if it does. That reason is reported
+    // instead of a failure to read.
     if leader == 0 {
         errors.push(status::NO_LEADER.text.to_owned());
     } else if status.unfit().is_none()
@@ -75,7 +78,8 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<EncodedRespo
     let cause = AlarmCause::Operator;
     let alarms = match (AlarmAction::try_from(request.action), kind) {
         (Ok(AlarmAction::Get), kind) => {
-            // etcdctl clears the alarms that it finds here.
+            // The list must be current, because `etcdctl alarm disarm` clears only the alarms that
+            // it finds here.
             call.linearize().await?;
             listed(&worker.context.replica, kind)
         }
@@ -130,7 +134,8 @@ pub async fn move_leader(
     Ok(EncodedResponse::of(&pb::MoveLeaderResponse { header: Some(header::now(context)) }))
 }
 
-/// Frees this member's space that compactions have left. Reads and writes continue meanwhile.
+/// Frees the disk space that compacted history still occupies on this member. Reads and writes
+/// continue meanwhile.
 pub async fn defragment(
     call: Call,
     _request: pb::DefragmentRequest,
@@ -145,8 +150,9 @@ pub async fn defragment(
     Ok(EncodedResponse::of(&pb::DefragmentResponse { header: None }))
 }
 
-/// No target is valid: the version 3.7 is a level of the API here, and no format on disk. So there
-/// is never a downgrade to cancel.
+/// Refuses every target version, because the etcd version that metastore reports describes only its
+/// API, and not a format on disk. Cancelling always succeeds, since no downgrade is ever in
+/// progress.
 pub async fn downgrade(
     call: Call,
     request: pb::DowngradeRequest,

@@ -1,8 +1,8 @@
-//! The handlers of etcd's v3 API, a file for each service. They share the checks of requests
-//! (`check.rs`), the conversion to commands (`convert.rs`) and the encoding of responses
-//! (`responses.rs`, `builder.rs`).
+//! The handlers of etcd's v3 API, with a file or folder for each service. They share the validation
+//! of requests (`check.rs`), the conversion to commands (`convert.rs`) and the encoding of
+//! responses (`responses.rs`, `builder.rs`).
 //!
-//! docs/concepts/compatibility.md says what is served of each RPC.
+//! docs/concepts/compatibility.md describes how far each RPC is supported.
 
 pub mod auth;
 pub mod builder;

@@ -1,11 +1,12 @@
-//! RangeStream: a range in several messages, each about as long as the longest request, or
-//! shorter while memory is scarce.
+//! The RPC RangeStream, which returns a range in several messages. Each is about as long as the
+//! request size limit, or shorter while memory is scarce.
 //!
-//! Each message waits for its memory: a client may begin many streams and read none of them.
+//! Each message waits for room in the memory budget before it is read, because a client may begin
+//! many streams and read none of them.
 //!
-//! All messages are read at one revision, which is in the header: a client that watches from the
-//! next revision on misses nothing. Header, `more` and `count` are in the last message. Every
-//! message has keys unless the range is empty: clients take a message without keys for an error.
+//! All messages are read at one revision, so a client that watches from the next revision misses
+//! nothing. The header, `more` and `count` are in the last message. Unless the range is empty,
+//! every message contains keys, because clients treat a message without keys as an error.
 
 use std::sync::atomic::Ordering;
 
@@ -31,7 +32,7 @@ use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::replica::{Listing, Slices, Unreadable};
 
-/// Messages that are read before the client takes them. Then reading waits for the client.
+/// How many messages are read ahead of the client.
 const QUEUE: usize = 1;
 /// Field 1 of `RangeStreamResponse`, a message.
 const RANGE_RESPONSE_TAG: u8 = (1 << 3) | 2;
@@ -62,7 +63,8 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
-/// Reads the next message whenever the queue has space for it, while the caller has the right.
+/// Reads and sends one message whenever the channel has space. The caller's rights are checked
+/// again after each read.
 async fn stream(
     call: Call,
     range: KeyRange,
@@ -71,16 +73,19 @@ async fn stream(
     sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
     let context = &call.worker.context;
-    // This is the length of the last row that did not fit into its message's memory.
+    // The length of the last row that did not fit into the memory of its message. Later messages
+    // reserve at least this much.
     let mut longest = 0;
-    // The listing is charged once for the rows that it holds between messages.
+    // The listing may hold rows between messages. That memory is charged only once.
     let mut listing_memory = call.memory(Held::Buffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
-        let mut left = rows;
+        // The listing moves to a pool thread for the read, and comes back with the result.
+        let mut listing = rows;
         let memory = call.memory(Held::Responses);
-        let most = if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
-        let needed = context.settings().limits.max_request_bytes.min(most).max(longest);
+        let bytes_max =
+            if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
+        let needed = context.settings().limits.max_request_bytes.min(bytes_max).max(longest);
         let memory = tokio::select! {
             memory = memory.wait_for(needed, Turn::Begins) => memory,
             () = sender.closed() => return,
@@ -88,32 +93,32 @@ async fn stream(
         let Some(memory) = memory else { return slot.send(Err(status::overloaded())) };
 
         let reading = context.admission.read_pools.messages.read(None, move || {
-            let next = message(header, memory, &mut left)?;
-            Ok((next, left))
+            let next = read_message(header, memory, &mut listing)?;
+            Ok((next, listing))
         });
         let checked = async {
-            let (next, left) = reading.await?;
-            if listing_memory.bytes() == 0 && left.has_more() {
-                let held = left.held_bytes();
+            let (next, listing) = reading.await?;
+            if listing_memory.bytes() == 0 && listing.has_more() {
+                let held = listing.held_bytes();
                 if held > UNCOUNTED_BYTES && !listing_memory.grow(held) {
                     return Err(status::overloaded());
                 }
             }
             call.authorize(&Need::Range(Access::Read, &range)).await?;
-            Ok((next, left))
+            Ok((next, listing))
         };
         let checked = tokio::select! {
             checked = checked => checked,
             () = sender.closed() => return,
         };
         match checked {
-            Ok((Next::NeedsMemory { row_len }, left)) => {
+            Ok((Next::NeedsMemory { row_len }, listing)) => {
                 longest = row_len;
-                rows = left;
+                rows = listing;
             }
-            Ok((Next::Message(response), left)) => {
-                let is_last = !left.has_more();
-                rows = left;
+            Ok((Next::Message(response), listing)) => {
+                let is_last = !listing.has_more();
+                rows = listing;
                 slot.send(Ok(response));
                 if is_last {
                     return;
@@ -127,13 +132,15 @@ async fn stream(
 /// The result of reading one message.
 enum Next {
     Message(EncodedResponse),
-    /// The memory was too little for the first row.
+    /// The first row did not fit into the reserved memory, so the read must be repeated with more.
     NeedsMemory {
         row_len: usize,
     },
 }
 
-fn message(
+/// Reads as many rows as fit into `memory`. The last message also gets the header, `more` and
+/// `count`.
+fn read_message(
     header: impl Fn(i64) -> pb::ResponseHeader,
     memory: Share,
     rows: &mut Listing,

@@ -1,5 +1,8 @@
-//! The responses of KV, with their rows. The outcome of a command names the rows and does not
-//! contain them: they are read from the store here.
+//! Encodes the responses of the KV service. The outcome of a command only identifies the key-value
+//! pairs (rows) of its response, so they are read from the store here.
+//!
+//! A `Kept` is a guard that the handler has taken before the command ran. It keeps replaced and
+//! deleted rows readable, even if a compaction follows.
 
 use metastore_domain::KeyValue;
 use metastore_domain::effects::{Deleted, OperationOutcome, OperationResponse, TxnResponse};
@@ -9,7 +12,8 @@ use super::builder::ResponseBuilder;
 use super::convert::{DELETED_KVS_TAG, RANGE_KVS_TAG, REPLACED_KV_TAG};
 use crate::replica::{Kept, Listing, Reader, Unreadable};
 
-/// Field 3 of `TxnResponse`, a message.
+/// The protobuf tag of field 3 of `TxnResponse`: the field number, and the wire type 2 for a
+/// message.
 const RESPONSES_TAG: u8 = (3 << 3) | 2;
 /// Fields of `ResponseOp`, all messages.
 const RANGE_TAG: u8 = (1 << 3) | 2;
@@ -35,7 +39,7 @@ pub fn range(
     Ok(())
 }
 
-/// The response to a put. `kept` keeps the replaced version readable; it was made before the put.
+/// Adds the response to a put, with the replaced version if `previous` is set.
 pub fn put(
     builder: &mut ResponseBuilder,
     reader: &Reader,
@@ -52,7 +56,7 @@ pub fn put(
     }
 }
 
-/// The response to a delete. `kept` keeps the deleted rows readable; it was made before the delete.
+/// Adds the response to a delete, with the deleted rows if they were requested.
 pub fn deleted(
     builder: &mut ResponseBuilder,
     reader: &Reader,
@@ -68,8 +72,7 @@ pub fn deleted(
     builder.rows(DELETED_KVS_TAG, &mut reader.removed(deleted, kept))
 }
 
-/// The response to a transaction. `kept` keeps replaced and deleted rows readable; it was made
-/// before the transaction.
+/// Adds the response to a transaction, with the response to each of its operations.
 pub fn txn(
     builder: &mut ResponseBuilder,
     reader: &Reader,

@@ -1,12 +1,14 @@
-//! Maintenance.Snapshot: streams an etcd file of what this member has applied. It needs no quorum.
+//! The RPC Maintenance.Snapshot, which streams the data that this member has applied, as a snapshot
+//! file in etcd's format. It needs no quorum.
 //!
 //! ```text
-//!  thread `snapshot`: checkpoint, sort, write ──► blobs ──► the stream checks the right ──► client
+//!  thread `snapshot`: checkpoint, sort, write ──► blobs ──► the stream checks rights ──► client
 //!                                            └──► outcome ──┘
 //! ```
 //!
-//! A client takes a stream that ends with OK for a whole file. So the status is OK only after the
-//! thread has reported success, and the outcome has a channel of its own, which is never full.
+//! If the stream ends with OK, a client assumes that the file is complete. The status is therefore
+//! OK only after the thread has reported success. That outcome has its own channel, so that it can
+//! be sent even while the queue of blobs is full.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,9 +43,9 @@ static STREAMS: Semaphore = Semaphore::const_new(2);
 static WAITING: Semaphore = Semaphore::const_new(WAITING_MAX);
 const WAITING_MAX: usize = 64;
 const WAIT_MAX: Duration = Duration::from_secs(3600);
-/// Blobs that are made before the client takes them. Then the thread waits.
+/// How many blobs the thread produces ahead of the client.
 const QUEUE: usize = 4;
-/// A stream ends when its client has taken nothing for 30 s.
+/// A stream is aborted if its client has read nothing for this long.
 const IDLE_SECONDS: u32 = 30;
 const IDLE: &str = "the client has read nothing for 30 s";
 const CANCELLED: &str = "the call has ended";
@@ -64,11 +66,12 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
     let actor = call.actor();
     let thread = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
         let since_ms = clock::monotonic_ms();
-        let sent = send(&context, &blobs, &runtime);
-        // Before the stream ends: the client may begin its next one at once.
+        let sent = write_snapshot(&context, &blobs, &runtime);
+        // Release the permit before the stream ends, because the client may request another
+        // snapshot at once.
         drop(permit);
         let took_ms = clock::monotonic_ms() - since_ms;
-        drop(report.send(conclude(&context, &actor, sent, took_ms)));
+        drop(report.send(log_and_convert_outcome(&context, &actor, sent, took_ms)));
     });
     thread.map_err(|error| {
         Status::internal(format!("metastore: cannot start a thread for the snapshot: {error}"))
@@ -109,14 +112,16 @@ async fn wait_for_stream(call: &Call) -> Result<SemaphorePermit<'static>, Status
     })
 }
 
-/// Wrong rows would get a valid hash, and no restore would notice them.
+/// Fails if this member's data is damaged or differs from that of other members. The snapshot would
+/// give wrong rows a valid hash, so no restore would notice them.
 fn check_trust(call: &Call) -> Result<(), Status> {
     let Some(why) = call.worker.context.replica.status.distrust() else { return Ok(()) };
     Err(Status::failed_precondition(format!("metastore: {why}; ask another member")))
 }
 
-/// Runs on the thread. Its files are gone on return.
-fn send(
+/// Takes a checkpoint, converts it, and sends it in blobs. Runs on the thread `snapshot`. The
+/// temporary files have been removed when it returns.
+fn write_snapshot(
     context: &Context,
     blobs: &mpsc::Sender<EncodedResponse>,
     runtime: &Handle,
@@ -129,7 +134,7 @@ fn send(
     let file = SnapshotFile::prepare(rows.reads(), rows.path(), &mut client)?;
     let contents = file.contents();
     let mut header = Some(header(contents.revision));
-    // As in etcd, the hash is not counted.
+    // As in etcd, `remaining_bytes` does not include the hash at the end of the file.
     let mut remaining_bytes = contents.bytes - HASH_LEN as u64;
     file.write(&mut |blob| {
         remaining_bytes = remaining_bytes.saturating_sub(blob.len() as u64);
@@ -138,6 +143,7 @@ fn send(
     Ok(contents)
 }
 
+/// Takes a RocksDB checkpoint, and opens it for reading.
 fn freeze(context: &Context) -> Result<Frozen, Fault> {
     let replica = &context.replica;
     // A checkpoint flushes the store, and a flush that finds no space stops the member.
@@ -148,7 +154,8 @@ fn freeze(context: &Context) -> Result<Frozen, Fault> {
     Frozen::open(replica.reader.checkpoint(&context.settings().member.data_dir, rand::random())?)
 }
 
-/// The blob is the last field, so that it is not copied.
+/// Encodes one `SnapshotResponse`. The blob is appended as the last field, so that it need not be
+/// copied.
 fn message(
     header: Option<pb::ResponseHeader>,
     remaining_bytes: u64,
@@ -164,7 +171,7 @@ fn message(
 
 /// Logs how the stream has ended, and returns its status. A snapshot is a copy of all data, so the
 /// line is written at every log level.
-fn conclude(
+fn log_and_convert_outcome(
     context: &Context,
     actor: &Actor,
     sent: Result<Exported, WriteError>,

@@ -224,10 +224,10 @@ pub async fn change_as_leader(
     }
     // Only a join is audited here. Other changes are audited by the member that the client called.
     let is_join = request.kind() == Kind::Join && !changes.is_empty();
-    let audit_line = is_join.then(|| Actor::local("Join").changes(subject(&request)));
+    let audit_line = is_join.then(|| Actor::local("Join").begin_change(subject(&request)));
     let proposed = propose(worker, &request, changes, deadline).await;
     match audit_line {
-        Some(audit_line) => audit_line.ended(proposed)?,
+        Some(audit_line) => audit_line.finish(proposed)?,
         None => proposed?,
     }
     Ok(members_response(context, id))

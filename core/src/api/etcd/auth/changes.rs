@@ -1,4 +1,5 @@
-//! The RPCs that change users and roles. A password is hashed here, so no log entry has it.
+//! The RPCs that change users and roles. Passwords are hashed before they are proposed, so the Raft
+//! log never contains one.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -25,19 +26,23 @@ type Answer = Result<EncodedResponse, Status>;
 /// Proposes the change, and writes its audit line.
 async fn change(call: &Call, change: AuthChange) -> Answer {
     let context = &call.worker.context;
-    let line = call.actor().changes(audit::subject(&change));
-    let revision = line.ended(propose(call, change).await)?;
-    // The responses to all changes have only a header, as field 1.
+    let line = call.actor().begin_change(audit::subject(&change));
+    let revision = line.finish(propose(call, change).await)?;
+    // The responses of all these RPCs contain only a header, as field 1, so one type encodes them
+    // all.
     Ok(EncodedResponse::of(&pb::AuthEnableResponse { header: Some(header::at(context, revision)) }))
 }
 
-/// Returns the newest revision of the keys.
+/// Proposes the change, and returns the store's current revision for the response header.
 async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
     let status = &call.worker.context.replica.status;
+    // `is_used` says whether the cluster has ever had a user or a role. If this member knows of
+    // none, it may only be lagging, so it catches up before the second check.
     if !status.auth().is_used() {
         call.linearize().await?;
     }
-    // Older releases cannot replay such an entry, so a cluster without users gets none in vain.
+    // Older releases cannot replay an auth entry. The first change is therefore tried on empty
+    // tables, and is proposed only if it has an effect and every member supports it.
     if !status.auth().is_used() {
         let effects = Auth::default().change(change.clone()).map_err(status::auth)?;
         if effects.is_empty() {
@@ -45,6 +50,8 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
         }
         call.worker.check_level(LEVEL_AUTH).await?;
     }
+    // A standby that forwards writes to its source cluster does not forward these changes. Its
+    // error tells the client to make them at the source.
     let forwards = call.worker.context.settings().follow.forward;
     match call.propose(Command::Auth(change)).await {
         Err(RequestError::Rejected(Rejection::Standby)) if forwards => {
@@ -55,8 +62,9 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
     }
 }
 
-/// An empty password gets a hash that nothing matches. Operators give one to users that have a
-/// certificate, and in etcd every client can then log in as that user.
+/// Hashes a new password. An empty password gets a hash that matches nothing. Operators give an
+/// empty password to users who authenticate by certificate, and in etcd any client can then log in
+/// as such a user.
 async fn hash(call: &Call, password: String) -> Result<PasswordHash, Status> {
     if password.is_empty() {
         return Ok(PasswordHash(Bytes::new()));
@@ -74,7 +82,8 @@ pub async fn disable(call: Call, _request: pb::AuthDisableRequest) -> Answer {
     change(&call, AuthChange::Disable).await
 }
 
-/// As in etcd, a password beside `no_password` is dropped, and `hashedPassword` is ignored.
+/// As in etcd, the password is ignored if `no_password` is set, and `hashedPassword` is always
+/// ignored.
 pub async fn add_user(call: Call, request: pb::AuthUserAddRequest) -> Answer {
     let pb::AuthUserAddRequest { name, password, options, hashed_password: _ } = request;
     if name == ENDED_USER {

@@ -1,5 +1,8 @@
-//! Authenticate: checks a password, and issues a token. A new simple token may evict others
-//! (`domain/src/auth/eviction.rs`), which are ended here.
+//! The RPC Authenticate, which checks a password and issues a token.
+//!
+//! The token is a JWT or a *simple token*, which is random text whose hash is replicated. The
+//! number of simple tokens is limited, so a new one may evict older ones.
+//! `domain/src/auth/eviction.rs` chooses them, and this file proposes their removal.
 
 use std::sync::{Arc, LazyLock};
 
@@ -29,13 +32,13 @@ use crate::log_throttle::LogThrottle;
 /// The longest name of a new user.
 pub(super) const NAME_BYTES_MAX: usize = 1024;
 
-/// A client that was given a user name asks for a token first, and continues without one when it is
-/// told that authentication is not enabled.
+/// If auth is disabled, this fails with etcd's error for that case, upon which clients continue
+/// without a token.
 pub async fn authenticate(
     call: Call,
     request: pb::AuthenticateRequest,
 ) -> Result<EncodedResponse, Status> {
-    let (name, password) = bounded(request);
+    let (name, password) = truncated_credentials(request);
     let issued_at = check_password(&call, &name, password).await?;
     let context = &call.worker.context;
     let token = match &context.auth.jwt {
@@ -47,9 +50,10 @@ pub async fn authenticate(
     Ok(EncodedResponse::of(&pb::AuthenticateResponse { header: Some(header::now(context)), token }))
 }
 
-/// A login may wait for seconds, and any client can start many. So it keeps only as much of a name
-/// or a password as shows that it is too long to be right.
-fn bounded(request: pb::AuthenticateRequest) -> (String, String) {
+/// Returns the name and the password, each truncated to just over its maximum length, so that an
+/// overlong value stays invalid. This bounds memory: a login may wait for seconds, and any client
+/// can start many.
+fn truncated_credentials(request: pb::AuthenticateRequest) -> (String, String) {
     let cut = |text: String, bytes_max: usize| {
         let (start, _rest) = text.split_at(text.ceil_char_boundary(bytes_max + 1));
         start.to_owned()
@@ -72,7 +76,8 @@ async fn check_password(call: &Call, name: &str, password: String) -> Result<u64
     let hash = match stored {
         // The user exists, and was created without a password.
         Some(None) => return Err(refuse(AuthError::NoPassword)),
-        // An empty password never matches, even if a stored hash is of one.
+        // An empty password never matches, even if the stored hash is the hash of an empty
+        // password.
         Some(Some(hash)) if !password.is_empty() => Some(hash.0),
         _ => None,
     };
@@ -90,16 +95,17 @@ async fn check_password(call: &Call, name: &str, password: String) -> Result<u64
     }
 }
 
-/// Users are spread over 16 queues by their names, so a flood of logins delays few other users. A
-/// login waits in its queue at most for the request timeout.
+/// Logins are spread over this many queues by user name, so a flood of logins delays few other
+/// users. A login waits in its queue for at most the request timeout.
 const QUEUES: usize = 16;
 static IN_FLIGHT: [Semaphore; QUEUES] =
     [const { Semaphore::const_new(LOGINS_IN_FLIGHT_MAX) }; QUEUES];
 static WARNINGS: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
-/// A user that an earlier release has left at its limit can lose a new token to a concurrent login.
+/// How often a login tries to issue a token. If an earlier release has left a user with the maximum
+/// number of tokens, a concurrent login can evict the new token at once.
 const ATTEMPTS: usize = 3;
 
-/// Makes a simple token, and waits until the cluster has its hash.
+/// Generates a simple token, and waits until its hash is replicated.
 async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String, Status> {
     let queue = IN_FLIGHT.get(crc32c::crc32c(user.as_bytes()) as usize % QUEUES);
     let queue = queue.ok_or_else(status::unexpected)?;
@@ -107,11 +113,12 @@ async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String
     let permit = permit.map_err(|_elapsed| Status::from(status::TIMED_OUT))?;
     let worker = Arc::clone(&call.worker);
     let record = Arc::clone(&call.record);
-    // A task of its own: the evicted tokens must end even if the client cancels the call.
+    // This runs in its own task, because the evicted tokens must be removed even if the client
+    // cancels the call.
     let issuing = tokio::spawn(async move {
         let _permit = permit;
         for _attempt in 0..ATTEMPTS {
-            if let Some(token) = attempt(&worker, &record, &user, issued_at).await? {
+            if let Some(token) = try_issue_token(&worker, &record, &user, issued_at).await? {
                 return Ok(token);
             }
         }
@@ -120,8 +127,9 @@ async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String
     call.outcome_of(issuing).await
 }
 
-/// `None`: another login has ended the new token already.
-async fn attempt(
+/// Issues one token, and removes the tokens that it evicts. Returns `None` if a concurrent login
+/// has already evicted the new token.
+async fn try_issue_token(
     worker: &Worker,
     record: &CallRecord,
     user: &str,
@@ -140,7 +148,8 @@ async fn attempt(
     Ok(is_valid.then_some(token))
 }
 
-/// If a proposal fails, a later login chooses its token again.
+/// Proposes the removal of each token in `due`. A failed proposal is not retried, because a later
+/// login selects that token again.
 async fn evict(worker: &Worker, user: &str, Evictions { due, has_forced_one }: Evictions) {
     let ends = due
         .into_iter()
@@ -166,9 +175,9 @@ mod tests {
     fn a_waiting_login_keeps_little_and_a_long_text_stays_too_long() {
         let long = "é".repeat(1 << 20);
         let (name, password) =
-            bounded(pb::AuthenticateRequest { name: long.clone(), password: long });
+            truncated_credentials(pb::AuthenticateRequest { name: long.clone(), password: long });
         assert_eq!((name.capacity(), password.capacity()), (1026, 74));
         let short = pb::AuthenticateRequest { name: "a".to_owned(), password: "b".repeat(72) };
-        assert_eq!(bounded(short.clone()), (short.name, short.password));
+        assert_eq!(truncated_credentials(short.clone()), (short.name, short.password));
     }
 }

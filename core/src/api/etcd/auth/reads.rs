@@ -17,19 +17,22 @@ use crate::api::worker::header;
 
 type Answer = Result<EncodedResponse, Status>;
 
-async fn read(
+/// Returns the current users and roles and a response header, if the caller has the right `need`.
+async fn read_tables(
     call: &Call,
     need: Need<'_>,
 ) -> Result<(Arc<Tables>, Option<pb::ResponseHeader>), Status> {
     call.linearize().await?;
     let context = &call.worker.context;
     let tables = Arc::clone(&context.replica.status.auth());
-    // After the read, so that the tables are not from after a revocation.
+    // The rights are checked after the read, so that a caller never sees tables from after its
+    // rights were revoked.
     call.authorize(&need).await?;
     Ok((tables, Some(header::now(context))))
 }
 
-/// Needs no user, but a token must be valid: a client then logs in again.
+/// Serves AuthStatus. Anyone may call it, but an invalid or outdated token is refused, which makes
+/// the client log in again.
 pub async fn status(call: Call, _request: pb::AuthStatusRequest) -> Answer {
     call.linearize().await?;
     call.identify_again()?;
@@ -48,20 +51,20 @@ pub async fn status(call: Call, _request: pb::AuthStatusRequest) -> Answer {
 }
 
 pub async fn user(call: Call, request: pb::AuthUserGetRequest) -> Answer {
-    let (tables, header) = read(&call, Need::RootOrUser(&request.name)).await?;
+    let (tables, header) = read_tables(&call, Need::RootOrUser(&request.name)).await?;
     let user = tables.user(&request.name).ok_or(status::auth(AuthError::UserNotFound))?;
     let roles = user.roles.iter().cloned().collect();
-    charged(&call, EncodedResponse::of(&pb::AuthUserGetResponse { header, roles }))
+    charge_memory(&call, EncodedResponse::of(&pb::AuthUserGetResponse { header, roles }))
 }
 
 pub async fn users(call: Call, _request: pb::AuthUserListRequest) -> Answer {
-    let (tables, header) = read(&call, Need::Root).await?;
+    let (tables, header) = read_tables(&call, Need::Root).await?;
     let users = tables.users().map(|(name, _)| name.to_string()).collect();
-    charged(&call, EncodedResponse::of(&pb::AuthUserListResponse { header, users }))
+    charge_memory(&call, EncodedResponse::of(&pb::AuthUserListResponse { header, users }))
 }
 
 pub async fn role(call: Call, request: pb::AuthRoleGetRequest) -> Answer {
-    let (tables, header) = read(&call, Need::RootOrRole(&request.role)).await?;
+    let (tables, header) = read_tables(&call, Need::RootOrRole(&request.role)).await?;
     let role = tables.role(&request.role).ok_or(status::auth(AuthError::RoleNotFound))?;
     let everything = [Permission { access: Access::ReadWrite, range: KeyRange::all() }];
     let permissions = if request.role == ROOT { &everything[..] } else { &role.permissions };
@@ -71,17 +74,18 @@ pub async fn role(call: Call, request: pb::AuthRoleGetRequest) -> Answer {
         range_end: range.wire_end(),
     };
     let perm = permissions.iter().map(to_wire).collect();
-    charged(&call, EncodedResponse::of(&pb::AuthRoleGetResponse { header, perm }))
+    charge_memory(&call, EncodedResponse::of(&pb::AuthRoleGetResponse { header, perm }))
 }
 
 pub async fn roles(call: Call, _request: pb::AuthRoleListRequest) -> Answer {
-    let (tables, header) = read(&call, Need::Root).await?;
+    let (tables, header) = read_tables(&call, Need::Root).await?;
     let roles = tables.roles().map(|(name, _)| name.to_string()).collect();
-    charged(&call, EncodedResponse::of(&pb::AuthRoleListResponse { header, roles }))
+    charge_memory(&call, EncodedResponse::of(&pb::AuthRoleListResponse { header, roles }))
 }
 
-/// These responses cannot be read in parts, so a long one is refused if it gets no memory.
-fn charged(call: &Call, mut response: EncodedResponse) -> Result<EncodedResponse, Status> {
+/// Charges a long response to the memory budget. These responses cannot be produced in parts, so
+/// the call is refused if the budget has no room.
+fn charge_memory(call: &Call, mut response: EncodedResponse) -> Result<EncodedResponse, Status> {
     let len = response.len();
     if len > UNCOUNTED_BYTES {
         let memory = call.memory(Held::Buffers).for_message(len).take(len);

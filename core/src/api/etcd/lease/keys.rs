@@ -1,8 +1,10 @@
-//! The keys in the response to LeaseTimeToLive. A lease may have more keys than fit in memory.
+//! Adds the keys of a lease to the response of LeaseTimeToLive. A lease may have more keys than fit
+//! in memory.
 //!
-//! gRPC sends the length of a message first. So keys for which the budget has no memory
-//! are read twice: once for their length, and again while the client takes them. The store keeps no
-//! history of a lease's keys, so the call fails if the second read finds other keys.
+//! gRPC sends the length of a message first. If the memory budget has no room for the keys, they
+//! are therefore read twice: once to measure them, and again while the client receives them. The
+//! store keeps no history of a lease's keys, so the call fails if the second read finds different
+//! keys.
 
 use std::ops::ControlFlow;
 
@@ -21,7 +23,8 @@ use crate::replica::Reader;
 
 /// The field `keys` of `LeaseTimeToLiveResponse`.
 const KEYS_FIELD: u32 = 5;
-/// About 1,000 usual keys.
+/// Keys up to this total length, about 1,000 typical keys, count as few. It is also the size of the
+/// parts in which keys are held.
 const FEW_BYTES: usize = 64 << 10;
 
 /// The encoded length and the checksum of a list of keys.
@@ -38,7 +41,7 @@ impl Digest {
     }
 }
 
-/// Whether the keys of a lease are few enough for the worker to read them, as most are.
+/// Whether a lease has so few keys that the worker thread can read them itself. Most leases do.
 pub(super) fn are_few(reader: &Reader, lease: i64) -> Result<bool, Fault> {
     let mut len = 0;
     reader.lease_keys(lease, Bytes::new(), |key| {
@@ -68,7 +71,8 @@ pub(super) fn append(
         if fits {
             field::encode(KEYS_FIELD, key, &mut part);
         }
-        // Copies of exact length: a buffer that grows takes up to twice the memory.
+        // Each part is copied to a buffer of its exact length, because a growing buffer takes up to
+        // twice the memory.
         if part.len() >= FEW_BYTES {
             held.push(Bytes::copy_from_slice(&part));
             part.clear();
@@ -86,24 +90,25 @@ pub(super) fn append(
     }
     let len = all.len;
     let mut parts =
-        Parts { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all };
+        SecondRead { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all };
     let later = Later { len, longest, next: Box::new(move |bytes| parts.read(bytes)) };
     Ok(EncodedResponse { later: Some(later), memory: Some(memory.another()), ..response })
 }
 
 /// The second read of the keys.
-struct Parts {
+struct SecondRead {
     reader: Reader,
     lease: i64,
     caller: Caller,
+    /// The key at which the next part begins.
     from: Bytes,
     sent: Digest,
     /// What the first read has found.
     all: Digest,
 }
 
-impl Parts {
-    /// The next keys, encoded; `None` at the end.
+impl SecondRead {
+    /// Returns about `bytes` of the next keys, encoded, or `None` at the end.
     fn read(&mut self, bytes: usize) -> Result<Option<Bytes>, Status> {
         if self.sent == self.all {
             return Ok(None);
@@ -118,7 +123,8 @@ impl Parts {
             if has_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map_err(|fault| status::fault(&fault))?;
-        // This part may have keys that were attached after the call was authorized.
+        // Check the rights again: this part may contain keys that were attached after the call was
+        // authorized.
         let checked =
             self.reader.check_rights(&self.caller, &Need::Lease(Access::Read, self.lease));
         checked.map_err(|error| status::unreadable(&error))?;

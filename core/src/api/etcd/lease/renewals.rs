@@ -1,11 +1,12 @@
-//! Overlaps the renewals of one keep-alive stream.
+//! Processes the renewals of one keep-alive stream concurrently.
 //!
-//! A renewal may need a round trip to the leader, or to the source of a standby. One after the
-//! other, a stream could renew only 30 leases per second across 30 ms.
+//! A renewal may need a round trip to the leader, or from a standby to the cluster that it copies.
+//! With a round trip of 30 ms, a stream that renewed one lease at a time would manage only about 30
+//! per second.
 //!
-//! Responses keep the order of the requests, with one exception: other leases overtake a renewal
-//! that is blocked, so that they do not expire behind it. Clients that renew several leases on one
-//! stream match the responses by their ids.
+//! Responses keep the order of the requests, with one exception. A renewal that takes too long is
+//! *blocked*, and the renewals of other leases overtake it, so that those leases do not expire.
+//! Clients that renew several leases on one stream match the responses by lease id.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -27,25 +28,30 @@ use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 
-/// The renewals of a stream whose responses are not sent yet. With that many, or without memory
-/// for another one, the stream is not read.
+/// The most unanswered renewals of one stream. At this limit, or without memory for another
+/// renewal, no further request is read.
 const PENDING_MAX: usize = 1024;
-/// The same while memory is scarce: 2,000 renewals per second across 30 ms.
+/// The limit while memory is scarce. It allows 2,000 renewals per second with a round trip of 30
+/// ms.
 const PENDING_WHEN_SCARCE: usize = 64;
-/// The memory of a renewal with its call to another process, and that of its response alone.
+/// The memory that is charged for a running renewal, including its call to another process.
 const RENEWAL_BYTES: usize = 24 << 10;
+/// The memory that stays charged for a finished renewal until its response is taken.
 const RESPONSE_BYTES: usize = 1 << 10;
-/// After this time, a renewal counts as blocked if it holds back a finished one.
+/// After this time, a renewal counts as blocked if a later renewal has already finished.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
-/// After this time it does so in any case, because its client's repetitions would fill the queue.
+/// After this time, a renewal always counts as blocked. Otherwise the client's repeated requests
+/// for the same lease would fill the queue.
 const ALWAYS_BLOCKED_AFTER: Duration = Duration::from_secs(4);
-/// Renewals that finish within this time of each other, as after an election, stay in order.
+/// How often blocked renewals are looked for. Renewals that finish within this time of each other,
+/// as they do after an election, stay in order.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 type Renewed = Result<EncodedResponse, Status>;
 type Renew = fn(Arc<Call>, i64) -> BoxFuture<'static, Renewed>;
 
-/// A renewal is a task, so that a client which does not read cannot stop it while it holds a lock.
+/// A renewal in progress. It runs as a separate task. Otherwise a client that stops reading could
+/// suspend it while it holds a lock.
 struct Renewal {
     id: i64,
     since: Instant,
@@ -92,19 +98,23 @@ impl Drop for Renewal {
     }
 }
 
+/// The stream of responses to a keep-alive call.
 pub(super) struct Renewals {
     call: Arc<Call>,
     renew: Renew,
     /// `None` after the last request.
     requests: Option<Messages<pb::LeaseKeepAliveRequest>>,
-    /// Why the requests have ended. It follows the responses to the earlier ones.
+    /// The error that ended the requests, if any. It is sent after the responses to all earlier
+    /// requests.
     request_error: Option<Status>,
     /// In the order of the requests.
     pending: VecDeque<Renewal>,
     next_check: Option<Pin<Box<Sleep>>>,
-    /// The renewals that have left the order, one for each lease.
+    /// The blocked renewals, which no longer hold back other responses. There is at most one for
+    /// each lease.
     blocked: FuturesUnordered<Renewal>,
-    /// For each of those leases, the number of further requests. They run one after the other.
+    /// For each lease in `blocked`, the number of further requests that wait. They run one at a
+    /// time.
     repetitions: BTreeMap<i64, u64>,
     /// When a response last overtook the blocked renewals.
     overtaken_at: Option<Instant>,
@@ -133,20 +143,23 @@ impl Renewals {
         self.pending.len() + self.blocked.len()
     }
 
-    /// The memory for one more renewal. The first is part of the stream's own.
+    /// Reserves the memory for one more renewal, or returns `None` if the stream must wait. One
+    /// renewal is always allowed, because the stream's own charge covers it.
     fn admit(&self) -> Option<Share> {
         let call = &self.call;
         let mut memory = call.memory(Held::Calls);
-        let has_user = !call.is_unauthenticated || !call.remote().memory.is_limited();
+        // A connection that counts against the budget for unauthenticated callers renews one lease
+        // at a time.
+        let is_trusted = !call.is_unauthenticated || !call.remote().memory.is_limited();
         // Renewals that wait for a lost leader must leave memory for new streams.
         let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };
-        let may_overlap = has_user && self.under_way() < limit;
+        let may_overlap = is_trusted && self.under_way() < limit;
         let is_admitted = self.under_way() == 0 || (may_overlap && memory.grow(RENEWAL_BYTES));
         is_admitted.then_some(memory)
     }
 
     /// Marks the pending renewals that are blocked, at each [`CHECK_INTERVAL`].
-    fn check(&mut self, context: &mut Context<'_>) {
+    fn mark_blocked(&mut self, context: &mut Context<'_>) {
         while !self.pending.is_empty() {
             let due = self.next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
             if due.poll_unpin(context).is_pending() {
@@ -165,12 +178,15 @@ impl Renewals {
         }
     }
 
-    /// The next response in the order of the requests.
+    /// Returns the next response in the order of the requests, if it is ready. Blocked renewals at
+    /// the front of the queue are moved to `blocked`.
     fn next_pending(&mut self, context: &mut Context<'_>) -> Option<Renewed> {
-        self.check(context);
+        self.mark_blocked(context);
         loop {
             let mut first = self.pending.pop_front()?;
             if let Some(count) = self.repetitions.get_mut(&first.id) {
+                // An earlier renewal of this lease is blocked. This one is dropped, and is repeated
+                // after it.
                 *count += 1;
             } else if let Poll::Ready(Finished { renewed, .. }) = first.poll_unpin(context) {
                 self.overtaken_at =
@@ -186,6 +202,8 @@ impl Renewals {
         }
     }
 
+    /// Returns the response of a blocked renewal that has finished, and starts the next repetition
+    /// for its lease.
     fn next_blocked(&mut self, context: &mut Context<'_>) -> Option<Renewed> {
         while let Poll::Ready(Some(finished)) = self.blocked.poll_next_unpin(context) {
             let Finished { id, since, renewed } = finished;
@@ -204,8 +222,11 @@ impl Renewals {
         None
     }
 
-    /// A timeout ends the stream, so that its client tries another member. That would only harm the
-    /// other leases if this member renews them, or if all members wait for their disks.
+    /// Whether a blocked renewal that has timed out is retried instead of failing the stream.
+    ///
+    /// Normally a timeout ends the stream, so that the client tries another member. That would only
+    /// harm the stream's other leases if this member is renewing them successfully, or if all
+    /// members are waiting for their disks.
     fn should_retry(&self, since: Instant, error: &Status) -> bool {
         let has_timed_out = error.code() == Code::Unavailable && since.elapsed() >= BLOCKED_AFTER;
         let is_useful = self.overtaken_at > Some(since)
@@ -243,7 +264,7 @@ impl Stream for Renewals {
                 continue;
             };
             let mut renewing = (self.renew)(Arc::clone(&self.call), id);
-            // The leader usually responds at once, and needs no task.
+            // On the leader, a renewal usually completes at once, so no task is spawned for it.
             if is_idle && let Poll::Ready(renewed) = renewing.poll_unpin(context) {
                 return Poll::Ready(Some(renewed));
             }

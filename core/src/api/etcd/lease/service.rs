@@ -1,5 +1,9 @@
-//! The service Lease. A keep-alive moves the deadline in the leader's memory. It causes a proposal
-//! only if the lease has a checkpoint to clear (`api/leader/leases.rs`).
+//! The handlers of the service Lease.
+//!
+//! A keep-alive only moves the lease's deadline in the leader's memory. It causes a proposal only
+//! if the lease has a checkpoint of its remaining time that must be cleared
+//! (`api/leader/leases.rs`). A *standby* cluster, which copies a *source* cluster, either forwards
+//! lease requests to the source or is read-only.
 
 use std::convert::identity;
 use std::sync::Arc;
@@ -34,9 +38,10 @@ use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
 use crate::source::LeaseTime;
 
-/// The length of a lease in the list of all leases.
+/// The encoded length of one lease in the response of LeaseLeases.
 const LISTED_LEASE_BYTES: usize = 12;
-/// `KeepAliveOnce` of etcd's Go client repeats a renewal at once after `Unavailable`.
+/// The delay before a renewal fails with `Unavailable`. Without it, `KeepAliveOnce` of etcd's Go
+/// client would retry in a tight loop.
 pub const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a
@@ -78,7 +83,7 @@ pub async fn keep_alive(
     if forward::is_read_only(&call.worker.context) {
         return Err(status::STANDBY_WRITE.into());
     }
-    let dismissal = dismissal(Arc::clone(&call.worker.context), call.needs_leader());
+    let dismissal = wait_for_dismissal(Arc::clone(&call.worker.context), call.needs_leader());
     let dismissal = stream::once(dismissal).map(|error| Some(Err(error)));
     let responses = Renewals::new(call, requests, |call, id| Box::pin(renew(call, id)));
     // A merged stream would wait for both of its parts, so `None` marks the end of the responses.
@@ -86,9 +91,10 @@ pub async fn keep_alive(
     Ok(Box::pin(responses.merge(dismissal).map_while(identity)))
 }
 
-/// Returns the error that ends a keep-alive stream, when this member can neither serve nor pass
-/// renewals on. The client then renews its leases at another member before they expire.
-async fn dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
+/// Waits until this member can neither serve renewals nor pass them on, and returns the error that
+/// ends the keep-alive stream. The client then renews its leases at another member before they
+/// expire.
+async fn wait_for_dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
     loop {
         let error = context.dismissal(needs_leader).await;
         if !expects_to_renew(&context) {
@@ -97,17 +103,20 @@ async fn dismissal(context: Arc<Context>, needs_leader: bool) -> Status {
     }
 }
 
-/// Whether the leader or a standby's source answers renewals. This member then needs its data only
-/// to check the caller's rights.
+/// Whether this member can expect the leader, or a standby's source, to answer renewals. It then
+/// needs its own data only to check the caller's rights.
 ///
-/// Also holds during an election or a reconnection: a client may give up its leases at an error.
+/// This remains true for a short time during an election or a reconnection, because a client may
+/// give up its leases when it gets an error.
 pub fn expects_to_renew(context: &Context) -> bool {
     forward::renews_at_source(context)
         || leases::renewing_leader(context).is_some()
         || context.readiness.had_renewer(context.leaderless_timeout())
 }
 
-/// A member that is behind may lack the caller's token or rights, so its refusal is not final.
+/// Renews a lease. If the caller is refused while this member cannot catch up with the leader, the
+/// member may only lack the caller's token or rights. The refusal is then replaced by an error that
+/// tells the client to try again.
 async fn renew(call: Arc<Call>, id: i64) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let mut renewed = try_renew(&call, id).await;
@@ -130,10 +139,11 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     // Each renewal is a use of the stream's token.
     drop(call.hold_token());
     let worker = &call.worker;
-    // Made first, so that its revision is not newer than the renewal.
+    // The header is built first, so that its revision is not newer than the renewal.
     let header = Some(header::now(&worker.context));
     let mut found = ask(worker, &caller, id, Question::Renew).await;
-    // The leader may have enabled auth, and this member has then not read the call's token.
+    // The leader may have enabled auth before this member knew of it, in which case the call's
+    // token was not read. Authorize the call again, and retry once.
     if found.as_ref().is_err_and(leases::is_refusal) {
         found = ask(worker, &call.authorize_write(&need).await?, id, Question::Renew).await;
     }
@@ -146,7 +156,9 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     Ok(EncodedResponse::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
-/// Asks about a lease, wherever the leases are kept now. Returns `None` if it does not exist.
+/// Renews or reads a lease where the leases are managed: at the source of a standby that forwards,
+/// locally on a read-only standby, and otherwise at the leader. Returns `None` if the lease does
+/// not exist.
 async fn ask(
     worker: &Worker,
     caller: &Caller,
@@ -170,6 +182,7 @@ async fn ask(
             return if renew { Err(status::STANDBY_WRITE.into()) } else { Ok(found) };
         }
         match leases::ask(worker, caller, id, question).await {
+            // The leader knows that the cluster is a standby. Catch up with it, and choose again.
             Err(RequestError::Rejected(Rejection::Standby)) => Box::pin(worker.linearize()).await?,
             found => {
                 return Ok(found?.map(|it| LeaseTime { granted: it.granted, left: it.remaining }));
@@ -222,7 +235,8 @@ pub async fn time_to_live(
     Ok(response)
 }
 
-/// The list of all leases. As in etcd it is not filtered, so it needs read on all their keys.
+/// The ids of all leases. As in etcd, the list is not filtered, so the caller needs the right to
+/// read the keys of every lease.
 struct AllLeases(Vec<i64>);
 
 impl Needs for AllLeases {

@@ -1,4 +1,8 @@
-//! What the handlers of both services share.
+//! Helpers for the handlers of the services Lock and Election.
+//!
+//! Each lock or election has a name. The keys under that name form its *queue*, in the order of
+//! their creation, and the first key holds the lock or leads. A *place* is a key together with its
+//! create revision.
 
 use std::sync::Arc;
 
@@ -24,14 +28,17 @@ use crate::replica::Reader;
 
 /// The time to live, in seconds, of the lease that a request without one gets. Nothing renews it.
 const DEFAULT_TTL: i64 = 60;
-/// About the bytes of a command in the raft log besides its keys and values.
+/// The approximate size of a command in the Raft log, excluding its keys and values.
 const COMMAND_BYTES: usize = 100;
-/// What a call that waits is charged besides the call itself and the copies of its name.
+/// The fixed memory that is charged for a waiting call, in addition to the charge for the call
+/// itself.
 const REGISTRATION_BYTES: usize = 1 << 10;
+/// A waiting call is also charged for this many copies of the name of its lock or election.
 const NAME_COPIES: usize = 8;
 
-/// An error as these services send it. As in etcd, an error of the store keeps its text and gets
-/// the code Unknown. Errors after which a client should try again keep their code.
+/// Converts an error to the form in which these services send it. As in etcd, an error of the store
+/// keeps its text, but gets the code Unknown. Errors after which a client should try again keep
+/// their code.
 pub(super) fn uncoded(error: Status) -> Status {
     use Code::{Cancelled, DeadlineExceeded, Internal, ResourceExhausted, Unavailable};
     match error.code() {
@@ -40,8 +47,9 @@ pub(super) fn uncoded(error: Status) -> Status {
     }
 }
 
-/// Executes a command. A lack of space is an error of the store, although it has the code of a
-/// rate limit.
+/// Executes a command. NOSPACE is given the code Unknown here, like other errors of the store. It
+/// normally shares the code ResourceExhausted with rate limits, so [`uncoded`] would leave it
+/// unchanged.
 pub(super) async fn write(call: &Call, command: Command) -> Result<Written, Status> {
     forward::write(call, command).await.map_err(|error| match error {
         RequestError::Rejected(Rejection::NoSpace) => Status::unknown(error.to_string()),
@@ -49,13 +57,13 @@ pub(super) async fn write(call: &Call, command: Command) -> Result<Written, Stat
     })
 }
 
-/// Refuses a command whose keys and values take `bytes`, if that is more than a request may have.
+/// Refuses a command if the `bytes` of its keys and values make it larger than the request limit.
 pub(super) fn check_size(call: &Call, bytes: usize) -> Result<(), Status> {
     let fits = bytes + COMMAND_BYTES <= call.worker.context.settings().limits.max_request_bytes;
     if fits { Ok(()) } else { Err(status::REQUEST_TOO_LARGE.into()) }
 }
 
-/// The lease of the request, or a new one if it has none.
+/// Returns `lease`, or grants a new lease if `lease` is 0.
 pub(super) async fn lease_or_new(call: &Call, lease: i64) -> Result<i64, Status> {
     if lease != 0 {
         return Ok(lease);
@@ -83,7 +91,9 @@ pub(super) async fn propose(call: &Call, txn: Txn) -> Result<Decided, Status> {
     Ok(Decided { has_succeeded, revision })
 }
 
-/// Registers the call with the name of `range`. It is charged `more_bytes` beyond the usual.
+/// Registers the call as a waiter or an observer of the queue whose keys are in `range`, so that
+/// changes to the queue wake it. `key` is a waiter's own key. The call is charged for the memory of
+/// the registration plus `more_bytes`.
 pub(super) fn join(
     call: &Call,
     range: &KeyRange,
@@ -96,12 +106,13 @@ pub(super) fn join(
     Ok(call.worker.context.queues.join(range, key, memory))
 }
 
-/// Where a queue is read from.
+/// Returns the reader and the thread pools with which a queue is read from the store.
 pub(super) fn store(context: &Context) -> (&Reader, &Arc<ReadPools>) {
     (&context.replica.reader, &context.admission.read_pools)
 }
 
-/// The key's newest version if it still has this place, and the revision of the read.
+/// Reads the key of `place`. Returns its newest version, and the revision of the read. The version
+/// is `None` if the key was deleted, even if it has been created again since.
 pub(super) fn read(context: &Context, place: &Place) -> Result<(Option<Version>, i64), Status> {
     let found =
         context.admission.read_pools.misses.observe(|| context.replica.reader.get(&place.key));
@@ -109,16 +120,19 @@ pub(super) fn read(context: &Context, place: &Place) -> Result<(Option<Version>,
     Ok((version.filter(|version| version.fields().create == place.create), revision))
 }
 
-/// Returns the error that ends a wait: the deadline has passed, or the client should go to another
-/// member. Not every client cancels its call at the deadline.
+/// Waits until the call must stop waiting, and returns the error for the client: its deadline has
+/// passed, or it should go to another member. The deadline is enforced here because not every
+/// client cancels its call in time.
 pub(super) async fn interruption(call: Arc<Call>) -> Status {
     let deadline = call.record.deadline;
-    let passed = async {
-        sleep_until(deadline?).await;
-        Some(())
+    let deadline_passed = async {
+        match deadline {
+            Some(deadline) => sleep_until(deadline).await,
+            None => std::future::pending().await,
+        }
     };
     tokio::select! {
-        Some(()) = passed => status::DEADLINE_EXCEEDED.into(),
+        () = deadline_passed => status::DEADLINE_EXCEEDED.into(),
         error = call.worker.context.dismissal_of_watcher(call.needs_leader()) => error,
     }
 }

@@ -1,4 +1,8 @@
-//! Tells a client who leads an election: once, or whenever that changes.
+//! Tells a client who leads an election: once (Leader), or whenever that changes (Observe).
+//!
+//! The candidates' keys form a *queue* in the order of their creation, and the first key leads. A
+//! *place* is a key with its create revision. While calls are registered with a queue, this member
+//! keeps a *mirror* of it in memory, which events keep up to date.
 
 use std::sync::Arc;
 
@@ -23,15 +27,16 @@ use crate::api::worker::queues::{Registration, estimate_queue};
 
 /// The tag of the field `kv` of a `LeaderResponse`.
 const KV_TAG: u8 = (2 << 3) | 2;
-/// What an observer is charged for the versions that the mirror keeps for it.
+/// The memory that an observer is charged for the recent versions that the mirror keeps for it.
 const RECENT_BYTES: usize = 8 << 10;
 
-/// The leader now, if there is one.
+/// Returns the response that names the current leader, or `None` if there is no candidate.
 pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedResponse>, Status> {
     let context = &call.worker.context;
     let range = commands::range(name);
     forward::linearize(call).await?;
-    // The mirror may be behind, so it is asked only once.
+    // The mirror may lag, so only the first attempt uses it. If the key that it names is gone,
+    // later attempts read the queue from the store.
     let mut mirrored = context.queues.first(&range);
     loop {
         call.authorize(&Need::Range(Access::Read, &range)).await?;
@@ -40,6 +45,7 @@ pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedRes
             None => first_in_store(call, range.clone()).await?,
         };
         let Some(first) = first else {
+            // As in `respond`, the rights are checked again after the read.
             call.authorize(&Need::Range(Access::Read, &range)).await?;
             return Ok(None);
         };
@@ -49,7 +55,7 @@ pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedRes
     }
 }
 
-/// Reads the whole queue.
+/// Finds the first place by reading the whole queue from the store.
 async fn first_in_store(call: &Call, range: KeyRange) -> Result<Option<Place>, Status> {
     let (reader, pools) = calls::store(&call.worker.context);
     let rows = estimate_queue(reader, pools, Some(&call.record), &range).await?;
@@ -62,12 +68,13 @@ async fn first_in_store(call: &Call, range: KeyRange) -> Result<Option<Place>, S
 pub(super) struct Observer {
     call: Arc<Call>,
     registration: Registration,
-    /// The revision when the call began.
+    /// The revision at which the call began. Versions up to this revision are not replayed.
     floor: i64,
-    /// The client knows the leader of this revision; 0 before the first message.
+    /// The revision up to which the client is informed, or 0 before the first message.
     seen: i64,
-    /// Where the version of the last message was written.
+    /// The modification revision of the version that was sent last. It prevents duplicate messages.
     sent: Option<Revision>,
+    /// Keeps the caller's auth token from expiring while the call lasts.
     _token: Option<Arc<()>>,
 }
 
@@ -88,11 +95,13 @@ impl Observer {
         tokio::select! {
             biased;
             error = interruption => Err(error),
-            response = self.news() => response,
+            response = self.wait_for_news() => response,
         }
     }
 
-    async fn news(&mut self) -> Result<EncodedResponse, Status> {
+    /// Waits until there is a new leader or the leader has a new value, and returns the message for
+    /// it.
+    async fn wait_for_news(&mut self) -> Result<EncodedResponse, Status> {
         let Self { call, registration, floor, seen, sent, .. } = self;
         let context = &call.worker.context;
         loop {
@@ -125,8 +134,9 @@ impl Observer {
     }
 }
 
-/// The key's newest version if it still has this place, the revision of the read, and the memory
-/// for a long response. The value is not held while the call waits for that memory.
+/// Reads the newest version of the key at `place`. Returns it with the revision of the read and the
+/// memory for the response, or `None` if the key has lost that place. If the call must wait for
+/// memory, it drops the value, and reads it again afterwards.
 async fn read_version(
     call: &Call,
     place: &Place,
@@ -145,6 +155,7 @@ async fn read_version(
     }
 }
 
+/// Returns how many bytes of a response with `kv` are charged to the memory budget.
 fn counted_bytes(kv: &KeyValue) -> usize {
     framed_len(kv.as_row()).saturating_sub(UNCOUNTED_BYTES)
 }
@@ -154,7 +165,8 @@ async fn wait_for_memory(call: &Call, bytes: usize) -> Result<Share, Status> {
     memory.wait_for(bytes, Turn::Begins).await.ok_or_else(status::overloaded)
 }
 
-/// Checks the rights after the read, which may have seen a value from after a revocation.
+/// Builds a `LeaderResponse`. It checks the caller's rights again, because the value may have been
+/// written after those rights were revoked.
 async fn respond(
     call: &Call,
     range: &KeyRange,

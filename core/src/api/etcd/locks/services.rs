@@ -1,4 +1,8 @@
-//! The services Lock and Election.
+//! The handlers of the services Lock and Election.
+//!
+//! The keys under the name of a lock or an election form a queue, in the order of their creation.
+//! The first key holds the lock, or leads. A `Place` is a key with its create revision. As in etcd,
+//! most errors are sent with the code Unknown, which `uncoded` sets.
 
 use std::sync::Arc;
 
@@ -72,7 +76,8 @@ pub async fn proclaim(
 ) -> Result<EncodedResponse, Status> {
     let proclaiming = async {
         let (place, lease) = named_place(&call, request.leader, request.value.len())?;
-        // A key that does not exist has the create revision 0, and would be created.
+        // Refuse the create revision 0. It would match a key that does not exist, so the
+        // transaction would create that key.
         if place.create == 0 {
             call.authorize_write(&Need::Key(Access::ReadWrite, &place.key)).await?;
             return Err(Status::from(status::NOT_ELECTED));
@@ -87,7 +92,7 @@ pub async fn proclaim(
     Ok(EncodedResponse::of(&v3electionpb::ProclaimResponse { header }))
 }
 
-/// Succeeds also if the key is gone.
+/// Gives up a candidate's place. The call also succeeds if the key is already gone.
 pub async fn resign(
     call: Call,
     request: v3electionpb::ResignRequest,
@@ -98,7 +103,8 @@ pub async fn resign(
     Ok(EncodedResponse::of(&v3electionpb::ResignResponse { header }))
 }
 
-/// The place and the lease that a request names.
+/// Validates the `LeaderKey` of a request, and returns its place and its lease. `value_len` is the
+/// length of the value to be written, for the size check.
 fn named_place(
     call: &Call,
     leader: Option<v3electionpb::LeaderKey>,
@@ -109,7 +115,7 @@ fn named_place(
     if key.is_empty() {
         return Err(status::EMPTY_KEY.into());
     }
-    // The transaction has the key twice.
+    // The transaction contains the key twice.
     calls::check_size(call, 2 * key.len() + value_len)?;
     Ok((Place { create: rev, key }, lease))
 }
@@ -122,15 +128,18 @@ pub async fn leader(
     Ok(found.ok_or(status::NONE_ELECTED)?)
 }
 
-/// As in etcd, not even the head of the response is sent before there is a leader.
+/// Streams each change of the leader or its value. As in etcd, not even the response headers are
+/// sent until there is a leader.
 pub async fn observe(
     call: Call,
     request: v3electionpb::LeaderRequest,
 ) -> Result<ResponseStream, Status> {
     let mut observer = Observer::start(call, &request.name).await.map_err(uncoded)?;
-    // The name keeps all bytes of the request in memory, and the call is not charged for them.
+    // Free the request before the wait. Its name keeps the whole request buffer in memory, and the
+    // call is not charged for that.
     drop(request);
     let first = observer.next().await.map_err(uncoded)?;
+    // The state becomes `None` after an error, which ends the stream.
     let later = stream::unfold(Some(observer), |observer| async {
         let mut observer = observer?;
         let next = observer.next().await.map_err(uncoded);

@@ -1,5 +1,9 @@
-//! Enters the queue of a name, and waits until the key is its first. The key of a waiter that has
-//! given up is deleted, so that it does not block those behind it.
+//! Acquires a lock, or the leadership of an election.
+//!
+//! The keys under a name form a *queue*, in the order of their creation. A call puts its key, and
+//! waits until that key is the first. A *place* is a key with its create revision. The call follows
+//! the queue through a *mirror*, which is this member's in-memory copy of it. If the call gives up,
+//! its key is deleted, so that it does not block the keys behind it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +35,7 @@ pub(super) struct Request {
     pub lease: i64,
     /// A candidate's value. `None` for a lock: a key that exists keeps its value.
     pub value: Option<Bytes>,
-    /// The error if the key goes before it is the first.
+    /// The error to return if the key is deleted before it becomes the first.
     pub gone: StaticStatus,
 }
 
@@ -41,7 +45,8 @@ pub(super) struct Granted {
     pub lease: i64,
     /// The revision at which the call entered the queue.
     pub entered_at: i64,
-    /// The same if the key was the first then; else the revision at which the wait ended.
+    /// The revision at which the wait ended. It equals `entered_at` if the key was the first at
+    /// once.
     pub granted_at: i64,
 }
 
@@ -57,8 +62,9 @@ impl Needs for Rights<'_> {
     }
 }
 
-/// Returns when the call's key is the first. The key is deleted if the call is cancelled, passes
-/// its deadline or loses its rights. It stays if the client is told to ask another member.
+/// Puts the call's key, and waits until it is the first. The key is deleted if the call is
+/// cancelled, passes its deadline or loses its rights. It stays if the client is told to ask
+/// another member.
 pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Granted, Status> {
     let gone = request.gone;
     // Boxed, so that it does not make every waiting call larger.
@@ -90,7 +96,7 @@ struct Entered {
 
 async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     let Request { name, lease, value, gone } = request;
-    // The transaction has the key three times.
+    // The transaction contains the key three times.
     calls::check_size(call, 3 * name.len() + value.as_ref().map_or(0, Bytes::len))?;
     let range = commands::range(&name);
     call.authorize_write(&Need::Range(Access::Read, &range)).await?;
@@ -98,9 +104,10 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     let key = commands::key(&name, lease);
     let mut registration = calls::join(call, &range, Some(key.clone()), 0)?;
     let context = &call.worker.context;
-    // The mirror is read before the key is put, so that it knows whether the lock was free. The key
-    // of an earlier call with this lease goes first: this call would lose its place with it.
+    // Load the mirror before the key is put, so that the mirror knows whether the lock was free.
     registration.ask(calls::store(context), Some(&call.record), |_| ()).await?;
+    // An earlier call with the same lease has the same key. If that key is being deleted, wait for
+    // the deletion, or this call would lose its place through it.
     while registration.is_being_deleted() {
         if context.queues.is_stopping() {
             return Err(status::STOPPED.into());
@@ -115,6 +122,8 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     let putting = tokio::spawn(put(Arc::clone(call), registration, key, value.clone(), lease));
     let (mut queued, found, revision) = call.outcome_of(putting).await?;
     queued.has_made_key = found == Found::Nothing;
+    // A candidate whose key already exists with another value keeps its place, and updates the
+    // value.
     if let (Found::OtherValue, Some(value)) = (found, value) {
         let txn = commands::proclaim(&queued.place, value, lease);
         match calls::propose(call, txn).await {
@@ -129,7 +138,7 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     Ok(Entered { queued, lease, entered_at: revision })
 }
 
-/// What the queue had under a call's key.
+/// What the store contained under the call's key before the call.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Found {
     Nothing,
@@ -143,7 +152,8 @@ impl Found {
     }
 }
 
-/// Puts the key unless it exists. Returns its place, what the queue had under it, and the revision.
+/// Puts the key unless it exists. Returns the key's place in the queue, what was stored under the
+/// key before, and the revision of the transaction.
 async fn put(
     call: Arc<Call>,
     registration: Registration,
@@ -167,7 +177,8 @@ async fn put(
     Ok((Queued::new(&call.worker, registration, Place { create, key }), found, revision))
 }
 
-/// The create revision of the key that the transaction has found, and whether it has `value`.
+/// Returns the create revision of the key that the transaction has found, and whether its value
+/// equals `value`.
 fn existing(
     call: &Call,
     mut response: TxnResponse,
@@ -188,7 +199,8 @@ fn existing(
     found.ok_or_else(status::unexpected)
 }
 
-/// The same for a transaction that was forwarded; `None` if it has made the key.
+/// Like [`existing`], for a transaction that a standby has forwarded to its source cluster. Returns
+/// `None` if the transaction has created the key.
 fn existing_at_source(
     mut response: pb::TxnResponse,
     value: &[u8],
@@ -204,10 +216,12 @@ fn existing_at_source(
     Ok(Some((row.create_revision, Found::of(&row.value, value))))
 }
 
-/// Returns the revision at which the key is the first, or `None` if it is gone.
+/// Waits until the key is the first, and returns a revision at which it is. Returns `None` if the
+/// key was deleted.
 ///
-/// The mirror tells that the place has been the first, and a read after that tells that the key
-/// still has this place. Then it is the first at the revision of the read, as no key can pass it.
+/// The mirror shows that the place has become the first, and a later read shows that the key still
+/// has this place. No key can overtake another, so the key is the first at the revision of that
+/// read.
 async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Option<i64>, Status> {
     let context = &call.worker.context;
     let (registration, place) = queued.registration().ok_or_else(status::unexpected)?;
@@ -216,7 +230,8 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
             |mirror: &Mirror| mirror.first().map(|(first, since)| (first.cmp(place), since));
         let store = calls::store(context);
         let first = registration.ask(store, Some(&call.record), compare_first).await?;
-        // This is the revision since which the call's own place is the first, if it is.
+        // The revision since which the call's own place has been the first, or `None` if it is not
+        // the first.
         let first_since = match first {
             Some((order, since)) if order.is_eq() => Some(since),
             _ => None,
@@ -226,11 +241,12 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
             return Err(status::STOPPED.into());
         }
         if first_since.is_some() && !was_free {
-            // This member may be far behind, and the lease may have ended long ago.
+            // Catch up before granting the lock: this member may be far behind, and the lease may
+            // have ended long ago.
             let _waiting = Waiting(&call.record);
             tokio::select! {
                 linear = Box::pin(forward::catch_up(&call.worker)) => match linear {
-                    // The call waits on while there is no quorum.
+                    // The call keeps waiting while there is no quorum.
                     Err(RequestError::Unavailable(Unavailable::TimedOut)) => continue,
                     linear => linear?,
                 },
@@ -243,14 +259,16 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
         if first_since.is_some() && registration.grant(place) {
             return Ok(Some(if was_free { entered_at } else { revision }));
         }
-        // The event of a put on a free lock may still be on its way: that is no wait for a turn.
+        // The time counts as a wait for the lock only if an older key is ahead. Otherwise the call
+        // merely waits for the event of its own put to reach the mirror.
         let is_behind = first.is_some_and(|(order, _)| order.is_lt());
         let _waiting = is_behind.then(|| Waiting(&call.record));
         registration.woken().await;
     }
 }
 
-/// Records a wait for the lock as a wait for the call's turn, which does not make a call slow.
+/// When dropped, records the elapsed time as time spent waiting for admission. A long wait for a
+/// lock then does not cause the call to be reported as slow.
 struct Waiting<'r>(&'r CallRecord);
 
 impl Drop for Waiting<'_> {
@@ -269,7 +287,7 @@ pub(super) struct Queued {
     /// `None` after [`Self::keep`].
     registration: Option<Registration>,
     pub place: Place,
-    /// This call has made the key, and was still there when it was made.
+    /// This call has created the key, and had not been cancelled when the put completed.
     pub has_made_key: bool,
 }
 
@@ -295,7 +313,9 @@ impl Queued {
 impl Drop for Queued {
     fn drop(&mut self) {
         let Some(mut registration) = self.registration.take() else { return };
-        // A member that stops closes connections whose clients then ask at another member.
+        // The key stays in two cases. A stopping member closes its connections, and their clients
+        // resume waiting at another member. And `leave` refuses if another call was granted the
+        // key.
         if self.worker.context.queues.is_stopping() || !registration.leave(&self.place) {
             return;
         }
@@ -310,13 +330,16 @@ impl Drop for Queued {
     }
 }
 
-/// Deletes the key of a waiter that has given up.
+/// Deletes the key of a waiter that has given up. The member does this with its own rights.
 ///
-/// The member does that itself, so it needs no user. The client may meanwhile have asked again at
-/// another member, with the same lease and so with the same key. If that call is granted the lock
-/// and the key is then deleted, there are two holders. So a key is deleted while an older one
-/// exists. The first key of a queue is deleted only by the call that made it, and only at once. A
-/// standby leaves it, because its source may execute a request at any later time.
+/// The client may meanwhile have called again at another member, with the same lease and therefore
+/// the same key. If that call were granted the lock and the key were then deleted, the lock could
+/// have two holders. A key is therefore normally deleted only while an older key exists
+/// (`withdraw`).
+///
+/// The first key of a queue is deleted (`resign`) only by the call that created it, within one
+/// election timeout, and under the same leader. A standby never deletes the first key, because its
+/// source cluster may execute a forwarded request at any later time.
 async fn delete(
     worker: Arc<Worker>,
     mut registration: Registration,
@@ -327,7 +350,7 @@ async fn delete(
     let status = &context.replica.status;
     let leader_changes = status.state().leader_changes;
     let _permit = context.queues.cleanups.acquire().await;
-    let prompt_until = Instant::now() + context.settings().raft.election_timeout;
+    let resign_deadline = Instant::now() + context.settings().raft.election_timeout;
     while !context.queues.is_stopping() {
         let (Some(_), _revision) = calls::read(context, &place)? else { break };
         let store = calls::store(context);
@@ -337,8 +360,8 @@ async fn delete(
         let may_resign = has_made_key && has_same_leader && !status.is_standby();
         let (txn, deadline) = if !ahead.is_empty() {
             (commands::withdraw(&place, &ahead), None)
-        } else if may_resign && Instant::now() < prompt_until {
-            (commands::resign(&place), Some(prompt_until))
+        } else if may_resign && Instant::now() < resign_deadline {
+            (commands::resign(&place), Some(resign_deadline))
         } else {
             break;
         };

@@ -1,9 +1,10 @@
 //! Keeps compacted history on the disk while readers still need it.
 //!
-//! A compaction removes rows for good, also from a RocksDB snapshot. So a reader whose response
-//! takes several reads holds a [`Kept`], and [`super::Store::reclaim`] waits for all readers that
-//! came before it. It waits a minute, and longer while they make progress, but only until a third
-//! of the free space is used up: a slow client must not fill the disk.
+//! A compaction removes rows permanently, even from a RocksDB snapshot. A reader whose response
+//! takes several reads therefore holds a [`Kept`], and [`super::Store::reclaim`] first waits for
+//! all readers that started before it. It waits for a minute, and longer while the readers make
+//! progress. It stops waiting when writes have used up a third of the free space, because a slow
+//! client must not fill the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,13 +20,14 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const PROGRESS_BYTES: usize = 4 << 20;
 /// Progress extends the wait to at most this multiple of the timeout: 30 minutes.
 const EXTENSION_MAX: u32 = 30;
-/// Readers get this time even on a full disk. Most responses take less.
+/// A lack of disk space does not end the wait before this time. Most responses take less.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// How urgently a compaction has to free its space.
 #[derive(Debug, Clone, Copy)]
 pub struct Pressure {
-    /// The disk is short, or a client waits for the space. The progress of readers does not count.
+    /// Disk space is short, or a client waits for the space. The progress of readers then does not
+    /// extend the wait.
     pub is_needed: bool,
     /// Bytes that can be written before NOSPACE.
     pub free_bytes: u64,
@@ -40,17 +42,18 @@ impl Pressure {
 #[derive(Debug, Clone)]
 pub struct Kept(Arc<Generation>);
 
-/// The readers between two compactions.
+/// The state that is shared by all readers that started between two compactions.
 #[derive(Debug, Default)]
 struct Generation {
+    /// Set when the compaction stops waiting for these readers.
     is_over: AtomicBool,
-    /// Wraps around.
+    /// The bytes that these readers have read together. The counter wraps around.
     bytes_read: AtomicUsize,
 }
 
 impl Kept {
-    /// Whether a compaction has stopped waiting for this reader. What was read since then may lack
-    /// rows.
+    /// Whether a compaction has stopped waiting for this reader. If so, the reader's latest reads
+    /// may have missed rows.
     pub fn is_over(&self) -> bool {
         self.0.is_over.load(Ordering::Acquire)
     }
@@ -61,8 +64,8 @@ impl Kept {
     }
 }
 
-/// The readers since the last compaction. Each [`Kept`] is a clone of the `Arc`, so its count says
-/// whether there are any left.
+/// The readers that started since the last compaction. Each [`Kept`] is a clone of the `Arc`, so
+/// the reference count shows whether any reader is left.
 #[derive(Debug, Default)]
 pub(super) struct Readers(Mutex<Arc<Generation>>);
 
@@ -71,18 +74,20 @@ impl Readers {
         Kept(Arc::clone(&self.0.lock()))
     }
 
-    /// Waits for the readers that came before, until they have made no progress for `timeout`, or
-    /// the `pressure` is too high.
+    /// Starts a new generation, and waits until the readers of the previous generation have
+    /// finished. Gives up if they make no progress for `timeout`, or if `pressure` is too high.
     pub(super) fn wait(&self, timeout: Duration, pressure: impl Fn() -> Pressure) {
-        let before = std::mem::take(&mut *self.0.lock());
-        let read = || before.bytes_read.load(Ordering::Relaxed);
+        let previous = std::mem::take(&mut *self.0.lock());
+        let read = || previous.bytes_read.load(Ordering::Relaxed);
         let since = Instant::now();
         let mut wait = Wait::new(timeout, read(), pressure().free_bytes);
-        while Arc::strong_count(&before) > 1 && wait.goes_on(since.elapsed(), read(), pressure()) {
+        while Arc::strong_count(&previous) > 1
+            && wait.keep_waiting(since.elapsed(), read(), pressure())
+        {
             std::thread::sleep(POLL_INTERVAL);
         }
-        before.is_over.store(true, Ordering::Release);
-        if Arc::strong_count(&before) > 1 && !timeout.is_zero() {
+        previous.is_over.store(true, Ordering::Release);
+        if Arc::strong_count(&previous) > 1 && !timeout.is_zero() {
             tracing::warn!(
                 waited_s = since.elapsed().as_secs(),
                 "a slow client has delayed reclaiming space; its list or watch may end as compacted"
@@ -97,8 +102,9 @@ struct Wait {
     /// The time waited, and the bytes read, at the last progress.
     waited_at_progress: Duration,
     read_at_progress: usize,
-    /// The wait ends at this many free bytes. Only the next compaction frees what is overwritten
-    /// meanwhile, after a wait of its own. So the two together take at most 5/9 of the space.
+    /// The wait ends when the free space falls to this value, two thirds of its initial size. Data
+    /// that is overwritten during the wait is freed only by the next compaction, which may wait
+    /// too. The two waits together use at most 5/9 of the space (1/3, plus 1/3 of the rest).
     free_min: u64,
 }
 
@@ -112,7 +118,8 @@ impl Wait {
         }
     }
 
-    fn goes_on(&mut self, waited: Duration, bytes_read: usize, pressure: Pressure) -> bool {
+    /// Records the progress of the readers, and returns whether the compaction continues to wait.
+    fn keep_waiting(&mut self, waited: Duration, bytes_read: usize, pressure: Pressure) -> bool {
         if pressure.free_bytes <= self.free_min && waited >= GRACE {
             return false;
         }
@@ -129,14 +136,14 @@ impl Wait {
 mod tests {
     use super::*;
 
-    /// The seconds that a compaction waits for a reader of `rate` bytes per second, which stops at
-    /// the second `stops`. The space is needed from the second `needed` on.
+    /// The seconds that a compaction waits for a reader that reads `rate` bytes per second until
+    /// the second `stops`. The space is urgently needed from the second `needed` on.
     fn waited(rate: usize, stops: usize, needed: usize) -> usize {
         let mut wait = Wait::new(IDLE_TIMEOUT, 0, u64::MAX);
         let ends = |second: &usize| {
             let waited = Duration::from_secs(*second as u64);
             let pressure = Pressure { is_needed: *second >= needed, ..Pressure::NONE };
-            !wait.goes_on(waited, rate * stops.min(*second), pressure)
+            !wait.keep_waiting(waited, rate * stops.min(*second), pressure)
         };
         (0..10_000).find(ends).unwrap()
     }
@@ -160,7 +167,7 @@ mod tests {
                 let read = PROGRESS_BYTES * usize::from(*second);
                 let second = u64::from(*second);
                 let pressure = Pressure { free_bytes: free - rate * second, ..Pressure::NONE };
-                !wait.goes_on(Duration::from_secs(second), read, pressure)
+                !wait.keep_waiting(Duration::from_secs(second), read, pressure)
             };
             assert_eq!((0..10_000).find(ends), Some(expected), "{free} bytes, {rate} a second");
         }

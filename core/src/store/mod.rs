@@ -2,32 +2,33 @@
 //!
 //! # Columns
 //!
-//! A row is a key and a value in a [`Column`]. `columns.rs` has the layout of every row. The
-//! columns that most code meets:
+//! A row is a key and a value in a [`Column`], which is a column family of RocksDB. `columns.rs`
+//! describes the layout of every row. A change *ends* the version that it overwrites or deletes.
+//! These are the most important columns:
 //!
-//! * `latest` has the live version of each key. Most reads need nothing else.
-//! * `events` has a row for each change: what it changed, and the version that it ended. Watchers
-//!   that lag read it, and so do reads of older revisions.
-//! * `history` names, for each key, the changes that ended its versions.
-//! * `values` has the values of 4 KiB and more. Rows name them, and copying a row does not copy
-//!   them.
+//! * `latest` contains the live version of each key. Most reads need nothing else.
+//! * `events` contains a row for each change, with its key and the version that it ended. Lagging
+//!   watchers and reads of older revisions use it.
+//! * `history` lists, for each key, the changes that ended its versions.
+//! * `values` contains the values of 4 KiB and more. Other rows only refer to such a value, so
+//!   copying a row does not copy the value.
 //!
 //! # How a write becomes durable
 //!
-//! 1. The raft log has synced the entry (`raft/mod.rs`). From here on the write cannot be lost.
-//! 2. The rows of a group of entries go into one [`Batch`], and with them the row `meta/state`,
-//!    which names the newest applied entry and the newest revision.
-//! 3. [`Engine::write`] writes the batch to memory, and readers see it. There is no write-ahead log
-//!    here: the raft log serves as one.
-//! 4. A flush writes what is in memory to files, for all columns in one step. So the files always
-//!    show one moment, and their `meta/state` says which. RocksDB flushes when 48 MiB are in
-//!    memory, and `server/maintenance/upkeep.rs` asks for a flush when a restart would take too
-//!    long.
-//! 5. [`Store::durable`] says up to which entry the files reach. Older entries may leave the raft
-//!    log.
+//! 1. The raft log syncs the entry (`raft/mod.rs`). From here on the write cannot be lost.
+//! 2. The rows of a group of entries go into one [`Batch`], together with the row `meta/state`,
+//!    which records the newest applied entry and the newest revision.
+//! 3. [`Engine::write`] writes the batch to memory, and readers see it. RocksDB's write-ahead log
+//!    is not used, because the raft log serves that purpose.
+//! 4. A flush writes the rows in memory to files, atomically for all columns. The files therefore
+//!    always show one consistent state, which their `meta/state` identifies. RocksDB flushes when
+//!    48 MiB are in memory, and `server/maintenance/upkeep.rs` asks for a flush when a restart
+//!    would take too long.
+//! 5. [`Store::durable`] returns the newest entry that the files include. Older entries may be
+//!    removed from the raft log.
 //!
-//! After a crash [`Store::recover`] reads `meta/state`, and all entries behind that one are applied
-//! again. They find the same rows as the first time, and so write the same rows.
+//! After a crash, [`Store::recover`] reads `meta/state`, and all later entries are applied again.
+//! They read the same rows as the first time, and so write the same rows.
 //!
 //! # A long delete, step by step
 //!
@@ -35,33 +36,35 @@
 //! at a time, and `replica/write/store_writer.rs` writes their events before the next 1,000 are
 //! read:
 //!
-//! 1. For each group of keys, the rows of `events`, `history`, `births` and `garbage` are written
-//!    early. They have the revision after the newest one.
-//! 2. Readers do not see these rows, because they stop at the revision in `meta/state`. The keys
-//!    are still in `latest`. Only `lease_keys` shows a moment early that a key leaves its lease.
+//! 1. For each group of keys, the rows of `events`, `history`, `births` (created and deleted keys)
+//!    and `garbage` (values whose versions have ended) are written early. These *early rows* carry
+//!    the next revision.
+//! 2. Readers do not see the early rows, because they stop at the revision in `meta/state`. The
+//!    keys are still in `latest`. The only visible effect is that `lease_keys` shows a moment too
+//!    early that a key has left its lease.
 //! 3. The last batch removes the range of keys from `latest` and moves `meta/state` to the new
 //!    revision. At this moment the whole delete becomes visible.
-//! 4. After a crash before step 3 some of the early rows may be on the disk. The entry is applied
-//!    again and makes the same rows. Batches that are there already are not written a second time:
-//!    the disk may have no space for that.
+//! 4. After a crash before step 3, some early rows may be on the disk. The entry is applied again
+//!    and produces the same rows. Batches that are already stored are not written a second time,
+//!    because the disk may have no space for them.
 //!
-//! So a reader of `events`, `history` or `births` must stop at the newest revision. A member that
-//! becomes a new cluster may never get the entry, and removes the early rows
-//! (`snapshot/unfinished.rs`).
+//! A reader of `events`, `history` or `births` must therefore stop at the newest revision. If a
+//! member's data is used to start a new cluster, the entry may never be applied, so the early rows
+//! are removed (`snapshot/unfinished.rs`).
 //!
 //! # Traps
 //!
-//! * Only one job at a time writes batches of changes. The only other batches come from the
-//!   thread `reclaim`, and delete rows of `garbage`.
-//! * [`Store::reclaim`] removes rows for good, and a RocksDB snapshot does not protect them. The
-//!   record of the compaction must be durable before that. A reader whose response takes several
-//!   reads holds a [`Kept`] meanwhile.
+//! * Only one job at a time writes batches of changes. The only other batches come from the thread
+//!   `reclaim`, and delete rows of `garbage`.
+//! * [`Store::reclaim`] removes compacted rows permanently, and a RocksDB snapshot does not protect
+//!   them. The record of the compaction must be durable first. A reader whose response takes
+//!   several reads holds a [`Kept`], which delays the removal.
 //! * A row that does not decode is a fault, and the member stops. Readers never skip it.
 //!
 //! # Folders
 //!
-//! [`Store`] is the entry for other modules. `engine/` is the port to RocksDB, `read/` builds reads
-//! of keys on it, and `snapshot/` copies a whole store. `directory/` owns the data directory.
+//! Other modules use [`Store`]. `engine/` is the interface to RocksDB, `read/` implements reads of
+//! keys on top of it, and `snapshot/` copies a whole store. `directory/` owns the data directory.
 
 mod auth;
 #[cfg(test)]

@@ -1,19 +1,20 @@
 //! Frees the space of history that a compaction made unreadable.
 //!
-//! Rows vanish at once and for good, also from RocksDB snapshots. So the record of the compaction
-//! must be durable first: a member must not go back, after a crash, to a revision whose rows are
-//! gone.
+//! The rows are removed immediately and permanently, even from RocksDB snapshots. The record of the
+//! compaction must therefore be durable first. Otherwise a member could go back, after a crash, to
+//! a state that still needs these rows.
 //!
 //! Each column frees its space in its own way:
 //!
-//! * `events` and `births` are in the order of revisions. Whole files are deleted.
-//! * `history` is in the order of keys, so all its files are written again without the old rows.
-//! * `values` is in the order of revisions, but a value of an old revision may still be the live
-//!   one. `garbage` names the values whose versions have ended. A file is written again without
-//!   them, one file's worth at a time: a full disk has space for one. What remains of neighbouring
-//!   files is merged, so that the number of files follows the live values and not their age.
+//! * `events` and `births` are in revision order, so whole files are deleted.
+//! * `history` is in key order, so all its files are rewritten without the old rows.
+//! * `values` contains the large values. It is in revision order, but a value of an old revision
+//!   may still be live. The column `garbage` lists the values whose versions were overwritten or
+//!   deleted. Files are rewritten without these values, about one file at a time, because a full
+//!   disk has space for only one. The remains of neighbouring files are merged, so that the number
+//!   of files depends on the amount of live values and not on their age.
 //!
-//! [`Thoroughness`] says when a rewrite is worth its cost.
+//! [`Thoroughness`] decides when a rewrite is worth its cost.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,52 +32,58 @@ use super::read::births;
 use super::state::StateRow;
 use super::store::Store;
 
-/// A thrifty run scans `garbage` once this many bytes were compacted for each of its rows. A value
-/// has at least 4 KiB, so the scan that waits could find at most a sixteenth more.
+/// A thrifty run skips the scan of `garbage` until this many bytes for each row of that column were
+/// compacted since the last scan. Each row stands for a value of at least 4 KiB, so skipping delays
+/// freeing at most a sixteenth of the listed space.
 const COMPACTED_BYTES_PER_SCANNED_ROW: u64 = 256;
 
 /// Files of `values` are merged up to this number of rows, which bounds the index of a file.
 const MERGED_ROWS_MAX: u64 = 16_384;
-/// A file is small if it has less than a sixteenth of the bytes and the rows of a merged file.
+/// A file is small if its bytes and its rows are both below a sixteenth of the limits for a merged
+/// file.
 const SMALL_SHARE: u64 = 16;
 /// This many small files in a row are merged even if they contain little garbage.
 const SMALL_FILES_MIN: usize = 4;
 
-/// How much work freed space is worth.
+/// How much work a run of [`Store::reclaim`] spends to free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Thoroughness {
-    /// A rewrite must drop at least as many rows as it keeps. So the cost follows what was
-    /// compacted, whatever the size of the store.
+    /// Rewrites files only if that drops at least as many rows as it keeps. The cost is therefore
+    /// proportional to the compacted data, whatever the size of the store.
     Thrifty,
-    /// Every file with any unreadable row is written again. That may be the whole store.
+    /// Rewrites every file that contains an unreadable row. That may be the whole store.
     Thorough,
 }
 
 impl Thoroughness {
-    /// Whether to write `rows` again, to drop the `unreadable` ones among them.
-    fn rewrites(self, unreadable: u64, rows: u64) -> bool {
+    /// Whether to rewrite `rows` rows in order to drop the `unreadable` rows among them.
+    fn should_rewrite(self, unreadable: u64, rows: u64) -> bool {
         self == Self::Thorough || unreadable * 2 >= rows
     }
 
-    /// Whether to scan `rows` of `garbage`, with `compacted_bytes` since the last scan.
-    fn scans(self, compacted_bytes: u64, rows: u64) -> bool {
+    /// Whether to scan the `rows` rows of `garbage`, if `compacted_bytes` were compacted since the
+    /// last scan.
+    fn should_scan(self, compacted_bytes: u64, rows: u64) -> bool {
         self == Self::Thorough || compacted_bytes >= rows * COMPACTED_BYTES_PER_SCANNED_ROW
     }
 }
 
-/// Neighbouring files of `values` that are written again together.
+/// Neighbouring files of `values` that are rewritten together.
 #[derive(Debug)]
 struct Rewrite {
+    /// The key range and the total size of the files.
     span: TableFile,
     files: usize,
+    /// The keys of the rows to drop.
     unreadable: Vec<Bytes>,
-    /// One of the files has enough garbage.
+    /// At least one of the files contains enough garbage to be worth a rewrite.
     frees_space: bool,
 }
 
 impl Rewrite {
-    /// Whether the files of both are rewritten together. `next` is the following file.
-    fn joins(&self, next: &Self, bytes_max: u64) -> bool {
+    /// Whether the following file, `next`, can be added without exceeding the limits for a merged
+    /// file.
+    fn can_join(&self, next: &Self, bytes_max: u64) -> bool {
         self.span.bytes.saturating_add(next.span.bytes) <= bytes_max
             && self.span.rows + next.span.rows <= MERGED_ROWS_MAX
     }
@@ -117,10 +124,10 @@ impl Store {
             self.readers.wait(IDLE_TIMEOUT, pressure);
             begin();
         };
-        self.reclaim_behind(wait, compacted, how)
+        self.wait_and_reclaim(wait, compacted, how)
     }
 
-    /// As [`Self::reclaim`], and waits for readers for `timeout` at most.
+    /// Like [`Self::reclaim`], but it waits for readers for at most `timeout`.
     pub fn reclaim_after(
         &self,
         timeout: Duration,
@@ -128,10 +135,10 @@ impl Store {
         how: Thoroughness,
     ) -> Result<(), Fault> {
         let pressure = || Pressure { is_needed: true, ..Pressure::NONE };
-        self.reclaim_behind(|| self.readers.wait(timeout, pressure), compacted, how)
+        self.wait_and_reclaim(|| self.readers.wait(timeout, pressure), compacted, how)
     }
 
-    fn reclaim_behind(
+    fn wait_and_reclaim(
         &self,
         wait_for_readers: impl FnOnce(),
         compacted: i64,
@@ -139,7 +146,7 @@ impl Store {
     ) -> Result<(), Fault> {
         if compacted <= 0 {
             // Nothing was compacted. The revision below would be negative, and negative numbers
-            // sort behind all others: everything would be deleted.
+            // sort after all others: everything would be deleted.
             return Ok(());
         }
         wait_for_readers();
@@ -153,9 +160,9 @@ impl Store {
         self.reclaim_history(how, &state)
     }
 
-    /// The number of versions and tombstones that compactions have removed since the state `since`,
-    /// and the state now. As in etcd, the tombstones of the compacted revision remain. To be called
-    /// before the space of these compactions is reclaimed.
+    /// Returns the number of versions and tombstones that compactions have removed since the state
+    /// `since`, and the current state. As in etcd, the tombstones of the compacted revision remain.
+    /// It must be called before the space of these compactions is reclaimed.
     pub fn compacted_rows(&self, since: &StateRow) -> Result<(u64, StateRow), Fault> {
         let reads = self.engine().newest();
         let state = StateRow::read(reads)?;
@@ -164,20 +171,23 @@ impl Store {
         Ok((versions + tombstones, state))
     }
 
+    /// Rewrites the files of `values` that contain enough garbage, and merges small files.
     fn reclaim_values(
         &self,
         compacted: i64,
         how: Thoroughness,
         state: &StateRow,
     ) -> Result<(), Fault> {
+        // `forgotten` is the total of all versions that were ever compacted.
         let bytes = state.totals.forgotten.bytes;
         let unscanned = bytes.abs_diff(self.scanned_bytes.load(Ordering::Relaxed));
-        if !how.scans(unscanned, self.rows_in_files(Column::Garbage)?) {
+        if !how.should_scan(unscanned, self.rows_in_files(Column::Garbage)?) {
             return Ok(());
         }
-        // If `state` has a newer compaction, this scan does not cover all of `bytes`.
+        // Only a complete scan is recorded, so that an incomplete scan is repeated. If `state`
+        // includes a newer compaction, this scan does not cover all of `bytes`.
         let mut is_complete = state.compacted == compacted;
-        // A thorough run may be short of space, so it takes one file at a time.
+        // A thorough run may be short of space. Its limit is 0, so that it merges no files.
         let bytes_max =
             if how == Thoroughness::Thrifty { self.engine().file_bytes_max() } else { 0 };
         let mut files = self.engine().files(Column::Values)?;
@@ -188,34 +198,35 @@ impl Store {
         for span in files {
             let unreadable = self.unreadable_values(compacted, &span)?;
             let frees_space =
-                !unreadable.is_empty() && how.rewrites(unreadable.len() as u64, span.rows);
+                !unreadable.is_empty() && how.should_rewrite(unreadable.len() as u64, span.rows);
             let is_small =
                 span.bytes < bytes_max / SMALL_SHARE && span.rows < MERGED_ROWS_MAX / SMALL_SHARE;
             let file = Rewrite { span, files: 1, unreadable, frees_space };
             if !frees_space && !is_small {
                 // The file stays as it is, and so ends the run of neighbours.
-                is_complete &= self.drop_values(open.take())?;
+                is_complete &= self.rewrite_values(open.take())?;
             } else if let Some(open) = &mut open
-                && open.joins(&file, bytes_max)
+                && open.can_join(&file, bytes_max)
             {
                 open.join(file);
             } else {
                 let finished = open.replace(file);
-                is_complete &= self.drop_values(finished)?;
+                is_complete &= self.rewrite_values(finished)?;
             }
         }
-        is_complete &= self.drop_values(open)?;
+        is_complete &= self.rewrite_values(open)?;
         if is_complete {
             self.scanned_bytes.store(bytes, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// RocksDB's own compactions of `history` drop released rows too, so this is often needless.
+    /// Rewrites the column `history` if enough of its rows are unreadable. This is often
+    /// unnecessary, because RocksDB's own compactions drop these rows too.
     fn reclaim_history(&self, how: Thoroughness, state: &StateRow) -> Result<(), Fault> {
         let kept = state.totals.dead.rows.abs_diff(state.totals.forgotten.rows);
         let rows = self.rows_in_files(Column::History)?;
-        if how.rewrites(rows.saturating_sub(kept), rows) {
+        if how.should_rewrite(rows.saturating_sub(kept), rows) {
             self.engine().drop_released_history()?;
         }
         Ok(())
@@ -225,11 +236,13 @@ impl Store {
         Ok(self.engine().files(column)?.iter().map(|file| file.rows).sum())
     }
 
-    /// Does a rewrite if it is worth its cost. Returns `false` if it was not possible.
-    fn drop_values(&self, rewrite: Option<Rewrite>) -> Result<bool, Fault> {
+    /// Performs the rewrite, if there is one and it is worth its cost. Returns `false` only if the
+    /// rewrite has failed, as on a full disk.
+    fn rewrite_values(&self, rewrite: Option<Rewrite>) -> Result<bool, Fault> {
         let due = rewrite.filter(|it| it.frees_space || it.files >= SMALL_FILES_MIN);
         let Some(Rewrite { span, mut unreadable, .. }) = due else { return Ok(true) };
-        // Files overlap if a replay has written the same values again.
+        // The keys may be out of order: files overlap if a replay of the log has written the same
+        // values again.
         unreadable.sort_unstable();
         if !self.engine().drop_rows(Column::Values, &span, unreadable.clone())? {
             return Ok(false);
@@ -243,7 +256,8 @@ impl Store {
         Ok(true)
     }
 
-    /// The keys of a file's values whose versions ended at the revision `compacted` or before.
+    /// Returns the keys of the values in `file` whose versions were overwritten or deleted at the
+    /// revision `compacted` or before.
     fn unreadable_values(&self, compacted: i64, file: &TableFile) -> Result<Vec<Bytes>, Fault> {
         let mut found = Vec::new();
         // Without an end, the cursor would step over the deleted rows of all later files.

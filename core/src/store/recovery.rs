@@ -1,4 +1,5 @@
-//! What a start finds in the rows, and what a crash at this moment would leave.
+//! Loads the state machine from the store at startup, and reports which state would survive a
+//! crash.
 
 use bytes::Bytes;
 use metastore_domain::alarm::Alarms;
@@ -25,15 +26,16 @@ use crate::disk::faults::{damaged, newer};
 #[derive(Debug)]
 pub struct Recovered {
     pub machine: Machine,
-    /// Entries of the raft log behind this one must be applied again.
+    /// The newest applied entry. Later entries of the raft log must be applied again.
     pub applied: Applied,
     /// The list of members, as the raft library encodes it. Empty in a new directory.
     pub configuration: Bytes,
-    /// The row `meta/lineage`; empty if there is none.
+    /// The encoded checksums of the log's newest terms, which members compare to detect different
+    /// histories. Empty if none are stored.
     pub lineage: Bytes,
 }
 
-/// What a crash would leave.
+/// The state that would survive a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Durable {
     /// The newest entry that a restart would not apply again.
@@ -43,7 +45,7 @@ pub struct Durable {
 }
 
 impl Store {
-    /// Says what is durable now. This may be more than at the last flush that was asked for: the
+    /// Returns what is durable now. This may be more than at the last requested flush, because the
     /// engine also flushes by itself.
     pub fn durable(&self) -> Result<Durable, Fault> {
         let state = self.durable_state()?;
@@ -58,8 +60,8 @@ impl Store {
         StateRow::decode(&row).ok_or_else(|| codec::damaged_row(Column::Meta, META_STATE))
     }
 
-    /// Reads the state machine back. The cost grows with the number of leases, members and chunks
-    /// of keys, not with that of keys.
+    /// Loads the state machine. The cost grows with the number of leases, members and key counters
+    /// (one for about 128 keys); the keys themselves are not read.
     pub fn recover(&self) -> Result<Recovered, Fault> {
         let reads = self.engine().newest();
         let level = check_version(reads)?;
@@ -78,15 +80,18 @@ impl Store {
             hand_over: hand_over(reads)?,
         };
 
-        // A standby without its role would accept writes.
-        let has_served = machine.take_over.is_some_and(|it| it.serves());
-        let lacks_role = if machine.standby.is_some() {
+        // Check that the rows of the cluster's role are consistent. A standby is a read-only copy
+        // of another cluster until a take-over makes it writable; if it had lost its row, it would
+        // accept writes.
+        let has_taken_over = machine.take_over.is_some_and(|it| it.serves());
+        let is_role_inconsistent = if machine.standby.is_some() {
             // A cluster that has taken over becomes a standby again only by a hand-over.
-            has_served && machine.hand_over.is_none()
+            has_taken_over && machine.hand_over.is_none()
         } else {
-            !has_served && (machine.take_over.is_some() || machine.hand_over.is_some())
+            // A cluster with either record was a standby, and only a take-over ends that role.
+            !has_taken_over && (machine.take_over.is_some() || machine.hand_over.is_some())
         };
-        if machine.level() != level || lacks_role {
+        if machine.level() != level || is_role_inconsistent {
             return Err(
                 damaged("the data in column meta does not match its feature level").of_rows()
             );
@@ -99,13 +104,14 @@ impl Store {
         Ok(Recovered { machine, applied, configuration, lineage })
     }
 
-    /// Whether the release that has created the cluster can read a compressed raft log.
+    /// Whether the raft log may be compressed. This is the case if the release that created the
+    /// cluster can read a compressed log.
     pub fn may_compress_log(&self) -> Result<bool, Fault> {
         Ok(self.engine().newest().get(Column::Meta, META_COMPRESS_LOG)?.is_some())
     }
 
-    /// Writes the first rows of a new directory, durably. `batch` has all of them but those that
-    /// describe the format.
+    /// Adds the rows that describe the format to `batch`, which contains the other first rows of a
+    /// new data directory. Then writes the batch durably.
     pub fn initialise(&self, batch: &mut Batch) -> Result<(), Fault> {
         batch.put(Column::Meta, &[META_FORMAT], &[&FORMAT.to_be_bytes()]);
         batch.put(Column::Meta, &[META_LEVEL], &[&LEVEL_FIRST.to_be_bytes()]);
@@ -115,7 +121,8 @@ impl Store {
     }
 }
 
-/// Returns the feature level.
+/// Checks that this release supports the data's format and the cluster's feature level, and returns
+/// the feature level.
 fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
     let number = |name| match reads.get(Column::Meta, name)? {
         Some(row) => {
@@ -141,7 +148,7 @@ fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
     Ok(level)
 }
 
-/// A member that was removed has an empty row.
+/// Reads the current and the removed members. A removed member has an empty row.
 fn membership(reads: &dyn Reads) -> Result<Membership, Fault> {
     let decode = |key: &[u8], row: &[u8]| {
         let id = u64::from_be_bytes(key.try_into().ok()?);
@@ -168,7 +175,7 @@ fn alarms(reads: &dyn Reads) -> Result<Alarms, Fault> {
     }
 }
 
-/// A row whose key and value are a number each.
+/// Decodes a row whose key and value are both numbers.
 fn two_numbers(key: &[u8], row: &[u8]) -> Option<(i64, i64)> {
     Some((decode_number(key)?, decode_number(row)?))
 }

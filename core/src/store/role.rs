@@ -1,4 +1,11 @@
-//! The rows of the cluster's role: standby, take-over and hand-over.
+//! Encodes and decodes the rows that store the cluster's role.
+//!
+//! A *standby* is a live copy of another cluster, its *source*. A *take-over* makes the standby
+//! writable in place of its source, and a *hand-over* is the source's part in a take-over. The
+//! source's *bump* is the revision to which `etcdutl snapshot restore --bump-revision` has raised
+//! it.
+//!
+//! Numbers are big endian. A decoder returns `None` if the row is malformed.
 
 use metastore_domain::role::{
     Cause, Comparison, HandOver, Phase, SourceKind, Standby, Stop, Successor, TakeOver,
@@ -6,9 +13,15 @@ use metastore_domain::role::{
 
 use super::codec::encode_number;
 
-/// The row `meta/standby`: the source's cluster id (8), the revision of its bump (8; 0 for none),
-/// why following has stopped (1; 0 if it has not), the revision of the last comparison (8; 0 before
-/// the first), and whether it agreed (1).
+/// Encodes the row `meta/standby`:
+///
+/// | bytes | field |
+/// |---|---|
+/// | 8 | the source's cluster id |
+/// | 8 | the source's bump; 0 for none |
+/// | 1 | why the standby has stopped following; 0 if it has not |
+/// | 8 | the revision of the last comparison with the source; 0 before the first |
+/// | 1 | 1 if that comparison found the data equal, otherwise 0 |
 pub(super) fn encode_standby(standby: &Standby) -> Vec<u8> {
     let stopped = standby.stopped.map_or(0, |it| it as u8);
     let Comparison { revision, is_equal } =
@@ -31,9 +44,17 @@ pub(super) fn decode_standby(row: &[u8]) -> Option<Standby> {
     })
 }
 
-/// The row `meta/take-over`: the attempt (8), the source's cluster id (8), the revision of its bump
-/// (8; 0 for none), its last revision (8), the phase (1), and why it was undone (1; otherwise 0).
-/// A byte 1 follows if the source is metastore.
+/// Encodes the row `meta/take-over`:
+///
+/// | bytes | field |
+/// |---|---|
+/// | 8 | the attempt |
+/// | 8 | the source's cluster id |
+/// | 8 | the source's bump; 0 for none |
+/// | 8 | the source's last revision |
+/// | 1 | the phase |
+/// | 1 | why the attempt was undone; 0 in other phases |
+/// | 0 or 1 | the byte 1 if the source is metastore; absent if it is etcd |
 pub(super) fn encode_take_over(take_over: &TakeOver) -> Vec<u8> {
     let TakeOver { attempt, phase, source_kind, source_cluster_id, source_bump, revision } =
         *take_over;
@@ -50,8 +71,8 @@ pub(super) fn encode_take_over(take_over: &TakeOver) -> Vec<u8> {
 }
 
 pub(super) fn decode_take_over(row: &[u8]) -> Option<TakeOver> {
-    let (&[attempt, source, bump, revision], phase) = row.as_chunks() else { return None };
-    let (phase, source_kind) = match phase.split_first_chunk()? {
+    let (&[attempt, source, bump, revision], rest) = row.as_chunks() else { return None };
+    let (phase, source_kind) = match rest.split_first_chunk()? {
         (phase, []) => (phase, SourceKind::Etcd),
         (phase, [1]) => (phase, SourceKind::Metastore),
         _ => return None,
@@ -73,8 +94,13 @@ pub(super) fn decode_take_over(row: &[u8]) -> Option<TakeOver> {
     })
 }
 
-/// The row `meta/hand-over`: how often the cluster has handed over (8), the cluster id of its
-/// newest successor (8), and how often that one had handed over (8).
+/// Encodes the row `meta/hand-over`:
+///
+/// | bytes | field |
+/// |---|---|
+/// | 8 | how often this cluster has handed over |
+/// | 8 | the cluster id of its newest successor |
+/// | 8 | how often that successor had handed over |
 pub(super) fn encode_hand_over(hand_over: &HandOver) -> Vec<u8> {
     let HandOver { count, successor } = *hand_over;
     [count, successor.cluster_id, successor.hand_overs].map(u64::to_be_bytes).concat()

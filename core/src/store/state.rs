@@ -1,7 +1,7 @@
-//! The row `meta/state`: which log entry and which revision the rows include.
+//! The row `meta/state`, which records the newest log entry and revision that the store includes.
 //!
-//! Every batch that completes log entries has this row. So after a crash the rows still say which
-//! entries they include.
+//! Every batch that completes log entries contains this row. After a crash, the row therefore shows
+//! which entries must be applied again.
 
 use metastore_domain::mvcc::{DeadTotals, Totals};
 use metastore_domain::{Fault, Machine, Revision};
@@ -26,8 +26,10 @@ pub struct Applied {
 pub struct StateRow {
     pub applied_index: u64,
     pub applied_term: u64,
-    /// The newest revision. Readers stop there: a long change writes some of its rows early.
+    /// The newest visible revision. Readers must stop at it, because a large change writes some
+    /// rows of the next revision before it completes.
     pub revision: i64,
+    /// The compacted revision; −1 before the first compaction.
     pub compacted: i64,
     pub totals: Totals,
 }
@@ -46,7 +48,7 @@ impl Default for StateRow {
 }
 
 impl StateRow {
-    /// Reads the row. A store without one is empty.
+    /// Reads the row. If it is missing, returns the state of an empty store.
     pub fn read(reads: &dyn Reads) -> Result<Self, Fault> {
         match reads.get(Column::Meta, META_STATE)? {
             Some(row) => {
@@ -78,7 +80,7 @@ impl StateRow {
         out
     }
 
-    /// `None` when these bytes are no state that a member can be in.
+    /// Returns `None` if the bytes are malformed, or if their revisions are impossible.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (&layout, rest) = bytes.split_first()?;
         let (numbers, []) = rest.as_chunks::<8>() else {
@@ -130,7 +132,8 @@ impl Batch {
         self.put(Column::Meta, &[META_STATE], &[&row.encode()]);
     }
 
-    /// Adds the row `meta/lineage`.
+    /// Adds the row `meta/lineage`: the checksums of the log's newest terms, which members compare
+    /// to detect different histories.
     pub fn set_lineage(&mut self, encoded: &[u8]) {
         self.put(Column::Meta, &[META_LINEAGE], &[encoded]);
     }

@@ -1,4 +1,4 @@
-//! The rows of one member, as other modules use them.
+//! [`Store`], the handle through which other modules read and write one member's data.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -14,13 +14,15 @@ use super::read::counts::Counts;
 use super::read::prefetch::Prefetched;
 use super::read::rows::Rows;
 
-/// A handle on the rows. Clones show the same rows.
+/// A handle on the rows in RocksDB. All clones share the same rows.
 #[derive(Clone)]
 pub struct Store {
     engine: Arc<dyn Engine>,
     counts: Arc<Counts>,
+    /// The readers that a compaction waits for before it removes rows.
     pub(super) readers: Arc<Readers>,
-    /// The bytes of all compacted history at the last scan of `garbage`; 0 after a start.
+    /// The total bytes of compacted history when [`Self::reclaim`] last completed a scan for
+    /// unreadable values; 0 after a start. The growth since then decides when to scan again.
     pub(super) scanned_bytes: Arc<AtomicI64>,
 }
 
@@ -58,7 +60,9 @@ impl Store {
     pub fn is_cached(&self, key: &[u8]) -> bool {
         let Ok(row) = self.engine.cached(Column::Latest, key) else { return false };
         let version = row.as_ref().and_then(|row| codec::decode_row(key, (**row).as_ref()));
+        // If the key does not exist or its row does not decode, there is no value to read.
         let Some(version) = version else { return true };
+        // A large value is stored in a separate row, which must be cached too.
         let position = codec::encode_position(version.modified);
         version.is_whole() || matches!(self.engine.cached(Column::Values, &position), Ok(Some(_)))
     }
@@ -71,8 +75,8 @@ impl Store {
         Ok(prefetched)
     }
 
-    /// Runs `read` on a RocksDB snapshot. `read` must be short: RocksDB keeps all rows of the
-    /// snapshot, also those that were deleted meanwhile.
+    /// Runs `read` on a RocksDB snapshot. `read` must be short, because RocksDB keeps all rows of
+    /// the snapshot, including rows that are deleted in the meantime.
     pub fn at_one_moment<T>(&self, read: impl FnOnce(&Rows<'_>) -> T) -> T {
         let snapshot = self.engine.snapshot();
         read(&Rows::counted(snapshot.as_ref(), &self.counts, self.engine.newest()))

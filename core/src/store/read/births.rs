@@ -1,7 +1,9 @@
-//! How many keys began or ceased to exist between two revisions.
+//! Counts the keys that were created or deleted between two revisions.
 //!
-//! The column `births` has a row for each key that was created and for each that was deleted, in
-//! the order of revisions. With it a count of one revision becomes the count of another one nearby.
+//! The column `births` contains a row for each creation and each deletion of a key, in revision
+//! order. The row's key is the position of the change (main revision and sub revision). Its value
+//! is the byte 1 for a creation or 0 for a deletion, followed by the user's key. With these rows,
+//! the number of keys at one revision can be derived from the number at a nearby revision.
 
 use std::ops::Range;
 
@@ -11,9 +13,9 @@ use crate::store::codec::{self, encode_position};
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 
-/// Keys of `range` that were created from the position `from` to the end of the revision `until`,
-/// minus those that were deleted. `None` when more than `rows_max` rows would have to be read.
-pub(super) fn born_from(
+/// Returns the creations minus the deletions of keys in `range`, from the position `from` to the
+/// end of the revision `until`. Returns `None` if more than `rows_max` rows would have to be read.
+pub(super) fn net_created_from(
     reads: &dyn Reads,
     range: &KeyRange,
     from: Revision,
@@ -25,7 +27,7 @@ pub(super) fn born_from(
     }
     let from = encode_position(from);
     let to = encode_position(Revision::start_of(until + 1));
-    let mut born = 0;
+    let mut net_created = 0;
     let mut rows_left = rows_max;
     let mut cursor = reads.cursor(Column::Births, &from, Some(&to))?;
     while let Some((at, row)) = cursor.row() {
@@ -41,23 +43,25 @@ pub(super) fn born_from(
             _ => return Err(damaged()),
         };
         if range.contains(key) {
-            born += change;
+            net_created += change;
         }
         cursor.advance()?;
     }
-    Ok(Some(born))
+    Ok(Some(net_created))
 }
 
-/// Keys of `range` that were created after the revision `after` and up to `until`, minus those that
-/// were deleted.
-pub(super) fn born_between(
+/// Returns the creations minus the deletions of keys in `range`, after the revision `after` and up
+/// to the revision `until`.
+pub(super) fn net_created_between(
     reads: &dyn Reads,
     range: &KeyRange,
     after: i64,
     until: i64,
 ) -> Result<i64, Fault> {
-    let born = born_from(reads, range, Revision::start_of(after + 1), until, i64::MAX)?;
-    Ok(born.unwrap_or_default())
+    let net_created =
+        net_created_from(reads, range, Revision::start_of(after + 1), until, i64::MAX)?;
+    // Without a limit on the rows, the result is never `None`.
+    Ok(net_created.unwrap_or_default())
 }
 
 /// The number of keys that were deleted in these revisions.

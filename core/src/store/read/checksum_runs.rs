@@ -1,8 +1,10 @@
-//! Sorts the checksums of rows by position, in bounded memory.
+//! Sorts the checksums of rows for HashKV by position (main revision and sub revision), in bounded
+//! memory.
 //!
-//! When memory is full, its checksums go to a scratch file, about 9 bytes for each. A full disk
-//! must not fail a hash: without space for them, the later half of the positions is left out, and
-//! the caller reads the rows again.
+//! When memory is full, the checksums are written to a scratch file as a sorted run, at about 9
+//! bytes each. A full disk must not make a hash fail. So if the file cannot grow, the later half of
+//! the checksums in memory is discarded, and the upper bound of the sort is lowered to exclude
+//! them. The caller then reads the rows again for the positions from that bound on.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -15,7 +17,7 @@ use crate::disk::volume::free_bytes;
 /// The buffer of each run in the merge.
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// The checksum of one row.
+/// The position, the CRC and the length of one row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RowChecksum {
     pub at: Revision,
@@ -23,7 +25,7 @@ pub(super) struct RowChecksum {
     pub len: u32,
 }
 
-/// What a sort may use.
+/// The memory and the disk that a sort may use.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room<'d> {
     /// The most checksums in memory. At least 2.
@@ -51,26 +53,28 @@ impl<'d> Runs<'d> {
         Self { room, before, sorter: Sorter::default() }
     }
 
-    /// Positions from here on are left out. It falls when the disk takes no more runs.
+    /// The exclusive upper bound of the sorted positions. It is lowered whenever memory is full and
+    /// no run can be written to the disk.
     pub(super) const fn before(&self) -> Revision {
         self.before
     }
 
+    /// Adds a checksum, whose position must be less than [`Self::before`].
     pub(super) fn add(&mut self, RowChecksum { at, crc, len }: RowChecksum) {
-        // The body leaves out the high bytes that are zero.
+        // The record's body packs the length and the CRC, without the high bytes that are zero.
         let body = u64::from(len) << 32 | u64::from(crc);
         let used = 8 - body.leading_zeros() as usize / 8;
         let bytes = body.to_le_bytes();
         let (low_bytes, _zeros) = bytes.split_at(used);
         self.sorter.push(at, &[low_bytes]);
-        if self.sorter.records_in_memory() >= self.room.checksums && !self.spill() {
+        if self.sorter.records_in_memory() >= self.room.checksums && !self.try_spill() {
             self.room.disk = None;
             self.before = self.sorter.discard_later_half().unwrap_or(self.before);
         }
     }
 
-    /// Returns whether the checksums in memory were moved to the file.
-    fn spill(&mut self) -> bool {
+    /// Tries to move the checksums in memory to the scratch file, and returns whether it succeeded.
+    fn try_spill(&mut self) -> bool {
         let needed = (self.sorter.records_in_memory() * (HEAD_BYTES_MAX + 8)) as u64;
         let Some(ScratchDisk { directory, keep_free }) = self.room.disk else { return false };
         free_bytes(directory).saturating_sub(keep_free) > needed

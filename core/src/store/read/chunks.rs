@@ -1,27 +1,31 @@
-//! The key counts of all chunks, in memory (`counts.rs`).
+//! The in-memory index with which `counts.rs` counts the keys of a range without reading them.
 //!
-//! Neighbouring chunks form groups of at most 512, and each group has the sum of its chunks. So a
-//! split moves the chunks of one group, and a count adds the sums of groups and the chunks of two.
-//! 100,000,000 keys make 780,000 chunks in 3,000 groups. A chunk takes 24 bytes and its first key.
+//! The key space is divided into *chunks* of neighbouring keys, and the index stores the first key
+//! and the number of keys of each chunk. Neighbouring chunks form *groups* of at most 512, and each
+//! group stores the sum of its chunks. Splitting a chunk therefore shifts only the chunks of one
+//! group. A count adds the sums of whole groups, and single chunks only in the two groups at its
+//! ends.
+//!
+//! 100,000,000 keys make 780,000 chunks in 3,000 groups. A chunk takes 24 bytes plus its first key.
 
 use bytes::Bytes;
 use metastore_domain::KeyRange;
 
 /// A chunk with more keys than this is split.
 const CHUNK_KEYS_MAX: i64 = 256;
-/// Empty chunks are merged into their neighbours when there are 64 of them.
+/// When this many chunks are empty, they are merged into their predecessors.
 const EMPTY_CHUNKS_MAX: usize = 64;
 /// The chunks of a new group. A group with more than twice as many is divided.
 const GROUP_CHUNKS: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Chunk {
-    /// Its first key. That of the first chunk is the empty key.
+    /// The key at which the chunk begins. The first chunk begins at the empty key.
     pub start: Box<[u8]>,
     pub keys: i64,
 }
 
-/// Names a chunk until the next split or merge.
+/// The indexes of a chunk. They are valid until the next split or merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     group: usize,
@@ -34,7 +38,7 @@ pub(super) struct Chunks {
     groups: Vec<Group>,
     /// Whether a chunk may have more than [`CHUNK_KEYS_MAX`] keys.
     may_have_large: bool,
-    /// About the number of chunks without keys.
+    /// The approximate number of chunks without keys.
     empty: usize,
 }
 
@@ -61,7 +65,7 @@ impl Group {
 }
 
 impl Chunks {
-    /// The first keys of `chunks` ascend, from the empty key on.
+    /// `chunks` must be in ascending order, and the first chunk must begin at the empty key.
     pub(super) fn new(chunks: Vec<Chunk>) -> Self {
         Self { groups: Group::divide(chunks).collect(), may_have_large: true, empty: 0 }
     }
@@ -75,7 +79,7 @@ impl Chunks {
         Place { group, chunk: chunks.saturating_sub(1) }
     }
 
-    /// The place behind the last chunk.
+    /// The place after the last chunk.
     pub(super) const fn end(&self) -> Place {
         Place { group: self.groups.len(), chunk: 0 }
     }
@@ -93,21 +97,24 @@ impl Chunks {
         self.get(place).map(|it| Bytes::copy_from_slice(&it.start))
     }
 
-    pub(super) fn has(&self, place: Place, key: &[u8]) -> bool {
+    /// Whether `key` belongs to the chunk at `place`.
+    pub(super) fn contains(&self, place: Place, key: &[u8]) -> bool {
         let begins_after = |place| self.get(place).is_none_or(|it| *it.start > *key);
         !begins_after(place) && begins_after(self.next(place))
     }
 
-    /// The keys of the chunks from `from` on, and before `to`.
+    /// The number of keys in the chunks from `from` up to, but not including, `to`.
     pub(super) fn keys_between(&self, from: Place, to: Place) -> i64 {
-        let before = |Place { group, chunk }| -> i64 {
+        let keys_before_in_group = |Place { group, chunk }| -> i64 {
             let chunks = self.groups.get(group).and_then(|it| it.chunks.get(..chunk));
             chunks.unwrap_or_default().iter().map(|it| it.keys).sum()
         };
         let groups = self.groups.get(from.group..to.group).unwrap_or_default();
-        groups.iter().map(|it| it.keys).sum::<i64>() - before(from) + before(to)
+        groups.iter().map(|it| it.keys).sum::<i64>() - keys_before_in_group(from)
+            + keys_before_in_group(to)
     }
 
+    /// Adds `change`, which may be negative, to the number of keys of a chunk.
     pub(super) fn add(&mut self, place: Place, change: i64) {
         let Some(group) = self.groups.get_mut(place.group) else { return };
         let Some(chunk) = group.chunks.get_mut(place.chunk) else { return };
@@ -121,7 +128,8 @@ impl Chunks {
         }
     }
 
-    /// A chunk with too many keys, and its range.
+    /// Finds a chunk with too many keys, and returns its place and range. Clears `may_have_large`
+    /// wherever the search finds no such chunk.
     pub(super) fn find_large(&mut self) -> Option<(Place, KeyRange)> {
         if !self.may_have_large {
             return None;
@@ -137,7 +145,7 @@ impl Chunks {
         Some((place, KeyRange::between(self.start(place)?, self.start(self.next(place)))))
     }
 
-    /// Replaces a chunk by its parts. The first of them begins where the chunk did.
+    /// Replaces a chunk with `parts`. The first part must begin where the chunk did.
     pub(super) fn split(&mut self, Place { group, chunk }: Place, parts: Vec<Chunk>) {
         let Some(found) = self.groups.get_mut(group) else { return };
         let mut chunks = std::mem::take(&mut found.chunks);
@@ -149,8 +157,9 @@ impl Chunks {
         }
     }
 
-    /// Merges each empty chunk into its predecessor, once 64 chunks are empty. The first chunk
-    /// stays. Calls `removed` with the first key of each.
+    /// Merges each empty chunk into its predecessor, if at least [`EMPTY_CHUNKS_MAX`] chunks are
+    /// empty. The first chunk always stays. Calls `removed` with the first key of each removed
+    /// chunk.
     pub(super) fn merge_empty(&mut self, mut removed: impl FnMut(&[u8])) {
         if self.empty < EMPTY_CHUNKS_MAX {
             return;
@@ -161,7 +170,8 @@ impl Chunks {
             let empty = group.chunks.extract_if(.., |it| it.keys == 0 && !it.start.is_empty());
             empty.for_each(|chunk| removed(&chunk.start));
         }
-        // Small groups join their predecessors, so that their number follows that of the chunks.
+        // Small groups join their predecessors, so that the number of groups stays proportional to
+        // the number of chunks. `dedup_by` removes `next` if the closure returns `true`.
         self.groups.dedup_by(|next, group| {
             let fits = group.chunks.len() + next.chunks.len() <= GROUP_CHUNKS;
             let joins = fits || next.chunks.is_empty();
@@ -241,7 +251,7 @@ mod tests {
                 for (start, keys) in &model {
                     prop_assert_eq!(chunks.get(at), Some(&chunk(*start, *keys)));
                     prop_assert_eq!(at, place(&chunks, *start));
-                    prop_assert!(chunks.has(at, &start.to_be_bytes()));
+                    prop_assert!(chunks.contains(at, &start.to_be_bytes()));
                     if start % 16 == 0 {
                         prop_assert_eq!(chunks.keys_between(first, at), sum);
                         prop_assert_eq!(chunks.keys_between(at, chunks.end()), all - sum);

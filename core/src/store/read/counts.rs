@@ -1,22 +1,25 @@
-//! The number of keys in a range, without reading each key.
+//! Counts the keys in a range without reading each key.
 //!
-//! Neighbouring keys form chunks of about 128 keys. The column `counts` has the number of keys in
-//! each chunk, and memory has the same numbers (`chunks.rs`). The count of a range is the sum of
-//! the chunks that lie in it, plus the keys that are read from the two chunks at its ends.
+//! Neighbouring keys form *chunks* of about 128 keys. The column `counts` stores the number of keys
+//! in each chunk, and a copy is kept in memory (`chunks.rs`). The count of a range is the sum of
+//! the chunks that lie entirely in it, plus the keys that are read from the two chunks at its ends.
 //!
-//! Example: chunks begin at the keys `""`, `d` and `k`, and have 100, 120 and 90 keys. The range
-//! from `b` to `m` has all 120 keys of the second chunk, those of the first one from `b` on, and
-//! those of the third one before `m`.
+//! Example: chunks begin at the keys `""`, `d` and `k`, and contain 100, 120 and 90 keys. The range
+//! from `b` to `m` contains all 120 keys of the second chunk, the first chunk's keys from `b` on,
+//! and the third chunk's keys before `m`.
 //!
-//! The numbers in memory are those of the newest revision. A reader may see an older one. Then the
-//! column `births` says what has changed between the two.
+//! The numbers in memory describe the newest revision. If a reader sees another revision, the count
+//! is corrected with the column `births`, which lists the creations and deletions of keys.
+//!
+//! [`Counts`] also maintains the *gaps*: ranges whose keys were all deleted, and which scans skip
+//! (`deleted/gaps.rs`).
 
 use std::collections::BTreeMap;
 
 use metastore_domain::{Fault, KeyRange, Mutation, Order};
 use parking_lot::RwLock;
 
-use super::births::born_between;
+use super::births::net_created_between;
 use super::chunks::{Chunk, Chunks, Place};
 use super::deleted::gaps::Gaps;
 use super::deleted::live::Live;
@@ -30,7 +33,7 @@ use crate::store::state::StateRow;
 /// The number of keys in the chunks that a split makes.
 const CHUNK_KEYS: i64 = 128;
 
-/// The key counts of all chunks. The consensus thread changes them, and all threads read them.
+/// The key counts of all chunks. The thread that writes changes them, and all threads read them.
 #[derive(Debug)]
 pub struct Counts {
     counted: RwLock<Counted>,
@@ -61,7 +64,7 @@ pub struct ChunkChanges {
     changes: BTreeMap<Place, i64>,
 }
 
-/// A range, cut at the borders of chunks.
+/// A range, divided at the borders of chunks.
 struct Cover {
     revision: i64,
     /// The parts of the range in the chunks at its ends. Their keys must be read.
@@ -73,7 +76,7 @@ struct Cover {
 }
 
 impl Counts {
-    /// Reads the column at a start.
+    /// Loads the numbers from the column `counts` at startup, and forgets all gaps.
     pub fn load(&self, reads: &dyn Reads) -> Result<(), Fault> {
         let state = StateRow::read(reads)?;
         let mut chunks = Vec::new();
@@ -82,14 +85,16 @@ impl Counts {
         while let Some((start, row)) = cursor.row() {
             let keys = codec::decode_number(row).filter(|keys| *keys >= 0);
             let keys = keys.ok_or_else(|| codec::damaged_row(Column::Counts, start))?;
-            total = total.checked_add(keys).ok_or_else(impossible_sum)?;
+            total = total.checked_add(keys).ok_or_else(impossible_sum_fault)?;
             chunks.push(Chunk { start: start.into(), keys });
             cursor.advance()?;
         }
         if chunks.first().is_none_or(|first| !first.start.is_empty()) {
-            // The first chunk has no row until its number changes.
+            // The first chunk has no row until its number changes. It contains all keys that the
+            // other chunks do not.
             let rest = state.totals.live_rows.checked_sub(total).filter(|rest| *rest >= 0);
-            chunks.insert(0, Chunk { start: [].into(), keys: rest.ok_or_else(impossible_sum)? });
+            let keys = rest.ok_or_else(impossible_sum_fault)?;
+            chunks.insert(0, Chunk { start: [].into(), keys });
         }
         *self.counted.write() = Counted { revision: state.revision, chunks: Chunks::new(chunks) };
         self.gaps.clear();
@@ -97,12 +102,12 @@ impl Counts {
         Ok(())
     }
 
-    /// Where keys were deleted and none is left. [`Self::track`] keeps them up to date.
+    /// The gaps in the column `latest`. [`Self::track`] keeps them up to date.
     pub const fn gaps(&self) -> &Gaps {
         &self.gaps
     }
 
-    /// The same in `lease_keys`.
+    /// The gaps in the column `lease_keys`.
     pub(super) const fn lease_gaps(&self) -> &Gaps {
         &self.lease_gaps
     }
@@ -134,8 +139,10 @@ impl Counts {
         Live { reads, column: Column::Latest, gaps: Some(&self.gaps) }
     }
 
-    /// Records in `changes` how a mutation changes the key counts. `reads` sees the rows written so
-    /// far, and `batch` will hold the mutation.
+    /// Records in `changes` how a mutation changes the key counts, and updates the gaps. `reads`
+    /// sees the rows written so far, and `batch` will hold the mutation. Before the first change of
+    /// a batch, it also splits large chunks and merges empty chunks, and adds their rows to
+    /// `batch`.
     pub fn track(
         &self,
         changes: &mut ChunkChanges,
@@ -154,7 +161,7 @@ impl Counts {
             let chunks = &self.counted.read().chunks;
             let change = if *born { 1 } else { -1 };
             // The keys of a range delete ascend, so most are in the last chunk that has changed.
-            match changes.changes.last_entry().filter(|last| chunks.has(*last.key(), key)) {
+            match changes.changes.last_entry().filter(|last| chunks.contains(*last.key(), key)) {
                 Some(last) => *last.into_mut() += change,
                 None => *changes.changes.entry(chunks.place_of(key)).or_default() += change,
             }
@@ -172,7 +179,8 @@ impl Counts {
         }
     }
 
-    /// Changes the numbers in memory after the batch was written. `revision` is the newest one now.
+    /// Updates the numbers in memory after the batch was written. `revision` is the store's
+    /// revision after that batch.
     pub fn apply_changes(&self, changes: &ChunkChanges, revision: i64) {
         let mut counted = self.counted.write();
         counted.revision = revision;
@@ -181,8 +189,8 @@ impl Counts {
         }
     }
 
-    /// The number of keys of `range` in `reads`, whose newest revision is `revision`. `newest` sees
-    /// what was written since.
+    /// Counts the keys of `range` as `reads` sees them, which is at `revision`. `newest` must also
+    /// see all later writes, because the numbers in memory may already include them.
     pub(crate) fn count(
         &self,
         range: &KeyRange,
@@ -198,9 +206,9 @@ impl Counts {
             count += count_live(live, end)?;
         }
         if cover.revision <= revision {
-            count += born_between(reads, &cover.whole, cover.revision, revision)?;
+            count += net_created_between(reads, &cover.whole, cover.revision, revision)?;
         } else {
-            count -= born_between(newest, &cover.whole, revision, cover.revision)?;
+            count -= net_created_between(newest, &cover.whole, revision, cover.revision)?;
             if StateRow::read(newest)?.compacted > revision {
                 // A compaction may have removed rows of `births` that the difference needs.
                 return count_live(live, range);
@@ -209,7 +217,7 @@ impl Counts {
         Ok(count)
     }
 
-    /// Splits chunks with too many keys. Reads these keys.
+    /// Splits the chunks that contain too many keys. It reads their keys to find the new borders.
     fn split_large(&self, reads: &dyn Reads, batch: &mut Batch) -> Result<(), Fault> {
         loop {
             let large = self.counted.write().chunks.find_large();
@@ -227,7 +235,7 @@ impl Counts {
     }
 }
 
-/// Writes the column of a store that has no chunks yet. Returns the number of keys.
+/// Writes the column `counts` of a store that has no chunks yet. Returns the number of keys.
 pub(crate) fn write_chunks(engine: &dyn Engine) -> Result<i64, Fault> {
     const BATCH_BYTES: usize = 1 << 20;
     let mut batch = Batch::default();
@@ -263,6 +271,7 @@ fn visit_live(live: Live<'_>, range: &KeyRange, visit: &mut dyn FnMut(&[u8])) ->
     if range.is_empty() {
         return Ok(());
     }
+    // The cursor requires a range with an end, so a single key is converted to one.
     let single = range.as_single().map(|key| KeyRange::spanning(key.clone(), key));
     let mut cursor = live.cursor(Order::Ascending, single.as_ref().unwrap_or(range))?;
     while let Some((key, row)) = cursor.row() {
@@ -273,7 +282,8 @@ fn visit_live(live: Live<'_>, range: &KeyRange, visit: &mut dyn FnMut(&[u8])) ->
 }
 
 impl Counted {
-    /// `None` when no whole chunk lies in the range: then all its keys must be read.
+    /// Divides `range` into whole chunks and its two ends. Returns `None` if no whole chunk lies in
+    /// the range, in which case all its keys must be read.
     fn cover(&self, range: &KeyRange) -> Option<Cover> {
         if range.as_single().is_some() {
             return None;
@@ -304,7 +314,7 @@ impl Counted {
     }
 }
 
-fn impossible_sum() -> Fault {
+fn impossible_sum_fault() -> Fault {
     damaged("the data in column counts: the chunks have more keys than the store").of_rows()
 }
 

@@ -1,8 +1,9 @@
-//! Completes rows whose parts lie in other columns, many rows at a time.
+//! Completes rows whose parts are stored in other columns, many rows at a time.
 //!
-//! A large value is in `values`, and a version that has ended is in `events`. One sorted read of 64
-//! keys costs a fraction of 64 single reads. So a row that lacks a part waits, the rows behind it
-//! wait too, and when there are enough of them their parts are read together.
+//! A large value is stored in the column `values`. A version that was overwritten or deleted
+//! (*ended*) is stored in `events`, in the row of the change that ended it. One sorted read of 64
+//! keys costs a fraction of 64 single reads. So a row that lacks a part is queued, and to keep the
+//! order, so are the rows after it. When the queue is full, all missing parts are read together.
 
 use std::ops::ControlFlow;
 
@@ -14,15 +15,16 @@ use crate::store::codec::{self, POSITION_LEN};
 use crate::store::columns::Column;
 use crate::store::engine::{Pinned, Purpose, Reads};
 
-/// The number of rows that wait for the first read. It doubles with each read: a reader that wants
-/// one row must not pay for 64.
+/// The length of the queue before the first read. It doubles with each read, up to [`ROWS_MAX`], so
+/// that a reader that wants one row does not pay for 64.
 const ROWS_MIN: usize = 4;
 const ROWS_MAX: usize = 64;
 /// The most bytes of waiting rows, and of the values in one read. That much stays in the
 /// processor's cache.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Passes rows on to `visit` in their order. Adds large values if `detail` asks for them.
+/// Passes rows to `visit` in the order in which they were added. Adds their large values if
+/// `detail` asks for them.
 pub(super) struct Fetcher<'f> {
     reads: &'f dyn Reads,
     detail: Detail,
@@ -30,8 +32,8 @@ pub(super) struct Fetcher<'f> {
     waiting: Vec<Waiting>,
     waiting_bytes: usize,
     /// The missing parts are read when this many rows wait.
-    rows: usize,
-    /// The fields of the last row whose value lies apart, with that value.
+    waiting_max: usize,
+    /// A reused buffer in which a row's fields are joined with its large value.
     whole: BytesMut,
     fault: Option<Fault>,
 }
@@ -56,7 +58,7 @@ impl<'f> Fetcher<'f> {
             visit,
             waiting: Vec::new(),
             waiting_bytes: 0,
-            rows: ROWS_MIN,
+            waiting_max: ROWS_MIN,
             whole: BytesMut::new(),
             fault: None,
         }
@@ -71,16 +73,16 @@ impl<'f> Fetcher<'f> {
         let version =
             Version { modified: row.modified, fields: Bytes::copy_from_slice(row.fields) };
         self.waiting_bytes += version.fields.len();
-        self.wait(row.key, Location::Here(version))
+        self.enqueue(row.key, Location::Here(version))
     }
 
     /// Adds the version of `key` that the change at `at` ended.
     pub(super) fn add_ended(&mut self, key: &[u8], at: Revision) -> ControlFlow<()> {
-        self.wait(key, Location::EndedBy(at))
+        self.enqueue(key, Location::EndedBy(at))
     }
 
-    /// Passes on the rows that still wait. Must be called at the end, also after a `Break`: it
-    /// returns the fault of a read that has failed.
+    /// Visits the rows that are still queued. It must be called at the end, even after a `Break`,
+    /// because it returns the fault of a failed read.
     pub(crate) fn finish(mut self) -> Result<(), Fault> {
         if self.fault.is_none() && !self.waiting.is_empty() {
             // There is no further row that a `Break` could stop.
@@ -89,13 +91,14 @@ impl<'f> Fetcher<'f> {
         self.fault.map_or(Ok(()), Err)
     }
 
-    fn wait(&mut self, key: &[u8], version: Location) -> ControlFlow<()> {
+    /// Queues a row. If the queue is then full, completes and visits all queued rows.
+    fn enqueue(&mut self, key: &[u8], version: Location) -> ControlFlow<()> {
         self.waiting_bytes += key.len();
         self.waiting.push(Waiting { key: key.to_vec(), version });
-        if self.waiting.len() < self.rows && self.waiting_bytes < BYTES_MAX {
+        if self.waiting.len() < self.waiting_max && self.waiting_bytes < BYTES_MAX {
             return ControlFlow::Continue(());
         }
-        self.rows = (2 * self.rows).min(ROWS_MAX);
+        self.waiting_max = (2 * self.waiting_max).min(ROWS_MAX);
         self.visit_waiting()
     }
 
@@ -151,7 +154,8 @@ impl<'f> Fetcher<'f> {
     }
 }
 
-/// The versions of the waiting rows. Large values are still missing.
+/// Returns the key and the version of each queued row, and reads the ended versions from `events`.
+/// Large values are still missing.
 fn read_ended(reads: &dyn Reads, waiting: Vec<Waiting>) -> Result<Vec<(Vec<u8>, Version)>, Fault> {
     let ended = waiting.iter().filter_map(|row| match row.version {
         Location::EndedBy(at) => Some(at),
@@ -177,7 +181,7 @@ fn ended_version(at: Revision, row: Option<Pinned<'_>>) -> Result<Version, Fault
     event.ended()?.ok_or_else(damaged)
 }
 
-/// The version with its value. The value stays in the cache for the next read of that key.
+/// Returns the version with its value. The value stays in the cache for the next read of that key.
 pub(super) fn whole(reads: &dyn Reads, version: Version) -> Result<Version, Fault> {
     if version.is_whole() {
         return Ok(version);
@@ -187,8 +191,8 @@ pub(super) fn whole(reads: &dyn Reads, version: Version) -> Result<Version, Faul
     whole.ok_or_else(|| damaged_value(&version))
 }
 
-/// Adds their values to those versions of events that lack them. A value is read once, also if
-/// several events contain its version.
+/// Adds the missing large values to versions that were read from events. Each value is read once,
+/// even if several events contain its version.
 pub(super) fn add_values(reads: &dyn Reads, mut versions: Vec<&mut Version>) -> Result<(), Fault> {
     versions.retain(|version| !version.is_whole());
     versions.sort_unstable_by_key(|version| version.modified);
@@ -209,8 +213,8 @@ pub(super) fn add_values(reads: &dyn Reads, mut versions: Vec<&mut Version>) -> 
     Ok(())
 }
 
-/// Brings the values of these versions of events into the page cache, and holds one at a time. An
-/// error is left to the read that needs the value.
+/// Brings the large values of these versions into the page cache, with only one value in memory at
+/// a time. Errors are ignored: the read that needs the value reports them.
 pub(super) fn load_values(reads: &dyn Reads, versions: &[Version]) {
     for part in versions.chunks(ROWS_MAX) {
         read_ahead(reads, part.iter(), Purpose::Events);
@@ -220,8 +224,9 @@ pub(super) fn load_values(reads: &dyn Reads, versions: &[Version]) {
     }
 }
 
-/// Announces the values of all versions but the first, which the caller reads at once. A value that
-/// fills a read by itself is left out: it is limited by the disk's bandwidth, not by its latency.
+/// Tells the engine which values will be read next, so that it can fetch them in the background.
+/// The first value is left out, because the caller reads it immediately. So is a value of
+/// [`BYTES_MAX`] or more: reading it is limited by the disk's bandwidth, not by its latency.
 fn read_ahead<'v>(
     reads: &dyn Reads,
     versions: impl Iterator<Item = &'v Version>,
@@ -237,8 +242,8 @@ fn damaged_value(version: &Version) -> Fault {
     codec::damaged_row(Column::Values, &codec::encode_position(version.modified))
 }
 
-/// The rows at `positions`, in the same order. Reads them in sorted order, as [`Reads::get_many`]
-/// demands.
+/// Returns the rows at `positions`, in the same order. It reads them in sorted order, as
+/// [`Reads::get_many`] requires.
 fn get_at_positions(
     reads: &dyn Reads,
     column: Column,

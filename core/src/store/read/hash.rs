@@ -1,11 +1,12 @@
-//! HashKV: one number over all versions that can be read. It equals that of etcd for the same
+//! HashKV: one checksum over all versions that can be read. It equals etcd's hash after the same
 //! writes.
 //!
-//! etcd computes the CRC-32C of the name of its bucket, `key`, and of all versions in the order of
-//! revisions: for each the position and the `KeyValue` as protobuf. Here rows come in the order of
-//! keys. So each version gets a checksum of its own, the checksums are sorted by position, and then
-//! they are combined to that of all bytes (`combined`). The rows are read once, unless the disk has
-//! no space for the sort (`checksum_runs.rs`).
+//! etcd computes the CRC-32C of the name of its bucket, `key`, followed by all versions in revision
+//! order. Each version contributes its *position* (main revision and sub revision) and its
+//! `KeyValue` as protobuf. This store reads its live rows in key order instead. So it computes a
+//! checksum for each version, sorts the checksums by position, and combines them into the CRC of
+//! the whole sequence (`combined`). The rows are read once, unless the disk has no space for the
+//! sort (`checksum_runs.rs`).
 
 use bytes::BytesMut;
 use metastore_domain::kv::version::{KEY_TAG, put_varint};
@@ -33,19 +34,20 @@ pub struct KvHash {
     pub has_live_keys: bool,
 }
 
-/// A row as etcd has it: a version, or a tombstone for a deleted key.
+/// A row as etcd stores it: a version, or a tombstone for a deleted key.
 pub(in crate::store) struct Entry<'r> {
     pub row: RowRef<'r>,
     pub is_tombstone: bool,
+    /// Whether the version was not overwritten or deleted up to the revision that is hashed.
     is_live: bool,
 }
 
-/// Every version that is live or ended after the compacted revision, and every tombstone from there
-/// on.
+/// Every version that is live or that was overwritten or deleted after the compacted revision, and
+/// every tombstone from the compacted revision on.
 ///
-/// Once this is open, no later compaction takes rows from it: they are in `latest` and `events`,
-/// and an open scan keeps its files. So it holds the space of these two columns at most, and
-/// compactions do not wait for it.
+/// Once it is open, a later compaction does not affect it: its rows are in the columns `latest` and
+/// `events`, and an open scan keeps its files. Compactions therefore do not wait for it, and it
+/// retains at most the disk space of these two columns.
 pub(crate) struct Entries<'r> {
     reads: &'r dyn Reads,
     events: Box<dyn Cursor + 'r>,
@@ -53,14 +55,14 @@ pub(crate) struct Entries<'r> {
     compacted: i64,
 }
 
-/// Hashes the versions that can be read at `revision` or before. The revision is neither compacted
-/// nor in the future.
+/// Hashes the versions that can be read at `revision` or before. `revision` must be neither
+/// compacted nor in the future.
 pub fn hash_kv(rows: &Rows<'_>, revision: i64, compacted: i64) -> Result<KvHash, Fault> {
     Entries::open(rows, revision, compacted)?.hash()
 }
 
 impl<'r> Entries<'r> {
-    /// [`Entry::is_live`] means live after `revision`.
+    /// Opens the entries for a hash at `revision`.
     pub(crate) fn open(rows: &Rows<'r>, revision: i64, compacted: i64) -> Result<Self, Fault> {
         // Stop at the visible revision: a large delete writes its events before it is visible.
         let to = codec::encode_position(Revision::start_of(rows.state()?.revision + 1));
@@ -77,15 +79,18 @@ impl<'r> Entries<'r> {
         self.hash_within(Room { checksums: CHECKSUMS_MAX, disk })
     }
 
+    /// Computes the hash in one or more passes over all entries. Each pass adds as many positions
+    /// as it can sort within `room`.
     fn hash_within(&mut self, room: Room<'_>) -> Result<KvHash, Fault> {
         let revision = self.revision;
         let compacted = self.compacted;
         let end = Revision::start_of(revision + 1);
         let mut hash = crc32c::crc32c(b"key");
-        // The hash has all rows before this position.
+        // `hash` includes all rows before this position.
         let mut from = Revision::default();
-        // When no key is live, etcd also hashes old versions that it has not removed yet.
-        let mut keeps_old = false;
+        // If no key is live, etcd also hashes the versions up to the compacted revision that it has
+        // not removed yet. The first pass detects this case, and is then repeated with this flag.
+        let mut includes_compacted = false;
         let bump = source_bump(self.reads)?.map(bump_checksum);
         while from < end {
             let mut runs = Runs::new(room, end);
@@ -99,14 +104,15 @@ impl<'r> Entries<'r> {
             self.visit(&mut |entry| {
                 let at = entry.row.modified;
                 is_any_live |= entry.is_live && at < end;
-                let is_wanted = from <= at && at < runs.before();
-                if is_wanted && (entry.is_live || keeps_old || at.main > compacted) {
+                let is_in_pass = from <= at && at < runs.before();
+                let is_hashed = entry.is_live || includes_compacted || at.main > compacted;
+                if is_in_pass && is_hashed {
                     runs.add(row_checksum(&entry, &mut bytes));
                 }
                 Ok::<_, Fault>(())
             })?;
-            if !is_any_live && !keeps_old {
-                keeps_old = true;
+            if !is_any_live && !includes_compacted {
+                includes_compacted = true;
                 continue;
             }
             // Only rows that share a position could leave a pass without progress.
@@ -116,9 +122,11 @@ impl<'r> Entries<'r> {
             from = runs.before();
             runs.merge(|checksum| hash = combined(hash, checksum.crc, checksum.len))?;
         }
-        Ok(KvHash { hash, compacted, revision, has_live_keys: !keeps_old })
+        Ok(KvHash { hash, compacted, revision, has_live_keys: !includes_compacted })
     }
 
+    /// Visits the live versions in key order, and then the older versions and the tombstones in the
+    /// order of the changes that ended them.
     pub(in crate::store) fn visit<E: From<Fault>>(
         &mut self,
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
@@ -152,8 +160,9 @@ fn first_event(compacted: i64) -> [u8; codec::POSITION_LEN] {
     codec::encode_position(Revision::start_of(compacted.max(0)))
 }
 
-/// The row that `etcdutl snapshot restore --bump-revision` has left in a standby's source. It has
-/// no value, and etcd hashes it as a live key for ever.
+/// The checksum of the row that `etcdutl snapshot restore --bump-revision` leaves at `revision`.
+/// The row has no value, and etcd hashes it as a live key forever. A standby, which is a live copy
+/// of such an etcd cluster, must include the row to get the same hash.
 fn bump_checksum(revision: i64) -> RowChecksum {
     let at = Revision::start_of(revision);
     let mut bytes = BytesMut::new();
@@ -161,7 +170,7 @@ fn bump_checksum(revision: i64) -> RowChecksum {
     RowChecksum { at, crc: crc32c::crc32c(&bytes), len: bytes.len() as u32 }
 }
 
-/// The key of a row in etcd's database.
+/// Appends a position as etcd encodes it in the key of a row.
 fn put_position(bytes: &mut BytesMut, at: Revision) {
     bytes.extend_from_slice(&codec::encode_number(at.main));
     bytes.extend_from_slice(b"_");
@@ -169,7 +178,7 @@ fn put_position(bytes: &mut BytesMut, at: Revision) {
 }
 
 /// The checksum of a row as etcd stores it: position, then `KeyValue`. A large value is not read,
-/// because its row has the checksum of the value. `bytes` is a buffer that all calls share.
+/// because its row contains the value's checksum. `bytes` is a buffer that all calls share.
 fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
     let row = &entry.row;
     let at = entry.row.modified;
@@ -181,7 +190,7 @@ fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
     bytes.extend_from_slice(&[KEY_TAG]);
     put_varint(bytes, row.key.len() as u64);
     bytes.extend_from_slice(row.key);
-    // No version is as long as 4 GiB.
+    // The casts to `u32` are safe, because no version is as long as 4 GiB.
     let Some((before, value, after)) = row.around_value() else {
         bytes.extend_from_slice(row.fields);
         return RowChecksum { at, crc: crc32c::crc32c(bytes), len: bytes.len() as u32 };
@@ -197,7 +206,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// The polynomial 1.
 const ONE: u32 = 1 << 31;
 
-/// Row k has x^(8 · n · 256^k) at index n.
+/// `FACTORS[k][n]` is x^(8 · n · 256^k), the factor that appends n · 256^k zero bytes.
 #[expect(clippy::indexing_slicing, reason = "the loops end with the arrays, at compile time")]
 static FACTORS: [[u32; 256]; 4] = {
     let mut factors = [[ONE; 256]; 4];
@@ -221,8 +230,8 @@ static FACTORS: [[u32; 256]; 4] = {
 ///
 /// A CRC is the remainder of a division of polynomials whose coefficients are bits. Appending n
 /// zero bytes multiplies the polynomial by x^(8n). The factors for each byte of n are in a table,
-/// so that this takes four products at most. The crate `crc32c` has a function for the same, but
-/// HashKV calls it once for each version, and there it is far too slow.
+/// so that this takes four products at most. The crate `crc32c` has an equivalent function, but it
+/// is far too slow to be called once for each version.
 #[expect(clippy::indexing_slicing, reason = "there is a factor for every byte")]
 fn combined(a: u32, b: u32, b_len: u32) -> u32 {
     let mut shifted = a;

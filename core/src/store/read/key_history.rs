@@ -1,4 +1,5 @@
-//! The changes of one key that are not compacted.
+//! Looks up changes that are not compacted: the history of one key, and the keys that particular
+//! revisions have changed.
 
 use bytes::Bytes;
 use metastore_domain::{Fault, Order, Revision, Version, View};
@@ -9,7 +10,7 @@ use crate::store::columns::Column;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyChange {
-    /// A large value is not in the version.
+    /// The version that a put wrote. A large value is stored separately, and is not included.
     Put(Version),
     Delete {
         revision: i64,
@@ -24,6 +25,8 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
     }
 
     let state = rows.state()?;
+    // The column `history` has a row for each change that overwrote or deleted a version of the
+    // key. The version itself is in that change's row of `events`.
     let escaped = codec::escape_key(key);
     let at = |revision| [&escaped[..], &encode_position(Revision::start_of(revision))].concat();
     let from = at(state.compacted + 1);
@@ -50,7 +53,8 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
     Ok(changes)
 }
 
-/// The key of the newest event, and that of the last put among the newest 1,000.
+/// Returns the key of the newest event. If that event is a delete, the key of the newest put
+/// follows, provided that there is a put among the newest 1,000 events.
 pub fn last_written_keys(rows: &Rows<'_>) -> Result<Vec<Bytes>, Fault> {
     let to = encode_position(Revision::start_of(rows.state()?.revision + 1));
     let mut events = rows.reads().cursor_in(Order::Descending, Column::Events, &[], Some(&to))?;
@@ -70,8 +74,9 @@ pub fn last_written_keys(rows: &Rows<'_>) -> Result<Vec<Bytes>, Fault> {
     Ok(keys)
 }
 
-/// The first key that `revision` has changed. `None` if that was the delete of a key with a lease,
-/// as when the lease expires, or if the revision is compacted.
+/// Returns the first key that `revision` changed. Returns `None` if the revision is compacted, or
+/// if the change deleted a key with a lease, because the lease may have expired without any
+/// client's request.
 pub fn key_written_at(rows: &Rows<'_>, revision: i64) -> Result<Option<Bytes>, Fault> {
     let [from, to] = [revision, revision + 1].map(|it| encode_position(Revision::start_of(it)));
     let events = rows.reads().cursor_in(Order::Ascending, Column::Events, &from, Some(&to))?;

@@ -1,4 +1,5 @@
-//! Reads of the rows: keys at any revision, counts of ranges, hashes, and usage.
+//! Reads from the store's rows: keys at any revision, counts of ranges, hashes, and the use of
+//! space. Most callers use [`rows::Rows`].
 
 pub(super) mod births;
 mod checksum_runs;

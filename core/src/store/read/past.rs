@@ -1,18 +1,22 @@
-//! Reads the keys of a range as they were before an older position P.
+//! Reads the keys of a range as they were before an older position P (main revision and sub
+//! revision).
 //!
-//! A key had a version then if one of these is true:
+//! A version *ends* when a change overwrites or deletes it. A key's version at P is found in one of
+//! two ways:
 //!
-//! * its live version was written before P: the row is in `latest`;
-//! * its live version is newer, or there is none. Then the first version of the key that ended at P
-//!   or later counts, if it was written before P. `history` names the change that ended it, and the
-//!   version itself is in `events`.
+//! * If the key's live version was written before P, it is the result. It is in the column
+//!   `latest`.
+//! * Otherwise the result is the key's first version that ended at P or later, provided that it was
+//!   written before P. The column `history` names the change that ended it, and the version itself
+//!   is in that change's row of `events`.
 //!
-//! Example, with P at the start of revision 7: key `a` was written at 3 and deleted at 9, key `b`
-//! was written at 5 and is live. `history` has "a, ended at 9, made at 3", and `latest` has `b`.
-//! Both count.
+//! Example, with P at the start of revision 7: key `a` was written at 3 and deleted at 9, and key
+//! `b` was written at 5 and is live. `history` contains "a, ended at 9, made at 3", and `latest`
+//! contains `b`. The read returns both keys.
 //!
-//! Each column is in the order of keys, so the two are merged like sorted lists. Neither cursor
-//! runs ahead to its next row that counts: that may be the end of the range, for each page again.
+//! `latest` and `history` are both in key order, so they are merged like sorted lists. Neither
+//! cursor searches ahead for its next matching row, because every page of a paginated read could
+//! then scan to the end of the range.
 
 use std::ops::ControlFlow;
 
@@ -30,8 +34,8 @@ const STEPS_BEFORE_SEEK: usize = 8;
 /// Stepping over up to 16 rows costs less than a new cursor.
 const STEPS_BEFORE_CURSOR: usize = 16;
 
-/// Passes the versions of `range` before the position `before` on to `fetcher`. `newest` is the
-/// newest revision of the rows. The range is not a single key: that is read by itself.
+/// Passes to `fetcher` the versions that the keys of `range` had before the position `before`.
+/// `newest` is the newest visible revision. `range` must not be a single key.
 pub(super) fn scan_before(
     live: Live<'_>,
     order: Order,
@@ -56,7 +60,7 @@ pub(super) fn scan_before(
             }
             latest.advance()?;
         } else if let Some(key) = history.key.take() {
-            if let Some(at) = history.ended_by()? {
+            if let Some(at) = history.seek_ending_change()? {
                 flow = fetcher.add_ended(&key, at);
             }
             history.next_key()?;
@@ -74,7 +78,7 @@ pub(super) struct Lifetime {
     pub ended_at: Revision,
 }
 
-/// The keys that have rows in `history`, one after the other.
+/// Iterates over the keys that have rows in `history`.
 struct History<'r> {
     reads: &'r dyn Reads,
     cursor: Box<dyn Cursor + 'r>,
@@ -83,7 +87,7 @@ struct History<'r> {
     /// The newest visible revision. Rows of later revisions are ignored: a large delete writes them
     /// before it becomes visible.
     newest: i64,
-    /// The current key; `None` behind the last one.
+    /// The current key; `None` after the last key.
     key: Option<Vec<u8>>,
     /// The escaped form of the current key, with which its rows begin.
     escaped: Vec<u8>,
@@ -104,14 +108,16 @@ impl<'r> History<'r> {
         Ok(history)
     }
 
-    /// Passes the remaining rows of the current key.
+    /// Skips the remaining rows of the current key, and moves to the next key.
     fn next_key(&mut self) -> Result<(), Fault> {
-        let mut behind = std::mem::take(&mut self.escaped);
+        // A row's key is the escaped key followed by a position. So the escaped key alone sorts
+        // before all its rows, and with the highest position it sorts after them.
+        let mut past_key = std::mem::take(&mut self.escaped);
         if self.order == Order::Ascending {
-            behind.extend_from_slice(&[0xff; POSITION_LEN]);
+            past_key.extend_from_slice(&[0xff; POSITION_LEN]);
         }
-        self.skip_to(&behind)?;
-        self.escaped = behind;
+        self.skip_to(&past_key)?;
+        self.escaped = past_key;
         self.read_key()
     }
 
@@ -128,36 +134,38 @@ impl<'r> History<'r> {
         Ok(())
     }
 
-    /// The change that ended the version which the current key had at the position, if it had one.
-    fn ended_by(&mut self) -> Result<Option<Revision>, Fault> {
+    /// Finds the version that the current key had at the position `before`, and returns the
+    /// position of the change that ended it. Returns `None` if the key had no such version.
+    fn seek_ending_change(&mut self) -> Result<Option<Revision>, Fault> {
         let wanted = [&self.escaped[..], &codec::encode_position(self.before)].concat();
         let first = match self.order {
             Order::Ascending => {
                 self.skip_to(&wanted)?;
-                self.ended_later(self.cursor.as_ref())?
+                self.lifetime_at(self.cursor.as_ref())?
             }
-            Order::Descending => self.first_backwards(&wanted)?,
+            Order::Descending => self.seek_first_descending(&wanted)?,
         };
         let Some(Lifetime { made_at, ended_at }) = first else { return Ok(None) };
-        let counts = made_at < self.before && ended_at.main <= self.newest;
-        Ok(counts.then_some(ended_at))
+        let is_match = made_at < self.before && ended_at.main <= self.newest;
+        Ok(is_match.then_some(ended_at))
     }
 
-    /// The first version that ended at the position or later. In descending order the newest comes
-    /// first, and the cursor cannot turn. So another cursor finds it if the key has many.
-    fn first_backwards(&mut self, wanted: &[u8]) -> Result<Option<Lifetime>, Fault> {
+    /// For descending order: finds the current key's first version that ended at `before` or later.
+    /// The cursor meets the newest version first, so it steps on to the last match. If the key has
+    /// many versions, a new forward cursor at the row key `wanted` finds the match instead.
+    fn seek_first_descending(&mut self, wanted: &[u8]) -> Result<Option<Lifetime>, Fault> {
         let mut first = None;
         for _ in 0..STEPS_BEFORE_CURSOR {
-            let Some(ended) = self.ended_later(self.cursor.as_ref())? else { return Ok(first) };
+            let Some(ended) = self.lifetime_at(self.cursor.as_ref())? else { return Ok(first) };
             first = Some(ended);
             self.cursor.advance()?;
         }
-        self.ended_later(self.reads.cursor(Column::History, wanted, None)?.as_ref())
+        self.lifetime_at(self.reads.cursor(Column::History, wanted, None)?.as_ref())
     }
 
-    /// Where the version under `cursor` was written and where it ended. `None` when it is not one
-    /// of the current key, or ended before the position.
-    fn ended_later(&self, cursor: &dyn Cursor) -> Result<Option<Lifetime>, Fault> {
+    /// Returns the lifetime of the version under `cursor`. Returns `None` if the version belongs to
+    /// another key, or ended before the position `before`.
+    fn lifetime_at(&self, cursor: &dyn Cursor) -> Result<Option<Lifetime>, Fault> {
         let Some((bytes, row)) = cursor.row() else { return Ok(None) };
         let damaged = || codec::damaged_row(Column::History, bytes);
         let (key, ended_at) = codec::split_history_key(bytes).ok_or_else(damaged)?;
@@ -168,7 +176,8 @@ impl<'r> History<'r> {
         Ok(Some(Lifetime { made_at, ended_at }))
     }
 
-    /// Moves to the first row at or after `wanted`: by steps if it is near.
+    /// Moves to the first row at or after `wanted` in the cursor's order. Tries a few steps before
+    /// it seeks.
     fn skip_to(&mut self, wanted: &[u8]) -> Result<(), Fault> {
         for _ in 0..STEPS_BEFORE_SEEK {
             match self.cursor.row() {

@@ -1,8 +1,9 @@
-//! Live rows that are read before the rules ask for them.
+//! Reads the live versions of many keys before the state machine asks for them.
 //!
-//! Deciding a group of entries reads the live version of each key that they change. One sorted read
-//! of all these keys is cheaper than a read for each: RocksDB goes through its files once. Several
-//! threads may share that read. A row is valid until its key is written.
+//! Applying a group of log entries reads the live version of each key that the entries change. One
+//! sorted read of all these keys is cheaper than a read for each, because RocksDB goes through its
+//! files once. The keys are divided into *parts*, so that several threads can share the work. A
+//! prefetched row is valid until its key is written.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,24 +25,25 @@ const BYTES_MAX: usize = 8 << 20;
 /// Live versions of some keys.
 #[derive(Debug)]
 pub struct Prefetched {
-    /// In order, without repetitions.
+    /// Sorted, and without duplicates.
     keys: Vec<Bytes>,
-    /// For each key: whether it was written, so that its row here may be outdated.
+    /// For each key, whether it was written since, so that its prefetched row may be outdated.
     written: Vec<AtomicBool>,
-    /// The rows of each [`CALL_KEYS`] keys, once they are read.
+    /// The rows of each part of [`CALL_KEYS`] keys, once the part is read.
     parts: Vec<OnceLock<Vec<Option<Version>>>>,
     /// The first part that no thread has begun.
     next_part: AtomicUsize,
+    /// The size of the rows that were read.
     bytes: AtomicUsize,
 }
 
 impl Prefetched {
-    /// Reads nothing yet. `keys` may be in any order and have repetitions.
+    /// Prepares to read `keys`, which may be unsorted and contain duplicates. It reads nothing yet.
     pub fn of(mut keys: Vec<Bytes>) -> Self {
         keys.sort_unstable();
         keys.dedup();
         if keys.len() < 2 {
-            // One read now or one read later: there is nothing to save.
+            // A single key costs one read either way, so it is not prefetched.
             keys.clear();
         }
         Self {
@@ -64,8 +66,8 @@ impl Prefetched {
         }
     }
 
-    /// Reads all that is missing. It waits for no other thread: that one may have failed, or may
-    /// have no processor.
+    /// Reads all parts that are still missing, including parts that another thread has begun. It
+    /// does not wait for that thread, which may have failed, or may not be scheduled.
     pub fn complete(&self, reads: &dyn Reads) -> Result<(), Fault> {
         self.help(reads)?;
         (0..self.parts.len()).try_for_each(|part| self.read_part(reads, part))
@@ -86,14 +88,16 @@ impl Prefetched {
         Ok(())
     }
 
-    /// Drops the row of a key that was written since [`Self::of`].
+    /// Invalidates the prefetched row of a key that was written since [`Self::of`].
     pub fn forget(&self, key: &[u8]) {
         if let Some(written) = self.index(key).and_then(|index| self.written.get(index)) {
             written.store(true, Ordering::Relaxed);
         }
     }
 
-    /// The live version of `key`, if it has one. The outer `None`: that is not known here.
+    /// Returns the prefetched live version of `key`, or `Some(None)` if the key does not exist.
+    /// Returns `None` if the key was not prefetched or was written since; the caller must then read
+    /// it.
     pub fn find(&self, key: &[u8]) -> Option<&Option<Version>> {
         let index = self.index(key)?;
         if self.written.get(index)?.load(Ordering::Relaxed) {

@@ -1,4 +1,10 @@
-//! The rows as the rules and the readers want them: versions of keys, ranges, counts and events.
+//! Reads versions of keys, ranges, counts and events from the store's rows, for the state machine
+//! and for clients' reads.
+//!
+//! A *position* is the main revision and the sub revision of a change. A change *ends* the version
+//! that it overwrites or deletes. The column `latest` contains the live versions, `events` contains
+//! each change with the version that it ended, and `history` indexes the ended versions by key. A
+//! large value is stored separately in `values`; a version that includes its value is *whole*.
 
 use std::ops::ControlFlow;
 
@@ -9,7 +15,7 @@ use metastore_domain::{
     At, Fault, KeyRange, KeyValue, Order, Revision, RowRef, Timeline, Version, View,
 };
 
-use super::births::born_from;
+use super::births::net_created_from;
 use super::counts::Counts;
 use super::deleted::live::Live;
 use super::fetch::{self, Fetcher};
@@ -22,11 +28,12 @@ use crate::store::state::StateRow;
 
 /// One call of `lease_keys` returns at most about 4 MiB of keys.
 const KEY_BYTES_MAX: usize = 4 << 20;
-/// A count at an older revision may read 1,000 rows of `births`, even if the range has fewer keys.
+/// A count at an older revision may read this many rows of `births`, the log of created and deleted
+/// keys, even if the range has fewer keys.
 const BIRTHS_MIN: i64 = 1000;
 
-/// Reads of rows. With a RocksDB snapshot behind them, all reads see one moment. Otherwise each
-/// read sees the newest rows.
+/// A reader of rows. If it is based on a RocksDB snapshot, all its reads see the same state.
+/// Otherwise each read sees the newest rows.
 #[derive(Clone, Copy)]
 pub struct Rows<'r> {
     reads: &'r dyn Reads,
@@ -47,14 +54,15 @@ impl<'r> Rows<'r> {
         Self { reads, counts: None, prefetched: None }
     }
 
-    /// Rows that count the keys of a range by chunks, without reading each key, and skip deleted
-    /// keys. `reads` is a snapshot, unless the caller is the thread that writes.
+    /// Creates a reader that uses `counts` to count the keys of a range without reading each key,
+    /// and to skip deleted keys. `reads` must be a RocksDB snapshot, unless the caller is the
+    /// thread that writes.
     pub fn counted(reads: &'r dyn Reads, counts: &'r Counts, newest: &'r dyn Reads) -> Self {
         Self { counts: Some((counts, newest)), ..Self::new(reads) }
     }
 
-    /// The same rows. Live versions that are in `prefetched` are not read again, so the result is
-    /// valid until the next write.
+    /// Returns a reader that takes live versions from `prefetched` if they are there. It is valid
+    /// only until the next write.
     pub fn with_prefetched(self, prefetched: &'r Prefetched) -> Self {
         Self { prefetched: Some(prefetched), ..self }
     }
@@ -63,7 +71,7 @@ impl<'r> Rows<'r> {
         self.reads
     }
 
-    /// Revisions, totals and applied entry that belong to these rows.
+    /// Reads the revisions, the totals and the applied entry that belong to these rows.
     pub fn state(&self) -> Result<StateRow, Fault> {
         StateRow::read(self.reads)
     }
@@ -110,7 +118,7 @@ impl<'r> Rows<'r> {
             return Ok(None);
         };
         if found.get(..key_len) != start.get(..key_len) || found.len() != start.len() {
-            // It belongs to the next key.
+            // The row belongs to a later key.
             return Ok(None);
         }
         let damaged = || codec::damaged_row(Column::History, found);
@@ -119,7 +127,8 @@ impl<'r> Rows<'r> {
         Ok(Some(Lifetime { made_at, ended_at }))
     }
 
-    /// Visits the versions that `count` changes ended, from the one at `first` on.
+    /// Visits the versions that were ended by `count` consecutive changes of one revision,
+    /// beginning with the change at `first`.
     pub fn ended(
         &self,
         first: Revision,
@@ -143,7 +152,7 @@ impl<'r> Rows<'r> {
         fetcher.finish()
     }
 
-    /// Visits versions that are known already, with their values if `detail` asks for them.
+    /// Visits `kvs`, and first reads their large values if `detail` asks for them.
     pub fn visit_versions<'k>(
         &self,
         kvs: impl IntoIterator<Item = &'k KeyValue>,
@@ -159,12 +168,12 @@ impl<'r> Rows<'r> {
         fetcher.finish()
     }
 
-    /// Adds their values to those versions of events that lack them.
+    /// Adds the missing large values to versions that were read from events.
     pub fn add_values(&self, versions: Vec<&mut Version>) -> Result<(), Fault> {
         fetch::add_values(self.reads, versions)
     }
 
-    /// Brings the values of these versions of events into the page cache.
+    /// Brings the large values of these versions into the page cache.
     pub fn load_values(&self, versions: &[Version]) {
         fetch::load_values(self.reads, versions);
     }
@@ -182,8 +191,8 @@ impl<'r> Rows<'r> {
         visit_events(cursor, &mut |event, _row_bytes| Ok(visit(event)))
     }
 
-    /// As [`Self::events`], to read much of the history once: it adds nothing to the cache. The
-    /// revision `last` must be visible.
+    /// Like [`Self::events`], but it stops after the revision `last`, which must be visible. It
+    /// adds nothing to the cache, so it suits reading much of the history once.
     pub(super) fn scan_events(
         &self,
         from: Revision,
@@ -353,8 +362,8 @@ impl Timeline for Rows<'_> {
         // Correct the current count by the keys created and deleted since `from`. If that needs
         // more rows than the range has keys, scanning the range is cheaper. The number of revisions
         // does not predict the cost: most revisions overwrite a key.
-        match born_from(self.reads, range, from, revision, now.max(BIRTHS_MIN))? {
-            Some(born) => Ok(now - born),
+        match net_created_from(self.reads, range, from, revision, now.max(BIRTHS_MIN))? {
+            Some(net_created) => Ok(now - net_created),
             None => self.scan_count(range, at),
         }
     }

@@ -1,5 +1,8 @@
-//! The reads of `undo`: keys at a revision, the deletions in the history, and whether a key
-//! that it has written is still there.
+//! The reads for `metastore-core undo`, which puts keys back to an earlier state: the keys at a
+//! revision, the deletions in the history, and whether a key that `undo` has put back still exists.
+//!
+//! Kubernetes may delete an object in two steps. It first sets the object's `deletionTimestamp`,
+//! which makes the object *terminating*, and later deletes the key. Both steps count as deletions.
 
 use std::ops::ControlFlow;
 
@@ -12,16 +15,16 @@ use metastore_messages::kubernetes::Object;
 use super::rows::Rows;
 use crate::store::codec::EventRow;
 
-/// Deletions in the order of their revisions.
+/// One page of deletions, in revision order.
 #[derive(Debug, Default)]
 pub struct Deletions {
     pub deletions: Vec<Deletion>,
-    /// Where the next page begins; `None` in the last one.
+    /// Where the next page begins; `None` if this is the last page.
     pub next: Option<Revision>,
     pub read_bytes: usize,
 }
 
-/// The keys of the scope at `at`, from the key `from` on.
+/// Reads one page of the keys in `scope` as they were at `at`, beginning with the key `from`.
 pub fn keys(rows: &Rows<'_>, scope: &Scope, from: Bytes, at: At) -> Result<Page, Fault> {
     let mut page = Page::default();
     let visit = &mut |row: RowRef<'_>| page.add(row, scope);
@@ -29,7 +32,8 @@ pub fn keys(rows: &Rows<'_>, scope: &Scope, from: Bytes, at: At) -> Result<Page,
     Ok(page)
 }
 
-/// The deletions in the scope, from the position `from` on. Its rows must not be reclaimed.
+/// Reads one page of the deletions in `scope`, beginning with the change at `from`. The caller must
+/// make sure that no compaction has removed the history from there on.
 pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Deletions, Fault> {
     let mut page = Deletions::default();
     rows.scan_events(from, rows.state()?.revision, &mut |event, row_bytes| {
@@ -41,8 +45,8 @@ pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Delet
         if scope.contains(event.key)
             && let Some(ended) = event.ended()?
         {
-            page.read_bytes += ended.fields().apart.map_or(0, |apart| apart.len);
-            if let Some(deletion) = deletion(rows, event, ended)? {
+            page.read_bytes += ended.fields().apart.map_or(0, |large_value| large_value.len);
+            if let Some(deletion) = classify_deletion(rows, event, ended)? {
                 page.deletions.push(deletion);
             }
         }
@@ -51,7 +55,9 @@ pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Delet
     Ok(page)
 }
 
-fn deletion(
+/// Returns the deletion that `event` represents, or `None` for an ordinary put. `ended` is the
+/// version that the event overwrote or deleted.
+fn classify_deletion(
     rows: &Rows<'_>,
     event: EventRow<'_>,
     ended: Version,
@@ -69,7 +75,8 @@ fn deletion(
     Ok(Some(Deletion { key: Bytes::copy_from_slice(key), revision: at.main, kind, has_lease }))
 }
 
-/// Whether the key that `revision` has put was deleted since, or marked for deletion.
+/// Whether `key`, which was put at `revision`, has since been deleted or become terminating. A key
+/// that was deleted and created again counts as deleted.
 pub fn is_deleted_after(rows: &Rows<'_>, key: &[u8], revision: i64) -> Result<bool, Fault> {
     match rows.live(key)?.filter(|live| live.fields().create <= revision) {
         None => Ok(true),

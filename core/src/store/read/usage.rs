@@ -1,6 +1,12 @@
-//! Reads all rows for a [`Census`], in slices. Nothing is held between two slices, so a slow scan
-//! delays no compaction and keeps no file on the disk. The scan of one prefix, for its quota, must
-//! be exact, and holds a snapshot.
+//! Measures how much space the keys and their history use.
+//!
+//! [`UsageScan`] passes all rows to a [`Census`], which adds up their sizes. It reads the history
+//! first and then the live keys, in *slices*. Nothing is held between two slices, so a slow scan
+//! delays no compaction and keeps no file on the disk. In exchange, the result is approximate if
+//! the store changes during the scan.
+//!
+//! [`scan_prefix`] measures one prefix for its quota. That sum must be exact, so its caller holds a
+//! RocksDB snapshot for the whole scan.
 
 use std::ops::ControlFlow;
 
@@ -16,14 +22,17 @@ use crate::store::columns::Column;
 use crate::store::engine::Reads;
 use crate::store::state::StateRow;
 
-/// A slice reads about 8 MiB, where each row counts 256 bytes more.
+/// A slice ends after about this many bytes.
 const SLICE_BYTES: usize = 8 << 20;
+/// Each row counts towards a slice with its size plus this overhead.
 const ROW_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub struct UsageScan {
     census: Census,
+    /// The store's state when the scan began.
     first: StateRow,
+    /// The store's state at the latest slice.
     last: StateRow,
     next: Next,
 }
@@ -43,8 +52,8 @@ pub struct Scanned {
     /// The store's revisions at the end of the scan.
     pub revision: i64,
     pub compacted: i64,
-    /// The versions and bytes that were written, replaced or compacted during the scan. No size
-    /// differs by more from that at `revision`.
+    /// The versions and bytes that were written, replaced or compacted during the scan. They bound
+    /// the error: no measured size differs by more than this from the true size at `revision`.
     pub changed_keys: u64,
     pub changed_bytes: u64,
 }
@@ -56,7 +65,8 @@ impl UsageScan {
         Ok(Self { census: Census::new(query), first, last: first, next })
     }
 
-    /// Reads one slice of `rows`, which must show one moment. Returns `true` after the last one.
+    /// Reads the next slice from `rows`, which must not change during the call. Returns `true` when
+    /// the scan is complete.
     pub fn advance(&mut self, rows: &Rows<'_>) -> Result<bool, Fault> {
         let mut budget = SLICE_BYTES;
         self.last = rows.state()?;
@@ -85,7 +95,7 @@ impl UsageScan {
             if !event.ended.is_empty() {
                 let damaged = || codec::damaged_row(Column::Events, &encode_position(event.at));
                 let ended = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
-                self.census.add_history(ended.key, bytes(ended));
+                self.census.add_history(ended.key, logical_bytes(ended));
             }
             *budget = budget.saturating_sub(row_bytes + ROW_BYTES);
             Ok(ControlFlow::Continue(()))
@@ -102,7 +112,7 @@ impl UsageScan {
         let range = KeyRange::with_prefix(self.census.prefix().clone());
         let mut cursor = rows.reads().scan(Column::Latest, from, range.end().map(Bytes::as_ref))?;
         while let Some((key, row)) = cursor.row() {
-            self.census.add_live(key, bytes(codec::row_of_latest(key, row)?));
+            self.census.add_live(key, logical_bytes(codec::row_of_latest(key, row)?));
             *budget = budget.saturating_sub(key.len() + row.len() + ROW_BYTES);
             if *budget == 0 {
                 return Ok(Next::Live(successor(key)));
@@ -112,20 +122,23 @@ impl UsageScan {
         Ok(Next::None)
     }
 
-    /// Whether `earlier` is exact, and the store has not changed since.
+    /// Whether this scan would only repeat the result `earlier`: that result is exact, and the
+    /// store has not changed since.
     pub fn would_repeat(&self, earlier: &Scanned) -> bool {
         earlier.changed_bytes == 0
             && earlier.revision == self.first.revision
             && earlier.compacted == self.first.compacted
     }
 
-    /// The bytes that are counted, and about all bytes.
+    /// Returns the bytes that were counted so far, and the approximate total.
     pub fn progress(&self) -> (u64, u64) {
         let total = self.first.totals.logical_bytes().unsigned_abs();
         (self.census.bytes().min(total), total)
     }
 
     pub fn finish(self) -> Scanned {
+        // `dead` counts all versions that were ever overwritten or deleted, and `forgotten` counts
+        // the dead versions that were compacted.
         let first = self.first.totals;
         let last = self.last.totals;
         let ended_rows = last.dead.rows - first.dead.rows;
@@ -143,12 +156,12 @@ impl UsageScan {
     }
 }
 
-/// Adds up the live keys with `prefix`. Calls `goes_on` after each slice, and returns `None` if it
-/// says no.
+/// Adds up the live keys with `prefix`. Calls `should_continue` after each slice, and gives up with
+/// `None` if it returns `false`.
 pub fn scan_prefix(
     reads: &dyn Reads,
     prefix: &Bytes,
-    goes_on: &mut dyn FnMut() -> bool,
+    should_continue: &mut dyn FnMut() -> bool,
 ) -> Result<Option<Amount>, Fault> {
     let range = KeyRange::with_prefix(prefix.clone());
     let mut cursor = reads.scan(Column::Latest, prefix, range.end().map(Bytes::as_ref))?;
@@ -158,7 +171,7 @@ pub fn scan_prefix(
         sum += Amount::of_row(codec::row_of_latest(key, row)?);
         read += key.len() + row.len() + ROW_BYTES;
         if read >= SLICE_BYTES {
-            if !goes_on() {
+            if !should_continue() {
                 return Ok(None);
             }
             read = 0;
@@ -168,6 +181,6 @@ pub fn scan_prefix(
     Ok(Some(sum))
 }
 
-fn bytes(row: RowRef<'_>) -> u64 {
+fn logical_bytes(row: RowRef<'_>) -> u64 {
     row.logical_bytes().unsigned_abs()
 }

@@ -1,4 +1,5 @@
-//! The source of a snapshot: hard links to the store's files at one moment.
+//! A RocksDB checkpoint: a directory of hard links to the store's files at one moment. Snapshots
+//! are sent from checkpoints.
 
 use std::fs;
 use std::io;
@@ -13,8 +14,8 @@ use crate::disk::directories::remove_if_exists;
 use crate::disk::faults::io_fault;
 use crate::store::store::Store;
 
-/// Owns a directory below `checkpoint/`, and removes it when dropped. Until then, tables that
-/// RocksDB has replaced keep their disk space.
+/// Owns a directory below `checkpoint/`, and removes it when dropped. Until then, tables (SST
+/// files) that RocksDB has replaced keep their disk space.
 #[derive(Debug)]
 pub struct Checkpoint {
     path: PathBuf,
@@ -22,7 +23,7 @@ pub struct Checkpoint {
 
 impl Checkpoint {
     /// Flushes `store` and links its files. `data_dir` must be on the store's volume, and `id` must
-    /// differ from that of every other live checkpoint.
+    /// be unique among the existing checkpoints.
     pub fn create(store: &Store, data_dir: &Path, id: u64) -> Result<Self, Fault> {
         let parent = data_dir.join(Name::Checkpoints);
         let checkpoint = Self { path: parent.join(format!("{id:x}")) };
@@ -40,7 +41,7 @@ impl Checkpoint {
                 remove_if_exists(&path)?;
             }
         }
-        // This fails if an operator has added files.
+        // If an operator has added files, this fails and the directory stays.
         drop(fs::remove_dir(parent));
         Ok(())
     }
@@ -60,22 +61,26 @@ impl Checkpoint {
         tables::names(&self.path)
     }
 
-    /// The list that a receiver passes to [`tables::keep`].
+    /// Describes the tables, so that a receiver can find those that it already has
+    /// ([`tables::keep`]).
     pub fn tables(&self) -> io::Result<Vec<Table>> {
         tables::list(&self.path)
     }
 }
 
 /// Whether the directory has the name of a checkpoint, and is empty or contains files of RocksDB.
+/// The name is a hexadecimal id, with the prefix `verify-` if the checkpoint was made to verify the
+/// store's files.
 fn is_checkpoint(path: &Path) -> bool {
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let Ok(entries) = fs::read_dir(path) else { return false };
     let files: Vec<_> = entries.flatten().map(|it| it.file_name()).collect();
-    let is_of_store = |file: &str| {
+    let is_rocksdb_file = |file: &str| {
         file.ends_with(".sst") || ["CURRENT", "MANIFEST-"].iter().any(|it| file.starts_with(it))
     };
-    u64::from_str_radix(name.trim_start_matches("verify-"), 16).is_ok()
-        && (files.is_empty() || files.iter().any(|file| is_of_store(&file.to_string_lossy())))
+    let has_checkpoint_name = u64::from_str_radix(name.trim_start_matches("verify-"), 16).is_ok();
+    has_checkpoint_name
+        && (files.is_empty() || files.iter().any(|file| is_rocksdb_file(&file.to_string_lossy())))
 }
 
 impl Drop for Checkpoint {

@@ -1,8 +1,10 @@
-//! The store's revision after each log entry, for the stored log of backups.
+//! Records the store's revision after each raft log entry. Backups need these revisions for the log
+//! entries that they store.
 //!
 //! An entry raises the revision by one or not at all, so one bit describes it. The bits are written
-//! with the entry's changes, and so are right after a crash and in a snapshot. A row of `meta` has
-//! up to 256 entries. The rows form a ring, so nothing has to delete them.
+//! in the same batch as the entry's changes, so they are correct after a crash and in a snapshot.
+//! Each row of the column `meta` describes up to 256 entries. The rows form a ring in which new
+//! rows overwrite the oldest, so nothing has to delete them.
 
 use std::ops::RangeInclusive;
 
@@ -12,12 +14,13 @@ use crate::store::batch::Batch;
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 
-/// The keys of all rows begin with the prefix, and so are below the end.
+/// The keys of all rows begin with this prefix.
 const KEY_PREFIX: &[u8] = b"revisions/";
+/// The exclusive end of the keys with that prefix: `0` follows `/` in ASCII.
 const KEYS_END: &[u8] = b"revisions0";
 const ROW_ENTRIES: u64 = 256;
 
-/// Neighbouring entries of one row.
+/// The revisions of consecutive entries. A row never crosses a multiple of [`ROW_ENTRIES`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Row {
     first_index: u64,
@@ -35,13 +38,15 @@ pub struct EntryRevisions {
 }
 
 impl EntryRevisions {
-    /// Continues after the entry `applied`. `None`: its revision was not recorded.
+    /// Continues recording after the entry `applied`. Returns `None` if the revision of that entry
+    /// was not recorded.
     pub fn resume(reads: &dyn Reads, applied: u64) -> Result<Option<Self>, Fault> {
         let row = Row::read(reads, applied)?.filter(|row| row.revision(applied).is_some());
         Ok(row.map(|row| Self { row, is_changed: false }))
     }
 
-    /// Records that the entry `index` has taken the store from the revision `before` to `after`.
+    /// Records that the entry `index` has taken the store from the revision `before` to `after`. If
+    /// the entry begins a new row, the previous row is added to `batch`.
     pub fn note(&mut self, index: u64, before: i64, after: i64, batch: &mut Batch) {
         if index.is_multiple_of(ROW_ENTRIES) || index != self.row.first_index + self.row.entries {
             self.put(batch);
@@ -55,7 +60,7 @@ impl EntryRevisions {
         self.is_changed = true;
     }
 
-    /// Adds what was recorded since the last call.
+    /// Adds the current row to `batch`, if it has changed since the last call.
     pub fn put(&mut self, batch: &mut Batch) {
         if std::mem::take(&mut self.is_changed) {
             let Row { first_index, entries, revision_before, raised } = self.row;
@@ -79,20 +84,22 @@ pub fn read(reads: &dyn Reads, indexes: RangeInclusive<u64>) -> Result<Vec<Optio
     Ok(revisions)
 }
 
-/// Removes all rows: in a new cluster the same indexes are other entries.
+/// Removes all rows. This is necessary for a new cluster, in which the same indexes denote other
+/// entries.
 pub fn clear(batch: &mut Batch) {
     batch.delete_range(Column::Meta, KEY_PREFIX, KEYS_END);
 }
 
-/// The ring has 65,536 rows. That is 16 million entries, more than 1 GiB of log holds.
+/// The key of the row for the entry `index`. The ring has 65,536 rows, or 16 million entries, which
+/// is more than 1 GiB of log can hold.
 fn key(index: u64) -> Vec<u8> {
     let [.., high, low] = (index / ROW_ENTRIES).to_be_bytes();
     [KEY_PREFIX, &[high, low]].concat()
 }
 
 impl Row {
-    /// The row in which `index` would be. Nothing is decided by a row, so one that does not decode
-    /// counts as missing.
+    /// Reads the row in the ring's slot for `index`; it may describe other entries. The state
+    /// machine does not depend on these rows, so a row that does not decode counts as missing.
     fn read(reads: &dyn Reads, index: u64) -> Result<Option<Self>, Fault> {
         Ok(reads.get(Column::Meta, &key(index))?.and_then(|bytes| Self::decode(&bytes)))
     }
@@ -108,6 +115,7 @@ impl Row {
         })
     }
 
+    /// The revision after the entry `index`, or `None` if this row does not describe that entry.
     fn revision(&self, index: u64) -> Option<i64> {
         let last = index.checked_sub(self.first_index).filter(|it| *it < self.entries)?;
         let (whole, rest) = self.raised.split_at_checked((last / 8) as usize)?;

@@ -1,7 +1,8 @@
-//! Reads the rows of a checkpoint, and summarizes them.
+//! Opens a RocksDB checkpoint read-only for long reads, and summarizes a store's contents.
 //!
-//! A RocksDB snapshot would not do for a long read: [`crate::store::Store::reclaim`] removes rows
-//! from it, and its cursors keep memtables in memory and push other blocks out of the cache.
+//! A RocksDB snapshot is not suitable for a long read: [`crate::store::Store::reclaim`] removes
+//! compacted rows even from a snapshot, and the snapshot's cursors keep memtables in memory and
+//! push other blocks out of the cache.
 
 use std::path::Path;
 
@@ -19,10 +20,10 @@ use crate::store::read::rows::Rows;
 use crate::store::read::users;
 use crate::store::state::StateRow;
 
-/// Rows are read in their order, so only the newest blocks are used again.
+/// A small cache suffices: rows are read sequentially, so only the latest blocks are used again.
 const CACHE_BYTES: usize = 1 << 20;
 
-/// The rows of one moment, whatever the store writes or compacts afterwards.
+/// An open checkpoint. Its rows do not change, whatever the store writes or compacts afterwards.
 #[derive(Debug)]
 pub struct Frozen {
     /// Declared first, so that it is closed before its files are removed.
@@ -43,12 +44,14 @@ fn open_for_reading(path: &Path) -> Result<RocksEngine, Fault> {
     Ok(RocksEngine::read_only(db.map_err(|error| fault(path, &error))?))
 }
 
-/// The revision in the files of a store. Changes none of them, so another process may have it open.
+/// Reads the revision from the files in the directory `state`. It changes no file, so another
+/// process may have the store open.
 pub fn flushed_revision(state: &Path) -> Result<i64, Fault> {
     Ok(StateRow::read(&open_for_reading(state)?)?.revision)
 }
 
-/// Whether the files of a store are those of a standby. The log may have a later role.
+/// Whether the files in the directory `state` belong to a standby, a live copy of another cluster.
+/// Log entries that the files do not include yet may have changed that role.
 pub fn was_standby(state: &Path) -> Result<bool, Fault> {
     Ok(role(&open_for_reading(state)?)?.is_some())
 }
@@ -62,13 +65,14 @@ impl Frozen {
         &self.engine
     }
 
-    /// The directory of the checkpoint. It is removed with all that is in it.
+    /// The directory of the checkpoint. Dropping `self` removes it with all its contents.
     pub fn path(&self) -> &Path {
         self.checkpoint.path()
     }
 }
 
-/// What the rows of a backup are: the numbers by which a restored store is compared with them.
+/// A summary of the rows in a backup. A restored store is verified by comparing its summary with
+/// the backup's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     pub state: StateRow,
@@ -78,8 +82,8 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Reads all keys of a store that is not being written to. `known` is an earlier hash of the
-    /// same store. It is taken if no key has changed since.
+    /// Summarizes a store that is not being written to. This reads all keys, unless `known`, an
+    /// earlier hash of the same store, is still current.
     pub fn of(reads: &dyn Reads, known: Option<KvHash>) -> Result<Self, Fault> {
         let state = StateRow::read(reads)?;
         let StateRow { revision, compacted, .. } = state;

@@ -1,10 +1,11 @@
-//! The destination of a snapshot: it is assembled in `incoming/state`, and installed by a rename.
+//! Receives a snapshot from another member. The snapshot is assembled in `incoming/state`, below
+//! the data directory, and installed by a rename.
 //!
-//! | step | after a crash that follows it |
+//! | step | if a crash follows the step |
 //! |---|---|
-//! | the files arrive in `incoming/state`, and every block is verified | complete tables stay, and the other files are fetched again (`tables.rs`) |
-//! | `incoming/COMPLETE` is written | the next start continues |
-//! | a log that lacks the snapshot's applied entry is reset to follow it; term and vote stay | the next start repeats this |
+//! | the files arrive in `incoming/state`, and every block is verified | complete SST files stay, and the other files are fetched again (`tables.rs`) |
+//! | `incoming/COMPLETE` is written | the next start continues the installation |
+//! | if the raft log lacks the snapshot's applied entry, it is reset to continue after that entry; term and vote stay | the next start repeats this step |
 //! | `incoming/state` becomes `state` | the rest of `incoming` is removed |
 //!
 //! A member that has data never installs a snapshot without `COMPLETE`.
@@ -28,7 +29,7 @@ const OPENING_BYTES: u64 = 128 << 20;
 /// | marker | meaning |
 /// |---|---|
 /// | `DIFFERS` | the member's data differs from the majority's, and must not be served |
-/// | `DIVERGED` | the same, and the log is wrong, too |
+/// | `DIVERGED` | like `DIFFERS`, but the raft log is wrong too |
 /// | `DAMAGED` | the member's files are damaged; the file lists the other members' URLs |
 /// | `COMPLETE` | the snapshot is verified and opens: it is ready to be installed |
 #[derive(Debug, Clone)]
@@ -52,22 +53,22 @@ impl Incoming {
         self.stage.record(marker).mark()
     }
 
-    /// Writes `DAMAGED`. The file is durable on return. Its content need not be: the settings have
-    /// the URLs, too.
+    /// Writes the marker `DAMAGED` with the other members' URLs. The file is durable on return. Its
+    /// content need not be durable, because the settings also contain the URLs.
     pub fn mark_damaged(&self, peer_urls: &[String]) -> Result<(), Fault> {
         self.mark(Name::Damaged)?;
         let path = self.stage.record(Name::Damaged).path();
         fs::write(&path, peer_urls.join("\n")).map_err(|error| io_fault(&path, "write", &error))
     }
 
-    /// The URLs of [`Self::mark_damaged`]; none if they cannot be read.
+    /// The URLs that [`Self::mark_damaged`] has written. Empty if they cannot be read.
     pub fn recorded_urls(&self) -> Vec<String> {
         let text = self.stage.record(Name::Damaged).text().unwrap_or_default();
         text.lines().map(str::to_owned).collect()
     }
 
-    /// The file with the URL of the member that has sent the partial snapshot. It lies among that
-    /// member's files, and goes with them.
+    /// The file with the URL of the member that has sent the partial snapshot. It is stored among
+    /// the received files, so it is removed together with them.
     pub fn sender(&self) -> Record {
         Record::of(&self.state(), Name::Sender)
     }
@@ -78,7 +79,8 @@ impl Incoming {
         files.flatten().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
     }
 
-    /// The space for a snapshot. Files of an earlier attempt count: they are reused or removed.
+    /// The space that is available for a snapshot. It includes the files of an earlier attempt,
+    /// because they are either reused or removed.
     pub fn available_bytes(&self) -> u64 {
         free_bytes(self.stage.path()) + self.received_bytes()
     }
@@ -94,8 +96,8 @@ impl Incoming {
         drop(fs::remove_dir_all(self.state()));
     }
 
-    /// To be called at each start. A partial snapshot stays for the next transfer, unless the
-    /// current state needs the space.
+    /// Cleans up at startup. A partial snapshot stays for the next transfer, unless its space is
+    /// needed to open the current state.
     pub fn tidy(&self) -> Result<(), Fault> {
         let is_partial = self.stage.has(Name::State) && !self.stage.has(Name::Complete);
         if is_partial && free_bytes(self.stage.path()) < OPENING_BYTES {

@@ -1,9 +1,10 @@
-//! Which files need not be sent again, because the receiver has them from an earlier transfer.
+//! Finds the files of a snapshot that need not be sent again, because the receiver has them from an
+//! earlier transfer.
 //!
 //! Only tables (SST files) are reused. RocksDB never changes a table, and stores two ids near its
 //! end: the random id of the writing process, and the file number. So two tables with the same
-//! name, length and end are the same file. RocksDB builds its cache keys from these ids, too.
-//! Sender and receiver read only the last 16 KiB of each table, so the comparison is cheap.
+//! name, length and final bytes are the same file. RocksDB builds its cache keys from these ids,
+//! too. Sender and receiver read only the last 16 KiB of each table, so the comparison is cheap.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -15,31 +16,31 @@ use sha2::{Digest, Sha256};
 
 /// The bytes that are compared. RocksDB's two ids are in the last few KiB.
 const END_BYTES: u64 = 16 << 10;
-/// The most tables in the list, which is one message. Further tables are sent even if the receiver
-/// has them.
+/// The most tables that the sender lists, because the list must fit into one message. Further
+/// tables are sent even if the receiver has them.
 const LISTED_MAX: usize = 50_000;
 
-/// The names of all files, in the order in which they are sent: the tables first, by their numbers.
-/// New tables have higher numbers than old ones. So a receiver whose transfer was interrupted has
-/// the first tables of the next one.
+/// The names of all files, in the order in which they are sent: the tables by their numbers, and
+/// then the other files. New tables have higher numbers than old tables, so the tables that arrived
+/// in an interrupted transfer come first in the next transfer too.
 pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
     }
-    names.sort_by_cached_key(|name| (number(name).unwrap_or(u64::MAX), name.clone()));
+    names.sort_by_cached_key(|name| (table_number(name).unwrap_or(u64::MAX), name.clone()));
     Ok(names)
 }
 
-/// The number of a table; `None`: this is another file.
-fn number(name: &str) -> Option<u64> {
+/// The number in the name of a table, or `None` if the file is not a table.
+fn table_number(name: &str) -> Option<u64> {
     name.strip_suffix(".sst")?.parse().ok()
 }
 
 /// The tables of the sender, in the order in which it sends them.
 pub(super) fn list(directory: &Path) -> io::Result<Vec<Table>> {
     let names = names(directory)?;
-    let tables = names.iter().filter(|name| number(name).is_some()).take(LISTED_MAX);
+    let tables = names.iter().filter(|name| table_number(name).is_some()).take(LISTED_MAX);
     tables.map(|name| describe(directory, name)).collect()
 }
 
@@ -52,9 +53,9 @@ fn describe(directory: &Path, name: &str) -> io::Result<Table> {
     Ok(Table { name: name.to_owned(), bytes, end_hash: Sha256::digest(&end).to_vec().into() })
 }
 
-/// Compares the files of the receiver with the list of the sender. The first tables that are the
-/// same stay, and are returned. All other files are removed: so the two transfers together take no
-/// more space than one.
+/// Compares the receiver's files in `directory` with the sender's list. Keeps the listed tables up
+/// to the first one that is missing or differs, and returns them. Removes all other files, so that
+/// a resumed transfer takes no more space than a new transfer.
 pub fn keep(directory: &Path, mut listed: Vec<Table>) -> io::Result<Vec<Table>> {
     let mut others: HashSet<_> = names(directory)?.into_iter().collect();
     let mut kept = 0;

@@ -1,7 +1,9 @@
-//! Finds and removes the early rows of a large change that is not finished (`store/mod.rs`).
+//! Finds and removes the rows of a large change that was not finished.
 //!
-//! Such rows are right only for a store that applies this very entry next. A snapshot may contain
-//! them, and so may the files of a member that applied the entry before its own log was synced.
+//! A change that is too large for memory, such as a long delete, writes some of its rows early,
+//! with the next revision, before it becomes visible (`store/mod.rs`). These *early rows* are
+//! correct only if the store applies the same log entry next. A snapshot may contain them, and so
+//! may the files of a member that applied the entry before its own log was synced.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +58,8 @@ pub fn undo_unfinished_change(store: &Store) -> Result<u64, Fault> {
     Ok(count)
 }
 
-/// `revision` is the newest finished one.
+/// Adds to `batch` the writes that undo the early rows of one event. `revision` is the newest
+/// finished revision.
 fn undo_event(event: &EventRow<'_>, revision: i64, batch: &mut Batch) -> Result<(), Fault> {
     let at = encode_position(event.at);
     batch.delete(Column::Events, &[&at]);
@@ -64,9 +67,12 @@ fn undo_event(event: &EventRow<'_>, revision: i64, batch: &mut Batch) -> Result<
     let Some(ended) = event.ended()? else { return Ok(()) };
     batch.delete(Column::History, &[&codec::escape_key(event.key), &at]);
     let fields = ended.fields();
+    // A large value is stored apart from its row, and the event has listed it as garbage.
     if fields.apart.is_some() {
         batch.delete(Column::Garbage, &[&encode_position(ended.modified)]);
     }
+    // The event has detached the key from its lease. Attach it again, unless the unfinished change
+    // itself wrote the version.
     if fields.lease != 0 && ended.modified.main <= revision {
         let key = Bytes::copy_from_slice(event.key);
         batch.add(&Mutation::Attach { lease: fields.lease, key });
@@ -74,8 +80,9 @@ fn undo_event(event: &EventRow<'_>, revision: i64, batch: &mut Batch) -> Result<
     Ok(())
 }
 
-/// A put in the same transaction may have attached its key to a lease. Its event does not name that
-/// lease, so the keys of all leases are searched.
+/// Detaches each of `put_keys` from every lease but that of its live version. An unfinished put may
+/// have attached its key to a new lease. The put's event does not name that lease, so the keys of
+/// all leases are searched.
 fn detach_from_new_leases(
     store: &Store,
     put_keys: &BTreeSet<Bytes>,

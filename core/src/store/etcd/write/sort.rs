@@ -1,6 +1,8 @@
-//! Sorts the rows of a snapshot by their position, in the space that the supervisor grants.
+//! Sorts the rows of an etcd snapshot file by their position (main revision and sub revision).
 //!
-//! A run has 8 MiB, and so have the buffers of the merge. Data that fits into one needs no file.
+//! This is an external merge sort. Whenever 8 MiB of records are in memory, they are written to a
+//! scratch file as one sorted run, in disk space that the caller's [`Supervisor`] grants. If all
+//! records fit into memory, no file is created. The merge uses 8 MiB of buffers.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -11,7 +13,8 @@ use super::supervisor::{Put, Supervisor, WriteError};
 use crate::disk::sort::{self, Sorted};
 
 pub(super) const MEMORY_BYTES: usize = 8 << 20;
-/// The space that is reserved for a record beside its body. No real position and length need more.
+/// The space that is reserved for a record's position and length, in addition to its body. No
+/// position and length that occur in practice need more.
 const HEAD_LEN: usize = 20;
 
 pub(super) struct Sorter<'s> {
@@ -19,15 +22,16 @@ pub(super) struct Sorter<'s> {
     directory: &'s Path,
     memory_bytes: usize,
     records: sort::Sorter,
-    /// The space for all records so far, and the part of it that the file has reserved.
+    /// The space that all records so far need.
     needed: u64,
+    /// The part of `needed` that the supervisor has granted.
     reserved: u64,
-    /// The space that there was, once it has run out. From then on records are only counted, so
-    /// that the error can say how much is needed.
+    /// `None` until the supervisor refuses space; then the total space that was available. After a
+    /// refusal, records are counted and discarded, so that the error can say how much is needed.
     available: Option<u64>,
 }
 
-/// All records. They can be read several times.
+/// The sorted runs of all records. They can be merged several times.
 #[derive(Debug)]
 pub(super) struct Runs {
     sorted: Sorted,
@@ -53,7 +57,8 @@ impl<'s> Sorter<'s> {
         }
     }
 
-    /// Adds a record whose body is `parts`, one after the other. No two have the same position.
+    /// Adds a record whose body is the concatenation of `parts`. Each record must have a different
+    /// position.
     pub(super) fn add(&mut self, at: Revision, parts: &[&[u8]]) -> Result<(), WriteError> {
         let len = HEAD_LEN + parts.iter().map(|part| part.len()).sum::<usize>();
         if self.records.memory_bytes() + len > self.memory_bytes {
@@ -65,18 +70,22 @@ impl<'s> Sorter<'s> {
     }
 
     pub(super) fn finish(mut self) -> Result<Runs, WriteError> {
-        // The buffers of the merge take the memory of the last run.
+        // If there is a file, the last run is written to it too. This frees the run's memory for
+        // the buffers of the merge.
         if self.reserved > 0 {
             self.spill()?;
         }
         if let Some(available) = self.available {
             return Err(WriteError::NoSpace { needed: self.needed, available });
         }
-        let sorted =
-            self.records.finish().map_err(|error| fault(self.directory, "write", &error))?;
+        let sorted = self
+            .records
+            .finish()
+            .map_err(|error| scratch_fault(self.directory, "write", &error))?;
         Ok(Runs { sorted, directory: self.directory.to_owned(), memory_bytes: self.memory_bytes })
     }
 
+    /// Moves the records in memory to the scratch file, or discards them if the space has run out.
     fn spill(&mut self) -> Result<(), WriteError> {
         self.supervisor.check()?;
         if self.available.is_none()
@@ -91,14 +100,17 @@ impl<'s> Sorter<'s> {
         }
         self.reserved = self.needed;
         let directory = self.directory;
-        self.records.create_file(directory).map_err(|error| fault(directory, "create", &error))?;
-        self.records.spill(directory).map_err(|error| fault(directory, "write", &error))?;
+        self.records
+            .create_file(directory)
+            .map_err(|error| scratch_fault(directory, "create", &error))?;
+        self.records.spill(directory).map_err(|error| scratch_fault(directory, "write", &error))?;
         Ok(())
     }
 }
 
-/// Not `io_fault`: the directory need not be the data directory, and no data is damaged.
-fn fault(directory: &Path, verb: &str, error: &io::Error) -> Fault {
+/// Builds the fault for an I/O error on the scratch file. `io_fault` does not fit here: the
+/// directory need not be the data directory, and no data is damaged.
+fn scratch_fault(directory: &Path, verb: &str, error: &io::Error) -> Fault {
     let text = format!("{}: cannot {verb} the scratch file: {error}", directory.display());
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Fault::full(text),
@@ -112,7 +124,7 @@ impl Runs {
         &self,
         visit: &mut dyn FnMut(Revision, &mut Body<'_>) -> Result<(), WriteError>,
     ) -> Result<(), WriteError> {
-        let unreadable = |error| fault(&self.directory, "read", &error);
+        let unreadable = |error| scratch_fault(&self.directory, "read", &error);
         let mut merge = self.sorted.merge(self.memory_bytes).map_err(unreadable)?;
         while let Some(at) = merge.next_key().map_err(unreadable)? {
             let unread = merge.body().map_err(unreadable)?;
@@ -129,6 +141,7 @@ pub(super) struct Body<'r> {
 }
 
 impl Body<'_> {
+    /// The number of unread bytes.
     pub(super) fn left(&self) -> usize {
         self.unread.limit() as usize
     }
@@ -137,13 +150,13 @@ impl Body<'_> {
         let mut bytes = [0; LEN];
         self.unread
             .read_exact(&mut bytes)
-            .map_err(|error| fault(self.directory, "read", &error))?;
+            .map_err(|error| scratch_fault(self.directory, "read", &error))?;
         Ok(bytes)
     }
 
-    /// Passes on the next `len` bytes.
+    /// Passes the next `len` bytes to `put`.
     pub(super) fn copy(&mut self, mut len: usize, put: Put<'_>) -> Result<(), WriteError> {
-        let unreadable = |error| fault(self.directory, "read", &error);
+        let unreadable = |error| scratch_fault(self.directory, "read", &error);
         while len > 0 {
             let read = self.unread.fill_buf().map_err(unreadable)?;
             let piece = read.get(..len).unwrap_or(read);

@@ -1,13 +1,15 @@
-//! What the writer asks of its caller while it works, and why it fails.
+//! The interface through which the writer of an etcd snapshot file asks its caller for disk space
+//! and for permission to continue, and the writer's errors.
 
 use metastore_domain::Fault;
 
-/// Grants disk space for the sort, and can end the work.
+/// Grants disk space for sorting the snapshot's rows, and can abort the writer.
 pub trait Supervisor {
-    /// Allows the scratch file to grow by `bytes`. The error is the number of bytes that are left.
+    /// Asks to let the scratch file grow by `bytes`. If that is too much, the error is the number
+    /// of bytes that are still available.
     fn reserve(&mut self, bytes: u64) -> Result<(), u64>;
 
-    /// Called every few megabytes. An error ends the work.
+    /// Called every few megabytes. If it returns an error, the writer stops with that error.
     fn check(&mut self) -> Result<(), WriteError>;
 }
 
@@ -24,5 +26,5 @@ pub enum WriteError {
     Aborted(&'static str),
 }
 
-/// Takes the next bytes of a file or of a value.
+/// A sink that receives the next bytes of a file or of a value.
 pub(super) type Put<'p> = &'p mut dyn FnMut(&[u8]) -> Result<(), WriteError>;

@@ -1,8 +1,9 @@
-//! Writes the pages of bbolt forwards, in bounded memory.
+//! Writes a file of bbolt, etcd's database, sequentially and in bounded memory.
 //!
-//! A tree is built bottom up: a leaf is written when it is full, and a branch after its last child.
-//! Only the metas, which come first, name later pages. So a file is made twice: first with lengths
-//! only, which gives its [`Extent`], and then with the bytes.
+//! Each B+ tree is built bottom up: a leaf is written when it is full, and a branch after its last
+//! child. Only the two meta pages at the start of the file refer to later pages. The caller
+//! therefore builds the file in two passes. The first pass only counts pages, which gives the
+//! [`Extent`] that the meta pages need. The second pass writes the bytes.
 
 use bytes::BufMut;
 use metastore_domain::Fault;
@@ -17,17 +18,18 @@ const PAGE_BYTES: usize = 4096;
 /// A leaf spans up to 8 pages: with single pages, values of 2 kB would waste a third of the file.
 /// A longer row has a leaf of its own.
 const LEAF_BYTES: usize = 8 * PAGE_BYTES;
-/// With etcd's keys, 101 children fit into one page.
+/// The children of a full branch. With etcd's keys, 101 children fit into one page.
 const CHILDREN: usize = 100;
-/// bbolt panics when it rebalances the only child of a branch.
+/// The fewest children of a branch. bbolt panics when it rebalances an only child.
 const CHILDREN_MIN: usize = 2;
-/// After the two metas. Without a freelist, bbolt reads the whole tree when it opens the file.
+/// The page of the empty freelist, which follows the two meta pages. Without a freelist, bbolt
+/// would read the whole tree when it opens the file.
 const FREELIST_PAGE: u64 = 2;
 
-/// Passes on the bytes of a value.
+/// A callback that writes the bytes of a value or of a page to the given sink.
 pub(super) type Fill<'f> = &'f mut dyn FnMut(Put<'_>) -> Result<(), WriteError>;
 
-/// What the metas say of a file.
+/// The root page and the size of a file, as its meta pages record them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Extent {
     /// The page of the root bucket.
@@ -43,21 +45,25 @@ impl Extent {
 
 /// The pages of a file, one after the other.
 pub(super) struct Pages<'o> {
-    /// `None`: pages are only counted.
+    /// The destination of the bytes. `None` in the first pass, which only counts pages.
     out: Option<Put<'o>>,
+    /// The number of the next page.
     next: u64,
 }
 
 impl<'o> Pages<'o> {
+    /// Begins the first pass, which counts pages and writes nothing.
     pub(super) fn counted() -> Self {
         Self { out: None, next: FREELIST_PAGE + 1 }
     }
 
-    /// Begins the file whose pages were counted as `extent`.
+    /// Begins the second pass: writes the meta pages and the freelist of the file whose pages were
+    /// counted as `extent`.
     pub(super) fn written(extent: Extent, out: Put<'o>) -> Result<Self, WriteError> {
         let mut pages = Self { out: Some(out), next: 0 };
         for transaction in [2, 1] {
             let mut meta = Vec::with_capacity(META_SUMMED_LEN + size_of::<u64>());
+            // The zeros are the file's flags and, below, the sequence of the root bucket.
             [MAGIC, VERSION, PAGE_BYTES as u32, 0].into_iter().for_each(|it| meta.put_u32_le(it));
             for number in [extent.root, 0, FREELIST_PAGE, extent.pages, transaction] {
                 meta.put_u64_le(number);
@@ -73,8 +79,8 @@ impl<'o> Pages<'o> {
         Extent { root, pages: self.next }
     }
 
-    /// Appends a page with its overflow, and returns its number. `fill` has the `len` bytes after
-    /// the header.
+    /// Appends a page of `count` elements with its overflow pages, and returns its number. `fill`
+    /// must write exactly the `len` bytes that follow the header.
     fn append(
         &mut self,
         flags: u16,
@@ -103,7 +109,7 @@ impl<'o> Pages<'o> {
     }
 }
 
-/// The bytes of a file do not fit the lengths that were counted.
+/// Builds the error for a second pass whose bytes do not match the lengths of the first pass.
 pub(super) fn mismatch() -> WriteError {
     Fault::system("the rows have changed while the snapshot was written; please report this bug")
         .into()
@@ -128,14 +134,16 @@ struct Lengths {
     value: usize,
 }
 
-/// One bucket. Its keys must be added in ascending order.
+/// Builds the B+ tree of one bucket. Its keys must be added in ascending order.
 pub(super) struct Tree<'t, 'o> {
     pages: &'t mut Pages<'o>,
     /// The flags of each element of a leaf.
     flags: u32,
-    /// The open leaf: the lengths of its keys and values, their bytes, and its size without header.
+    /// The lengths of the rows in the open leaf, which is the leaf that is being filled.
     lengths: Vec<Lengths>,
+    /// The keys and values of the open leaf.
     rows: Vec<u8>,
+    /// The size of the open leaf without its page header.
     leaf_len: usize,
     first_key: Vec<u8>,
     /// For each height, the pages that have no parent yet. Leaves come first.
@@ -184,6 +192,7 @@ impl<'t, 'o> Tree<'t, 'o> {
         self.lengths.push(Lengths { key: key.len(), value: len });
         self.rows.extend_from_slice(key);
         self.leaf_len += row_len;
+        // An oversized row is alone in its leaf, and its value is written without being buffered.
         if row_len > room {
             return self.close_leaf(fill);
         }
@@ -204,7 +213,8 @@ impl<'t, 'o> Tree<'t, 'o> {
         let mut height = 0;
         loop {
             let children = self.levels.get_mut(height).map(std::mem::take).unwrap_or_default();
-            // Each level but the highest has kept `CHILDREN_MIN` pages.
+            // `add_child` leaves at least `CHILDREN_MIN` pages in each level but the highest, so a
+            // single page is the root.
             if let [root] = children.as_slice() {
                 return Ok(root.page);
             }
@@ -213,10 +223,11 @@ impl<'t, 'o> Tree<'t, 'o> {
         }
     }
 
-    /// Writes the open leaf. `rest` has the bytes of its last value that are not in `rows`.
+    /// Writes the open leaf. `rest` writes the bytes of its last value that are not in `rows`.
     fn close_leaf(&mut self, rest: Fill<'_>) -> Result<(), WriteError> {
         let count = self.lengths.len();
         let page = self.pages.append(PAGE_LEAF, count, self.leaf_len, &mut |put| {
+            // bbolt stores the offset of each key relative to the key's own element.
             let mut distance = count * ELEMENT_LEN;
             for &Lengths { key, value } in &self.lengths {
                 let element = [self.flags, distance as u32, key as u32, value as u32];
@@ -233,6 +244,8 @@ impl<'t, 'o> Tree<'t, 'o> {
         self.add_child(0, Child { first_key, page })
     }
 
+    /// Adds a page to the level `height`. Writes a branch for the first [`CHILDREN`] pages of the
+    /// level as soon as [`CHILDREN_MIN`] pages would remain for the next branch.
     fn add_child(&mut self, height: usize, child: Child) -> Result<(), WriteError> {
         let Some(level) = self.levels.get_mut(height) else {
             self.levels.push(vec![child]);

@@ -1,13 +1,16 @@
-//! Gaps: ranges in which many keys were deleted and none is live.
+//! Tracks *gaps*: ranges of a column in which many keys were deleted and no key is live. A scan
+//! skips a gap instead of stepping over its RocksDB tombstones.
 //!
-//! About every 64th deleted key becomes a border, and the keys from one border to the next are a
-//! *segment*. So segments are short where much was deleted. Each has its number of live keys, and
-//! an empty one the revision since which it is empty. A gap is a run of empty segments.
+//! About every 64th deleted key becomes a *border*, and the keys from one border to the next form a
+//! *segment*. Segments are therefore short where many keys were deleted. Each segment records its
+//! number of live keys or, if it is empty, the revision at which it became empty. A gap is a run of
+//! empty segments.
 //!
-//! A reader at the revision R may skip a segment that is empty since R or earlier, if it asks after
-//! it has taken its snapshot: the writer counts a new key *before* it writes the row.
+//! A reader at the revision R may skip a segment that has been empty since R or earlier. The reader
+//! must take its RocksDB snapshot first, and look up the segment afterwards. This is safe because
+//! the writer counts a new key *before* it writes the key's row.
 //!
-//! Segments are only in memory, and differ from member to member. They change what a read costs,
+//! Segments exist only in memory, and differ from member to member. They change what a read costs,
 //! never what it returns.
 
 use bytes::Bytes;
@@ -21,19 +24,21 @@ use crate::store::engine::{Cursor, Reads};
 /// Deletes from one border to the next, on average. Stepping over that many tombstones takes about
 /// as long as opening a cursor.
 const DELETES_PER_BORDER: u64 = 64;
-/// With more segments, neighbours are merged in pairs. Old gaps fade in this way, and RocksDB has
-/// removed their tombstones by then.
+/// Above this number of segments, neighbours are merged in pairs. Old gaps gradually disappear in
+/// this way, and RocksDB has removed their tombstones by then.
 const SEGMENTS_MAX: usize = 4096;
-/// New borders of one write. A larger delete gets borders that are further apart.
+/// The most borders that one write adds. A larger delete gets borders that are further apart.
 const NEW_BORDERS_MAX: usize = SEGMENTS_MAX / 2;
-/// A longer key is cut: any bytes can be a border. So those of a column take at most 2.5 MiB.
+/// A longer key is truncated when it becomes a border, which need not be an actual key. The borders
+/// of a column therefore take at most 2.5 MiB.
 const BORDER_BYTES_MAX: usize = 512;
-/// Counting the keys of a segment stops here. It is counted again when as many were deleted.
+/// Counting the keys of a segment stops at this number. The segment is counted again after that
+/// many of its keys were deleted.
 const COUNTED_MAX: u64 = 64;
-/// A single empty segment is not worth a second cursor.
+/// The fewest segments in a gap. Skipping a single segment is not worth a second cursor.
 const GAP_SEGMENTS_MIN: usize = 2;
 
-/// The thread that writes changes the segments, and all threads read them.
+/// The gaps of one column. The thread that writes changes them, and all threads read them.
 #[derive(Debug)]
 pub struct Gaps {
     column: Column,
@@ -57,12 +62,14 @@ struct Segment {
     keys: Keys,
 }
 
-/// The live keys of a segment, with those of the write that is being prepared.
+/// The number of live keys in a segment, including the changes of the write that is being prepared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keys {
+    /// The segment has been empty since this revision.
     NoneSince(i64),
     /// One or more.
     Exactly(u64),
+    /// A lower bound. When it reaches 0, the segment must be counted again.
     AtLeast(u64),
 }
 
@@ -86,7 +93,8 @@ impl Keys {
         }
     }
 
-    /// A key was deleted that may not have existed, so only a count can show that none is left.
+    /// The number after the delete of a key that may not have existed. It is only a lower bound, so
+    /// the segment must be counted before it can become part of a gap.
     const fn at_most_one_less(self) -> Self {
         match self {
             Self::Exactly(keys) | Self::AtLeast(keys) => Self::AtLeast(keys.saturating_sub(1)),
@@ -117,7 +125,8 @@ struct Sampler {
     chosen: Vec<Bytes>,
     /// Deletes to pass before the next one is chosen.
     left: u64,
-    /// How often `chosen` was halved. The distance of the next borders doubles each time.
+    /// How often `chosen` was full and lost every second border. Each time, the distance between
+    /// the following borders doubles.
     halvings: u32,
     random: u64,
 }
@@ -128,7 +137,8 @@ impl Sampler {
             self.left = left;
             return;
         }
-        // With a fixed distance, one of two queues that take turns would never be chosen.
+        // The distance varies. With a fixed distance, if deletes alternated between two ranges, one
+        // of the ranges might never get a border.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let distance = DELETES_PER_BORDER / 2 + (self.random >> 32) % DELETES_PER_BORDER;
         self.left = distance << self.halvings;
@@ -143,6 +153,7 @@ impl Sampler {
         self.chosen.push(Bytes::copy_from_slice(key.get(..BORDER_BYTES_MAX).unwrap_or(key)));
     }
 
+    /// Returns the chosen borders, and goes back to the normal distance for the next write.
     fn take(&mut self) -> Vec<Bytes> {
         self.left >>= std::mem::take(&mut self.halvings);
         std::mem::take(&mut self.chosen)
@@ -170,16 +181,17 @@ impl Gaps {
         segments.sampler.add(key);
     }
 
-    /// Counts a deleted row of `lease_keys`. After a crash it may be gone already, because a large
-    /// delete writes these tombstones early.
+    /// Counts a deleted row of `lease_keys`. The row may not have existed: a large delete removes
+    /// these rows before it completes, and is applied again after a crash.
     pub(in crate::store::read) fn track_detached(&self, key: &[u8]) {
         let mut segments = self.segments.write();
-        // No border can split a segment of such long keys, so each count would pass all its
-        // tombstones. Too high a number is safe.
-        let index = segments.begun_until(key).checked_sub(1);
+        let index = segments.count_starting_up_to(key).checked_sub(1);
         let segment = index.and_then(|index| segments.list.get(index));
-        let cut_key = key.get(..BORDER_BYTES_MAX);
-        if segment.is_some_and(|segment| Some(&*segment.start) != cut_key) {
+        let truncated_key = key.get(..BORDER_BYTES_MAX);
+        // If the segment's border is this key in truncated form, no border can split the segment,
+        // and each recount would step over all its tombstones. Its number is then left unchanged,
+        // which is safe: a number that is too high only prevents a gap.
+        if segment.is_some_and(|segment| Some(&*segment.start) != truncated_key) {
             segments.change(key, Keys::at_most_one_less);
         }
         segments.sampler.add(key);
@@ -188,14 +200,15 @@ impl Gaps {
     /// Notes a range tombstone whose keys are not tracked one by one.
     pub(in crate::store::read) fn track_detached_range(&self, first: &[u8], last: &[u8]) {
         let mut segments = self.segments.write();
-        let overlapping = segments.begun_until(first).saturating_sub(1)..segments.begun_until(last);
+        let overlapping = segments.count_starting_up_to(first).saturating_sub(1)
+            ..segments.count_starting_up_to(last);
         for Segment { keys, .. } in segments.list.get_mut(overlapping).unwrap_or_default() {
             if !matches!(keys, Keys::NoneSince(_)) {
                 *keys = Keys::UNCOUNTED;
             }
         }
         segments.has_uncounted = true;
-        // A gap consists of at least two segments.
+        // Three borders make two segments, which is the minimum for a gap.
         for border in [first, last, &successor(last)] {
             segments.sampler.choose(border);
         }
@@ -207,15 +220,16 @@ impl Gaps {
         self.segments.write().removed.push(range);
     }
 
-    /// Adds the new borders, and counts the segments that may be empty. To be called by the writer
-    /// when `reads` has all that was tracked. `revision` is the newest one.
+    /// Adds the new borders, and counts the keys of the segments that may be empty. The writer
+    /// calls it when `reads` sees all tracked changes. `revision` is the store's newest revision.
     pub fn settle(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
         let mut segments = self.segments.write();
         let uncounted = segments.add_borders();
         let removed = std::mem::take(&mut segments.removed);
         drop(segments);
-        // A seek into a range tombstone passes all later rows under it, whatever the cursor's bound
-        // is. So the segments under one tombstone share a cursor.
+        // When a seek lands inside a range tombstone, RocksDB steps over all later rows that the
+        // tombstone covers, regardless of the cursor's bound. To pay that cost only once, the
+        // segments under one tombstone share a cursor.
         let share_tombstone = |(_, a): &(usize, KeyRange), (_, b): &(usize, KeyRange)| {
             removed.iter().any(|range| range.contains(a.start()) && range.contains(b.start()))
         };
@@ -234,12 +248,12 @@ impl Gaps {
         Ok(())
     }
 
-    /// The first gap in `order` that overlaps `range` and has no keys at `revision`. It may reach
-    /// beyond the range.
+    /// Returns the first gap in `order` that overlaps `range` and contains no keys at `revision`.
+    /// The gap may extend beyond the range.
     pub(crate) fn first(&self, order: Order, range: &KeyRange, revision: i64) -> Option<KeyRange> {
         let segments = self.segments.read();
         let list = &segments.list;
-        let from = segments.begun_until(range.start()).saturating_sub(1);
+        let from = segments.count_starting_up_to(range.start()).saturating_sub(1);
         let to = range.end().map_or(list.len(), |end| list.partition_point(|it| it.start < *end));
         let overlapping = list.get(from..to)?;
         let is_empty = |segment: &Segment| segment.keys.are_none_at(revision);
@@ -249,26 +263,27 @@ impl Gaps {
             Order::Ascending => runs.find(is_gap),
             Order::Descending => runs.rfind(is_gap),
         }?;
-        let next = list.get(segments.begun_until(&run.last()?.start));
+        let next = list.get(segments.count_starting_up_to(&run.last()?.start));
         Some(KeyRange::between(run.first()?.start.clone(), next.map(|it| it.start.clone())))
     }
 }
 
 impl Segments {
     /// The number of segments that begin at or before `key`.
-    fn begun_until(&self, key: &[u8]) -> usize {
+    fn count_starting_up_to(&self, key: &[u8]) -> usize {
         self.list.partition_point(|segment| segment.start.as_ref() <= key)
     }
 
     fn change(&mut self, key: &[u8], change: impl FnOnce(Keys) -> Keys) {
-        let index = self.begun_until(key).checked_sub(1);
+        let index = self.count_starting_up_to(key).checked_sub(1);
         if let Some(Segment { keys, .. }) = index.and_then(|index| self.list.get_mut(index)) {
             *keys = change(*keys);
             self.has_uncounted |= *keys == Keys::UNCOUNTED;
         }
     }
 
-    /// Returns the segments that have to be counted, with their indexes.
+    /// Splits the segments at the borders that the sampler has chosen. Returns the index and the
+    /// range of each segment that has to be counted.
     fn add_borders(&mut self) -> Vec<(usize, KeyRange)> {
         let borders = self.sampler.take();
         if self.list.len() + borders.len() > SEGMENTS_MAX {
@@ -288,8 +303,10 @@ impl Segments {
         uncounted.map(with_range).collect()
     }
 
+    /// Adds a border at `start`. Both parts of an empty segment stay empty; the parts of any other
+    /// segment have to be counted.
     fn split(&mut self, start: Bytes) {
-        let index = self.begun_until(&start);
+        let index = self.count_starting_up_to(&start);
         let mut keys = Keys::UNCOUNTED;
         match index.checked_sub(1).and_then(|index| self.list.get_mut(index)) {
             Some(old) if old.start == start => return,
@@ -310,7 +327,7 @@ impl Segments {
     }
 }
 
-/// `cursor` must not have passed a key of `range`.
+/// Counts the keys of `range`, up to [`COUNTED_MAX`]. `cursor` must not have passed any of them.
 fn count(cursor: &mut dyn Cursor, range: &KeyRange, revision: i64) -> Result<Keys, Fault> {
     if cursor.row().is_some_and(|(key, _)| key < range.start()) {
         cursor.seek(range.start())?;

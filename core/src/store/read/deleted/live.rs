@@ -1,7 +1,9 @@
-//! Cursors on `latest` or `lease_keys` that leave out the gaps.
+//! Cursors on the columns `latest` and `lease_keys` that skip *gaps*: ranges that are known to
+//! contain only the tombstones of deleted keys (`gaps.rs`).
 //!
-//! One step of a RocksDB iterator passes any number of tombstones, and only its bound stops it. So
-//! each piece of a range between two gaps gets an iterator of its own.
+//! A single step of a RocksDB iterator passes any number of tombstones, and only the iterator's
+//! bound stops it. So the range is divided into the *pieces* between its gaps, and each piece gets
+//! an iterator of its own.
 
 use bytes::Bytes;
 use metastore_domain::kv::key::successor;
@@ -12,7 +14,8 @@ use crate::store::columns::Column;
 use crate::store::engine::{Cursor, Reads};
 use crate::store::state::StateRow;
 
-/// The live keys. With `gaps`, `reads` must be a snapshot, or belong to the thread that writes.
+/// The live rows of a column. If `gaps` is set, `reads` must be a RocksDB snapshot, or belong to
+/// the thread that writes.
 #[derive(Clone, Copy)]
 pub(in crate::store::read) struct Live<'r> {
     pub reads: &'r dyn Reads,
@@ -21,14 +24,15 @@ pub(in crate::store::read) struct Live<'r> {
 }
 
 impl<'r> Live<'r> {
-    /// A cursor over the rows of `range`, which is not a single key.
+    /// Opens a cursor over the rows of `range`, which must not be a single key.
     pub(in crate::store::read) fn cursor(
         self,
         order: Order,
         range: &KeyRange,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let Self { reads, gaps, .. } = self;
-        // Most ranges have no gap at any revision, and need not read which revision this is.
+        // Most ranges have no gap at any revision. They get a plain cursor, which saves reading the
+        // revision of `reads`.
         let Some(gaps) = gaps.filter(|gaps| gaps.first(order, range, i64::MAX).is_some()) else {
             return self.open(order, range);
         };
@@ -43,7 +47,7 @@ impl<'r> Live<'r> {
             lowest: None,
             rest: Some(range.clone()),
         };
-        pieces.find_row()?;
+        pieces.move_to_row()?;
         Ok(Box::new(pieces))
     }
 
@@ -52,6 +56,7 @@ impl<'r> Live<'r> {
     }
 }
 
+/// A cursor that reads the pieces of a range one after the other.
 struct Pieces<'r> {
     live: Live<'r>,
     gaps: &'r Gaps,
@@ -60,43 +65,47 @@ struct Pieces<'r> {
     order: Order,
     range: KeyRange,
     piece: Option<Box<dyn Cursor + 'r>>,
-    /// In descending order, the row that follows those of `piece`.
+    /// Only in descending order: a cursor on the lowest row of the current piece. That row is
+    /// returned after the rows of `piece`, which excludes it (see [`Self::open_piece`]).
     lowest: Option<Box<dyn Cursor + 'r>>,
     /// The part of `range` that comes after `piece` and its gap.
     rest: Option<KeyRange>,
 }
 
 impl Pieces<'_> {
-    /// Opens pieces until one has a row.
-    fn find_row(&mut self) -> Result<(), Fault> {
+    /// Opens the following pieces until the cursor is on a row, or the range ends.
+    fn move_to_row(&mut self) -> Result<(), Fault> {
         while self.row().is_none()
             && let Some(rest) = self.rest.take()
         {
             let (piece, rest) = match self.gaps.first(self.order, &rest, self.revision) {
                 None => (Some(rest), None),
                 Some(gap) => {
-                    let lower = below(&rest, gap.start());
-                    let upper = gap.end().and_then(|end| from(&rest, end));
+                    let lower = part_below(&rest, gap.start());
+                    let upper = gap.end().and_then(|end| part_from(&rest, end));
                     if self.order == Order::Ascending { (lower, upper) } else { (upper, lower) }
                 }
             };
             self.rest = rest;
             self.piece = None;
             if let Some(piece) = piece {
-                self.begin(&piece)?;
+                self.open_piece(&piece)?;
             }
         }
         Ok(())
     }
 
-    /// Backwards, RocksDB reads one row ahead, past all rows under a range tombstone and whatever
-    /// its bound is. So the lowest row of a descending piece comes from a forward cursor.
-    fn begin(&mut self, piece: &KeyRange) -> Result<(), Fault> {
+    /// Opens the cursors for `piece`.
+    ///
+    /// When RocksDB iterates backwards, it reads one row ahead. To do so it steps over all rows
+    /// under a range tombstone, regardless of its bound. A descending cursor therefore excludes the
+    /// lowest row of the piece, and that row is read with a forward cursor.
+    fn open_piece(&mut self, piece: &KeyRange) -> Result<(), Fault> {
         let forward = self.live.open(Order::Ascending, piece)?;
         if self.order == Order::Ascending {
             self.piece = Some(forward);
         } else if let Some(next) = forward.row().map(|(lowest, _)| successor(lowest)) {
-            let above = from(piece, &next);
+            let above = part_from(piece, &next);
             self.piece = above.map(|it| self.live.open(Order::Descending, &it)).transpose()?;
             self.lowest = Some(forward);
         }
@@ -105,13 +114,13 @@ impl Pieces<'_> {
 }
 
 /// The part of `range` below `key`, unless it is empty.
-fn below(range: &KeyRange, key: &Bytes) -> Option<KeyRange> {
+fn part_below(range: &KeyRange, key: &Bytes) -> Option<KeyRange> {
     let end = range.end().map_or(key, |end| end.min(key));
     Some(KeyRange::between(range.start().clone(), Some(end.clone()))).filter(|it| !it.is_empty())
 }
 
 /// The part of `range` from `key` on, unless it is empty.
-fn from(range: &KeyRange, key: &Bytes) -> Option<KeyRange> {
+fn part_from(range: &KeyRange, key: &Bytes) -> Option<KeyRange> {
     Some(range.starting_at(range.start().max(key).clone())).filter(|it| !it.is_empty())
 }
 
@@ -125,16 +134,16 @@ impl Cursor for Pieces<'_> {
             Some(piece) => piece.advance()?,
             None => self.lowest = None,
         }
-        self.find_row()
+        self.move_to_row()
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
         self.piece = None;
         self.lowest = None;
         self.rest = match self.order {
-            Order::Ascending => from(&self.range, &Bytes::copy_from_slice(key)),
-            Order::Descending => below(&self.range, &successor(key)),
+            Order::Ascending => part_from(&self.range, &Bytes::copy_from_slice(key)),
+            Order::Descending => part_below(&self.range, &successor(key)),
         };
-        self.find_row()
+        self.move_to_row()
     }
 }

@@ -1,11 +1,12 @@
 //! Keeps reads from stepping over keys that were deleted.
 //!
-//! A deleted key leaves a tombstone in `latest` until RocksDB compacts it, and a row in `history`
-//! until the history is compacted. A queue or a lock leaves thousands of them in front of the one
-//! key that its clients read. A key that leaves its lease does the same in `lease_keys`.
+//! A deleted key leaves a tombstone in the column `latest` until RocksDB compacts it, and a row in
+//! `history` until the history is compacted. A queue or a lock leaves thousands of these rows in
+//! front of the one key that its clients read. A key that is detached from its lease leaves a
+//! tombstone in `lease_keys`.
 //!
-//! * `gaps.rs` knows ranges without live keys, and `live.rs` reads around them.
-//! * `recent.rs` reads `events` in place of `history` where that is less.
+//! * `gaps.rs` tracks ranges without live keys, and `live.rs` skips these ranges.
+//! * `recent.rs` reads the column `events` instead of `history` if that takes fewer rows.
 
 pub mod gaps;
 pub(super) mod live;

@@ -1,10 +1,15 @@
-//! A cursor on `history` for a read at a recent position, as the ranges of a transaction are.
+//! A cursor on the column `history` for a read at a recent position (main revision and sub
+//! revision), such as a range inside a transaction.
 //!
-//! Such a read needs only the versions that ended since that position. `history` has them among all
-//! that ever ended in the range; `events` has them among all changes of other keys since then.
-//! It is not known in advance which column has fewer rows to read. So the cursor begins on
-//! `history`. Whenever its number of moves has quadrupled, it reads a proportional number of
-//! events, and switches to them if no further event follows.
+//! The read needs only the versions that were overwritten or deleted since that position. Two
+//! columns can supply them. `history` is in key order, and also contains all older versions in the
+//! range. `events` is in revision order, and also contains the recent changes of all other keys. It
+//! is not known in advance which column has fewer rows to read.
+//!
+//! The cursor therefore begins on `history`. After 32 moves, and whenever the number of moves has
+//! quadrupled, it tries to read all events since the position, within a budget that is proportional
+//! to the moves. If the budget suffices, it builds the remaining rows from the events, and stops
+//! reading `history`.
 
 use metastore_domain::{Fault, KeyRange, Order, Revision};
 
@@ -12,14 +17,15 @@ use crate::store::codec::{self, POSITION_LEN, encode_position};
 use crate::store::columns::Column;
 use crate::store::engine::{Cursor, Reads};
 
-/// Moves on `history` before the first try.
+/// The number of moves on `history` before the first try to switch to `events`.
 const FIRST_TRY: i64 = 32;
 /// Events that a try may read for each move so far. An event is cheaper than a move.
 const EVENTS_PER_MOVE: i64 = 2;
-/// A try fails when the rows that it has made take more memory.
+/// A try is abandoned if the rows that it has built take more memory than this.
 const ROWS_BYTES_MAX: usize = 1 << 20;
 
-/// A row of `history`.
+/// A row of `history`. Its key is the escaped user key and the position of the change that ended
+/// the version. Its value is the position of the change that wrote the version.
 type Row = (Vec<u8>, [u8; POSITION_LEN]);
 
 /// A cursor over the rows of `history` for the keys of `range`. It may leave out versions that
@@ -61,20 +67,20 @@ struct Recent<'r> {
 
 enum KeySource<'r> {
     History(Box<dyn Cursor + 'r>),
-    /// The rows that are left, the next one last.
+    /// The remaining rows, built from `events`. They are in reverse order: the next row is last.
     Events(Vec<Row>),
 }
 
 impl Recent<'_> {
-    /// Counts a move on `history`, and goes over to `events` if it is time and they are few.
-    fn moved(&mut self) -> Result<(), Fault> {
+    /// Counts a move on `history`. If a try is due and the events are few enough, switches to them.
+    fn count_move(&mut self) -> Result<(), Fault> {
         self.moves += 1;
         if self.moves != self.next_try {
             return Ok(());
         }
         self.next_try *= 4;
         let Some((current, _)) = self.row() else { return Ok(()) };
-        let Some(mut rows) = self.rows_of_events(EVENTS_PER_MOVE * self.moves)? else {
+        let Some(mut rows) = self.rows_from_events(EVENTS_PER_MOVE * self.moves)? else {
             return Ok(());
         };
         rows.retain(|(key, _)| !self.order.is_before(key, current));
@@ -86,9 +92,9 @@ impl Recent<'_> {
         Ok(())
     }
 
-    /// The rows of `history` that the changes since the position have written for the range. `None`
-    /// if there are more than `most` changes, or the rows take too much memory.
-    fn rows_of_events(&self, most: i64) -> Result<Option<Vec<Row>>, Fault> {
+    /// Builds the range's rows of `history` from the events since the position `before`. Returns
+    /// `None` if there are more than `most` events, or if the rows take too much memory.
+    fn rows_from_events(&self, most: i64) -> Result<Option<Vec<Row>>, Fault> {
         // Each revision has at least one event.
         if self.newest - self.before.main > most {
             return Ok(None);
@@ -129,7 +135,7 @@ impl Cursor for Recent<'_> {
 
     fn advance(&mut self) -> Result<(), Fault> {
         match &mut self.source {
-            KeySource::History(cursor) => cursor.advance().and_then(|()| self.moved()),
+            KeySource::History(cursor) => cursor.advance().and_then(|()| self.count_move()),
             KeySource::Events(rows) => {
                 rows.pop();
                 Ok(())
@@ -139,7 +145,7 @@ impl Cursor for Recent<'_> {
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
         match &mut self.source {
-            KeySource::History(cursor) => cursor.seek(key).and_then(|()| self.moved()),
+            KeySource::History(cursor) => cursor.seek(key).and_then(|()| self.count_move()),
             KeySource::Events(rows) => {
                 rows.truncate(rows.partition_point(|(row, _)| !self.order.is_before(row, key)));
                 Ok(())

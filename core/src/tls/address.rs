@@ -1,5 +1,8 @@
-//! Checks that a member calls from an address that its certificate names, as etcd does. Only
-//! verified certificates come here, so a stranger causes no look-up.
+//! Checks that a member connects from an address that its certificate names, as etcd does. The
+//! certificate may name the address itself, or a host that DNS maps to or from the address.
+//!
+//! The check runs only after the certificate was verified, so a stranger cannot cause a DNS
+//! look-up.
 
 use std::collections::HashSet;
 use std::ffi::CStr;
@@ -15,19 +18,21 @@ use tokio::time::timeout;
 
 use super::x509::Names;
 
-/// Checks that ask the name server at the same time. Others wait, until their timeout.
+/// The most checks that query the name server at the same time. Further checks wait until their
+/// timeout.
 const LOOKUPS_MAX: usize = 4;
-/// Names that one check looks up.
+/// The most host names that one check resolves.
 const HOSTS_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// A caller that has passed before is let in if the name server takes longer than this.
 const KNOWN_TIMEOUT: Duration = Duration::from_millis(200);
-/// With more, all are forgotten.
+/// When this many callers are remembered, all of them are forgotten.
 const KNOWN_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct AddressCheck {
-    /// The hosts of the members in the settings. A wildcard cannot be looked up, but they can.
+    /// The hosts of the members in the settings. A wildcard name cannot be resolved, so the hosts
+    /// that match it are resolved instead.
     members: Vec<String>,
     lookups: Arc<Semaphore>,
     /// The callers whose last look-up has succeeded.
@@ -39,7 +44,8 @@ impl AddressCheck {
         Self { members, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)), known: Arc::default() }
     }
 
-    /// As in etcd, a certificate without any host name or address passes.
+    /// Checks a caller at `address` whose certificate contains `names`. As in etcd, a certificate
+    /// without any host name or address passes.
     pub(super) async fn check(&self, names: &Names, address: IpAddr) -> Result<(), String> {
         let address = address.to_canonical();
         let names_nothing = names.addresses.is_empty() && names.hosts.is_empty();
@@ -49,6 +55,7 @@ impl AddressCheck {
         let caller = (address, names.clone());
         let is_known = self.known.lock().contains(&caller);
         let limit = if is_known { KNOWN_TIMEOUT } else { TIMEOUT };
+        // If the look-up times out, the caller passes only if its previous look-up succeeded.
         if !names.hosts.is_empty() && timeout(limit, self.look_up(caller)).await.unwrap_or(is_known)
         {
             return Ok(());
@@ -59,11 +66,13 @@ impl AddressCheck {
         ))
     }
 
+    /// Returns whether DNS confirms the caller's address, and records the result in `known`.
     async fn look_up(&self, caller: (IpAddr, Names)) -> bool {
         let Ok(permit) = Arc::clone(&self.lookups).acquire_owned().await else { return false };
         let members = self.members.clone();
         let known = Arc::clone(&self.known);
-        // A look-up cannot be cancelled: it keeps its permit, and its result serves the next call.
+        // A look-up cannot be cancelled. After a timeout it keeps its permit until it ends, and its
+        // result is recorded for the caller's next connection.
         let work = move || {
             let _permit = permit;
             let (address, names) = &caller;
@@ -83,6 +92,8 @@ impl AddressCheck {
     }
 }
 
+/// Whether the reverse look-up of `address` gives a host that the certificate covers, or one of the
+/// certificate's hosts resolves to `address`. It blocks.
 fn is_named(address: IpAddr, names: &Names, members: &[String]) -> bool {
     let is_below_wildcard = |host: &str| {
         names
@@ -96,13 +107,14 @@ fn is_named(address: IpAddr, names: &Names, members: &[String]) -> bool {
     };
     let exact = names.hosts.iter().filter(|host| !host.starts_with('*'));
     let covered = members.iter().filter(|host| is_below_wildcard(host));
-    host_of(address).is_some_and(|host| names.hosts.contains(&host) || is_below_wildcard(&host))
+    reverse_look_up(address)
+        .is_some_and(|host| names.hosts.contains(&host) || is_below_wildcard(&host))
         || covered.chain(exact).take(HOSTS_MAX).any(resolves)
 }
 
-/// The reverse look-up, in lower case.
+/// Returns the host name of `address` from a reverse look-up, in lower case.
 #[expect(unsafe_code, reason = "the standard library has no reverse look-up")]
-fn host_of(address: IpAddr) -> Option<String> {
+fn reverse_look_up(address: IpAddr) -> Option<String> {
     const HOST_BYTES: libc::socklen_t = 1025;
     let address = SockAddr::from(SocketAddr::new(address, 0));
     let mut host = [0_u8; HOST_BYTES as usize];

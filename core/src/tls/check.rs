@@ -1,8 +1,11 @@
-//! Checks the TLS files for `metastore-core validate`: loads them as a start does, and verifies
-//! each chain as the other side will. It writes nothing, and opens no connection.
+//! Checks the TLS files for `metastore-core validate`. It loads the files as core does at startup,
+//! and verifies each certificate chain as the other side of a connection will. It writes nothing,
+//! and opens no connection.
 //!
-//! A finding is an error if core would not start, or if the CAs that decide are known: other
-//! members are assumed to have this member's peer settings. What clients trust is not known.
+//! A finding is an error if core would not start, or if a certificate is certain to be refused.
+//! That is certain only if the verifying CAs are known. Other members are assumed to have this
+//! member's peer settings, but the CAs of clients are unknown, so a certificate that clients may
+//! refuse causes only a warning.
 
 use metastore_settings::{Finding, PortTlsSettings, Settings};
 use rustls::pki_types::UnixTime;
@@ -13,7 +16,7 @@ use super::port::Side;
 use super::reload::{host, server_name};
 use super::x509::{Refusal, Role, Trust};
 
-/// Unusable CAs of one file that are reported.
+/// The most unusable CAs that are reported for one file.
 const CAS_MAX: usize = 5;
 
 /// Returns the errors and the warnings.
@@ -23,13 +26,14 @@ pub fn check(settings: &Settings) -> (Vec<Finding>, Vec<Finding>) {
     let client = &settings.tls.client;
     let peer = &settings.tls.peer;
     if client.serves_tls
-        && let Err(error) = check.port(Side::Client, client)
+        && let Err(error) = check.check_port(Side::Client, client)
     {
         check.add(Severity::Error, *error);
     }
-    // A start also loads the peer files if no URL needs them, but then it only warns.
+    // At startup, core loads the peer files even if no URL needs them, but then it only warns about
+    // a failure.
     if settings.needs_peer_tls() {
-        if let Err(error) = check.port(Side::Peer, peer) {
+        if let Err(error) = check.check_port(Side::Peer, peer) {
             check.add(Severity::Error, *error);
         }
     } else if let Err(error) = check.load(peer) {
@@ -70,45 +74,53 @@ impl Check<'_> {
         Ok((files, credentials))
     }
 
-    fn port(&mut self, side: Side, port: &PortTlsSettings) -> Result<(), Box<Finding>> {
+    /// Checks the files of one port. Problems with certificates are added as findings. An error is
+    /// returned if the files cannot be loaded.
+    fn check_port(&mut self, side: Side, port: &PortTlsSettings) -> Result<(), Box<Finding>> {
         let (files, credentials) = self.load(port)?;
         let trust = credentials.trust.as_deref();
         if let Some(file) = &files.cas
             && let Some(trust) = trust
         {
-            self.authorities(file, trust);
+            self.check_authorities(file, trust);
         }
         match (side, &files.serving) {
-            (Side::Client, Some(pair)) => self.for_clients(&pair.cert, files.cas.as_ref()),
+            (Side::Client, Some(pair)) => self.check_for_clients(&pair.cert, files.cas.as_ref()),
             (Side::Client, None) => Ok(()),
-            (Side::Peer, _) => self.for_members(&files, trust),
+            (Side::Peer, _) => self.check_for_members(&files, trust),
         }
     }
 
-    /// If no CA is usable, core refuses every caller.
-    fn authorities(&mut self, file: &Contents, trust: &Trust) {
+    /// Reports the unusable CAs in `file`. This is an error if no CA is usable, because core then
+    /// refuses every caller.
+    fn check_authorities(&mut self, file: &Contents, trust: &Trust) {
         let now = self.now;
         let unusable: Vec<_> =
             trust.trusted.iter().filter_map(|it| it.check(Role::Client, now).err()).collect();
-        let are_all = unusable.len() == trust.trusted.len();
-        let severity = if are_all { Severity::Error } else { Severity::Warning };
+        let are_all_unusable = unusable.len() == trust.trusted.len();
+        let severity = if are_all_unusable { Severity::Error } else { Severity::Warning };
         for refusal in unusable.iter().take(CAS_MAX) {
             let reason = format!("core will refuse callers that depend on this CA: {refusal}");
             self.add(severity, *file.error(reason, "replace the CA and its certificates"));
         }
     }
 
-    fn for_clients(&mut self, file: &Contents, cas: Option<&Contents>) -> Result<(), Box<Finding>> {
+    /// Warns if clients are likely to refuse the server certificate in `file`.
+    fn check_for_clients(
+        &mut self,
+        file: &Contents,
+        cas: Option<&Contents>,
+    ) -> Result<(), Box<Finding>> {
         let (leaf, others) = file.chain()?;
         let hosts = https_hosts(&self.settings.member.advertise_client_urls);
-        let of_leaf = leaf.check(Role::Server, self.now);
-        let of_hosts = hosts.iter().filter_map(|host| leaf.check_host(host).err());
-        for refusal in of_leaf.clone().err().into_iter().chain(of_hosts) {
+        let leaf_result = leaf.check(Role::Server, self.now);
+        let host_refusals = hosts.iter().filter_map(|host| leaf.check_host(host).err());
+        for refusal in leaf_result.clone().err().into_iter().chain(host_refusals) {
             let reason = format!("clients that verify it will refuse it: {refusal}");
             self.add(Severity::Warning, *file.error(reason, "issue a new certificate"));
         }
         if let Some(cas) = cas
-            && of_leaf.is_ok()
+            && leaf_result.is_ok()
             && let Err(refusal) =
                 Trust::new(cas.authorities()?).verify_parsed(&leaf, &others, Role::Server, self.now)
         {
@@ -122,9 +134,16 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Without a file of CAs, callers need no certificate, and each member verifies those that it
-    /// calls with the CAs of its own system.
-    fn for_members(&mut self, files: &Files, trust: Option<&Trust>) -> Result<(), Box<Finding>> {
+    /// Reports if other members will refuse this member's certificates, as a server or as a caller.
+    ///
+    /// If no CAs are configured (`trust` is `None`), callers need no certificate, and each member
+    /// verifies the members that it calls with its system's CAs. These may differ between hosts, so
+    /// a refusal is then only a warning.
+    fn check_for_members(
+        &mut self,
+        files: &Files,
+        trust: Option<&Trust>,
+    ) -> Result<(), Box<Finding>> {
         let remedy = "issue a new certificate, or correct the peer settings of all members";
         let refused = |file: &Contents, refusal: Refusal| {
             *file.error(format!("other members will refuse it: {refusal}"), remedy)
@@ -142,8 +161,8 @@ impl Check<'_> {
                 Some(domain) => vec![domain],
                 None => https_hosts(&self.settings.member.advertise_peer_urls),
             };
-            let of_hosts = hosts.iter().filter_map(|host| leaf.check_host(host).err());
-            for refusal in verified.err().into_iter().chain(of_hosts) {
+            let host_refusals = hosts.iter().filter_map(|host| leaf.check_host(host).err());
+            for refusal in verified.err().into_iter().chain(host_refusals) {
                 self.add(severity, refused(file, refusal));
             }
         }
@@ -159,7 +178,8 @@ impl Check<'_> {
     }
 }
 
-/// etcd's users often advertise the address that they listen on, which no certificate can name.
+/// The hosts of the `https` URLs, without `0.0.0.0` and `::`. Users of etcd often advertise these
+/// listen addresses, which no certificate can name.
 fn https_hosts(urls: &[String]) -> Vec<String> {
     let hosts = urls.iter().filter(|url| url.starts_with("https://")).filter_map(|url| host(url));
     hosts.filter(|it| !["0.0.0.0", "::"].contains(&it.as_str())).collect()

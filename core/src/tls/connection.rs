@@ -1,4 +1,9 @@
-//! The one kind of connection of both ports: with or without TLS, accepted or dialled.
+//! The connection type of the client port and the peer port: with or without TLS, accepted or
+//! dialled.
+//!
+//! TLS handshakes run on one thread, and the connection is then served by another thread with its
+//! own Tokio runtime. A [`Socket`] can therefore be *detached* from one runtime, and attaches
+//! itself to the runtime that uses it next.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,17 +24,20 @@ use tokio_rustls::TlsStream;
 use super::server_name::Hellos;
 use super::x509::Role;
 
-/// Enough of HTTP/2's preface to tell it from every method of HTTP/1.
+/// Enough of HTTP/2's preface to distinguish it from every method of HTTP/1.
 const PREFACE: &[u8] = b"PRI";
 
-/// A TCP or Unix socket that can move to the runtime of another thread, also from below TLS.
+/// A TCP or Unix socket that can move to the runtime of another thread, even while a TLS stream
+/// wraps it.
 #[derive(Debug)]
 pub struct Socket {
+    /// The socket while it is registered with a runtime.
     attached: Option<Attached>,
-    /// Joins the runtime of the thread that uses it next.
+    /// The socket while it is between two runtimes. At most one of the two fields is set.
     detached: Option<Detached>,
     address: SocketAddr,
-    /// `None` unless the other side begins a TLS handshake.
+    /// Set if the other side begins a TLS handshake. It hides (*masks*) a server name in the
+    /// ClientHello that rustls would refuse (`server_name.rs`).
     hellos: Option<Box<Hellos>>,
     limits_unsent: bool,
 }
@@ -47,17 +55,17 @@ enum Detached {
 }
 
 impl Socket {
-    /// The address of each caller of a Unix socket. It is on this host, so it counts as loopback
-    /// for limits and exemptions. No TCP connection has port 0.
+    /// The address that is reported for every caller of a Unix socket. Such a caller is on this
+    /// host, so it counts as loopback for limits and exemptions. No TCP connection has port 0.
     pub const UNIX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-    /// After [`Self::limit_unsent`], the kernel takes another write only below this many unsent
-    /// bytes.
+    /// After [`Self::limit_unsent`], the kernel accepts a write only while it holds fewer unsent
+    /// bytes than this.
     pub const UNSENT_BYTES: usize = 16 << 10;
-    /// The kernel may append later writes to one of up to this length.
+    /// If a write is at most this long, the kernel may append later writes to its segment.
     pub const JOINED_WRITE_MAX: usize = 4 << 10;
 
-    /// `address` is that of the other side.
+    /// `address` is the address of the other side.
     pub fn new(stream: TcpStream, address: SocketAddr) -> Self {
         Self {
             attached: Some(Attached::Tcp(stream)),
@@ -97,7 +105,9 @@ impl Socket {
         }
     }
 
-    /// The kernel fills its last segment up to 64 KiB whatever the limit, unless `MSG_EOR` ends it.
+    /// Writes `parts`. If unsent bytes are limited, a long TCP write is sent with `MSG_EOR`, which
+    /// ends the segment. Otherwise the kernel would append later writes to that segment up to 64
+    /// KiB, regardless of the limit.
     fn poll_send(
         &mut self,
         context: &mut Context<'_>,
@@ -122,7 +132,8 @@ impl Socket {
         Pin::new(self.stream()?).poll_write_vectored(context, parts)
     }
 
-    /// The next bytes are the hello of a TLS client.
+    /// Announces that the next bytes are a TLS ClientHello, so that reads mask its server name if
+    /// necessary.
     pub fn expect_hello(&mut self) {
         self.hellos = Some(Box::default());
     }
@@ -132,7 +143,8 @@ impl Socket {
         self.hellos.as_ref().is_some_and(|it| it.has_masked)
     }
 
-    /// Waits for the next byte, and leaves it to be read. `None`: the other side has left.
+    /// Waits for the next byte, and returns it without consuming it. Returns `None` if the other
+    /// side has closed the connection.
     pub async fn peek(&mut self) -> io::Result<Option<u8>> {
         let mut byte = [0];
         let count = match self.attach()? {
@@ -150,6 +162,7 @@ impl Socket {
         Ok((count > 0).then_some(byte))
     }
 
+    /// Registers a detached socket with the current runtime, and returns the socket.
     fn attach(&mut self) -> io::Result<&mut Attached> {
         if let Some(stream) = self.detached.take() {
             self.attached = Some(match stream {
@@ -178,15 +191,18 @@ impl Socket {
     }
 }
 
-/// The verified certificates of the other side. Its port verifies them again after each reload.
+/// The verified certificates of the other side. The port verifies them again whenever it reloads
+/// its TLS files, and ends the connection if they are no longer trusted.
 #[derive(Debug)]
 pub(super) struct Verified {
     pub chain: Vec<CertificateDer<'static>>,
     pub role: Role,
+    /// The time of the handshake.
     pub at: UnixTime,
     pub address: SocketAddr,
     pub is_refused: AtomicBool,
-    /// One task drives both directions of a connection.
+    /// Wakes the connection's task after a refusal. One waker suffices, because the same task reads
+    /// and writes.
     pub task: AtomicWaker,
 }
 
@@ -206,7 +222,7 @@ enum Stream {
 
 pub struct Connection {
     stream: Stream,
-    /// What [`Self::is_http2`] has read, and the next read returns.
+    /// The bytes that [`Self::is_http2`] has consumed. The next read returns them first.
     unread: Vec<u8>,
     pub(super) verified: Option<Arc<Verified>>,
     pub(super) common_name: Option<Arc<str>>,
@@ -252,7 +268,8 @@ impl Connection {
         }
     }
 
-    /// Makes the close a reset. Otherwise the kernel would keep the unsent bytes for minutes.
+    /// Makes closing the socket send a TCP reset. Otherwise the kernel would keep the unsent bytes
+    /// for minutes.
     pub fn discard_unsent_on_close(&self) {
         if let Some(socket) = self.tcp_socket() {
             // This fails only for a connection that has ended.
@@ -270,7 +287,8 @@ impl Connection {
         self.common_name.clone()
     }
 
-    /// Waits for the first bytes of the caller, and leaves them to be read.
+    /// Waits for the caller's first bytes, and returns whether they begin HTTP/2's preface. Later
+    /// reads still return these bytes.
     pub async fn is_http2(&mut self) -> io::Result<bool> {
         let mut first = Vec::with_capacity(PREFACE.len());
         while first.len() < PREFACE.len() && PREFACE.starts_with(&first) {
@@ -291,6 +309,8 @@ impl Connection {
         }
     }
 
+    /// Returns the stream for a read or write, or an error if the other side's certificate is no
+    /// longer trusted. It also registers the task, so that a later refusal wakes it.
     fn io(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut dyn Io>> {
         if let Some(verified) = &self.verified {
             verified.task.register(context.waker());
@@ -340,7 +360,8 @@ impl AsyncRead for Connection {
     }
 }
 
-/// Implements `AsyncWrite` by passing each call on to `$inner`, except for vectored writes.
+/// Implements `AsyncWrite` for `$type`. A vectored write evaluates `$vectored`, and every other
+/// call is passed on to the stream `$inner`.
 macro_rules! write_to {
     ($type:ty, |$this:ident, $context:ident| $inner:expr, |$buffers:ident| $vectored:expr) => {
         impl AsyncWrite for $type {

@@ -1,4 +1,5 @@
-//! From the files of a port to the configurations of rustls: all of them, or an error.
+//! Builds the rustls configurations of a port from its certificate, key, CA and revocation files.
+//! If any file is unusable, the result is an error and no configuration is built.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,7 +28,9 @@ const CHAIN_BYTES_MAX: usize = 60_000;
 /// The files of a port, as they were read at one time.
 #[derive(PartialEq, Eq)]
 pub(super) struct Files {
+    /// The certificate that this member presents as a server.
     pub serving: Option<Pair>,
+    /// The certificate that it presents as a client. If there is none, it presents `serving`.
     pub calling: Option<Pair>,
     pub cas: Option<Contents>,
     revoked: Option<Contents>,
@@ -57,8 +60,9 @@ impl Files {
         })
     }
 
-    /// Refuses a certificate that is not valid now, unless `used` has it: a revocation must take
-    /// effect even when the member's own certificate has expired.
+    /// Refuses this member's certificates if they are not valid at `now`. A certificate that is
+    /// already in use (`used`) is exempt, because a new revocation list must take effect even if
+    /// the member's own certificate has expired.
     pub(super) fn check_new_leaves(
         &self,
         used: Option<&Self>,
@@ -82,7 +86,7 @@ impl Files {
 /// The earliest notAfter of the certificates in a file, or nextUpdate of its revocation lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expiry {
-    /// The variable in lower case, without the prefix.
+    /// The file's setting in lower case and without `METASTORE_`, such as `cert_file`.
     pub file: String,
     pub unix_seconds: i64,
 }
@@ -95,12 +99,13 @@ impl Expiry {
 }
 
 pub(super) struct Credentials {
-    /// `None` without a certificate: the member only calls with TLS.
+    /// `None` if the port has no certificate. The member then uses TLS only for outgoing calls.
     pub server: Option<Arc<ServerConfig>>,
-    /// For a client whose hello was masked: see `server_name.rs`.
+    /// Replaces `server` for a client whose ClientHello contains a server name that rustls would
+    /// refuse. That name is hidden (*masked*) from rustls; see `server_name.rs`.
     pub unmasking_server: Option<Arc<ServerConfig>>,
     pub client: Arc<ClientConfig>,
-    /// `None`: no CAs are configured, and callers show no certificates.
+    /// `None` if no CAs are configured. Callers are then not asked for certificates.
     pub trust: Option<Arc<Trust>>,
     pub expiries: Vec<Expiry>,
 }
@@ -112,7 +117,8 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// `calls`: this member opens connections with these files.
+    /// Builds the configurations. `calls` says whether this member opens connections with them. If
+    /// it does and no CAs are configured, the system's CAs are loaded to verify servers.
     pub(super) fn new(
         files: &Files,
         port: &PortTlsSettings,
@@ -121,11 +127,11 @@ impl Credentials {
     ) -> Result<Self, Box<Finding>> {
         let mut expiries = Vec::new();
         let mut load =
-            |pair: &Option<Pair>| pair.as_ref().map(|it| certified(it, &mut expiries)).transpose();
+            |pair: &Option<Pair>| pair.as_ref().map(|it| load_pair(it, &mut expiries)).transpose();
         let serving = load(&files.serving)?;
         let calling = load(&files.calling)?.or_else(|| serving.clone());
         let verifies = files.cas.is_some() || port.trusts_system();
-        let trust = if verifies { Some(trust(files, port, &mut expiries)?) } else { None };
+        let trust = if verifies { Some(load_trust(files, port, &mut expiries)?) } else { None };
         let versions = versions(settings);
         let unusable = |_: rustls::Error| {
             let reason = "none of these cipher suites works with the allowed versions of TLS";
@@ -141,7 +147,8 @@ impl Credentials {
             };
             let mut config = builder.with_cert_resolver(pair);
             config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-            // A resumed session would not show its certificate again.
+            // Session resumption is disabled, because a resumed session would not present its
+            // certificate again.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
             Ok::<_, Box<Finding>>(Arc::new(config))
@@ -153,6 +160,7 @@ impl Credentials {
             Some(trust) => Arc::new(ServerVerifier(Arc::clone(trust))),
             None if port.auto_tls => Arc::new(AnyServer),
             None if calls => Arc::new(ServerVerifier(Arc::new(Trust::new(system_cas())))),
+            // This member makes no calls with these files, so no server is trusted.
             None => Arc::new(ServerVerifier(Arc::default())),
         };
         let client = ClientConfig::builder_with_provider(provider(settings, false));
@@ -168,6 +176,8 @@ impl Credentials {
     }
 }
 
+/// Builds a provider with the configured cipher suites. As in Go, the setting does not restrict the
+/// suites of TLS 1.3.
 fn provider(settings: &TlsSettings, unmasks: bool) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     let listed = &settings.cipher_suites;
@@ -187,11 +197,13 @@ fn versions(settings: &TlsSettings) -> Vec<&'static SupportedProtocolVersion> {
     let allowed = settings.min_version..=settings.max_version;
     all.into_iter()
         .filter(|(version, _)| allowed.contains(version))
-        .map(|(_, of_rustls)| of_rustls)
+        .map(|(_, rustls_version)| rustls_version)
         .collect()
 }
 
-fn certified(
+/// Loads a certificate chain and its key, checks that they match, and adds the chain's expiry to
+/// `expiries`.
+fn load_pair(
     Pair { cert, key }: &Pair,
     expiries: &mut Vec<Expiry>,
 ) -> Result<Arc<SingleCertAndKey>, Box<Finding>> {
@@ -208,7 +220,8 @@ fn certified(
     }
     let mut chain: Vec<_> = [&leaf].into_iter().chain(&others).collect();
     expiries.extend(Expiry::earliest(cert, chain.iter().map(|it| it.not_after)));
-    // Each certificate has five bytes of framing.
+    // If the chain is too long to send, only the leaf and its possible issuers are kept. Each
+    // certificate has five bytes of framing.
     if chain.iter().map(|it| it.der.len() + 5).sum::<usize>() > CHAIN_BYTES_MAX {
         chain = [vec![&leaf], ancestors(&leaf, &others)].concat();
     }
@@ -216,7 +229,9 @@ fn certified(
     Ok(Arc::new(CertifiedKey::new(chain, signer).into()))
 }
 
-fn trust(
+/// Loads the CAs, the allowed names and the revocation lists, and adds the expiries of their files
+/// to `expiries`.
+fn load_trust(
     files: &Files,
     port: &PortTlsSettings,
     expiries: &mut Vec<Expiry>,
@@ -241,8 +256,8 @@ fn trust(
     Ok(Arc::new(trust))
 }
 
-/// Empty if the system has none: then no member is trusted. As for etcd, SSL_CERT_FILE names
-/// another bundle.
+/// Loads the system's CAs. As with etcd, `SSL_CERT_FILE` selects another bundle. If there is no
+/// bundle, the result is empty and no member is trusted.
 pub(super) fn system_cas() -> Vec<Certificate> {
     let bundle = match std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) {
         Some(path) => CertificateDer::pem_file_iter(path).ok(),

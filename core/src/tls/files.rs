@@ -1,5 +1,5 @@
-//! Reads certificates, keys and revocation lists. An error names the variable and the file, and
-//! never quotes the file: it may hold a key.
+//! Reads certificates, keys and revocation lists. An error names the setting and the file, but
+//! never quotes the file's contents, which may include a private key.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,11 +14,12 @@ use rustls::sign::SigningKey;
 
 use super::x509::Certificate;
 
-/// The bundle of all public CAs has a quarter of this.
+/// The size limit for a file of certificates or keys. The bundle of all public CAs is a quarter of
+/// this size.
 pub(super) const BYTES_MAX: u64 = 1 << 20;
-/// About 400,000 revoked certificates.
+/// The size limit for a file of revocation lists: about 400,000 revoked certificates.
 pub(super) const CRL_BYTES_MAX: u64 = 16 << 20;
-/// The first byte of DER.
+/// The tag with which a file in DER begins.
 const SEQUENCE: u8 = 0x30;
 const CERTIFICATE: &[u8] = b"CERTIFICATE";
 
@@ -47,6 +48,8 @@ impl Contents {
         Err(contents.error(reason, remedy))
     }
 
+    /// Reads the file into `self.bytes`, and returns the number of bytes read. It reads one byte
+    /// more than `bytes_max`, so that the caller can detect an oversized file.
     fn fill(&mut self, bytes_max: u64) -> io::Result<u64> {
         // Without the flag, opening a named pipe would wait for a writer.
         let file =
@@ -57,17 +60,19 @@ impl Contents {
         Ok(file.take(bytes_max + 1).read_to_end(&mut self.bytes)? as u64)
     }
 
+    /// Builds an error that names this file and its setting.
     pub(super) fn error(&self, reason: impl Into<String>, remedy: &str) -> Box<Finding> {
         let value = Some(self.file.path.display().to_string());
         Box::new(Finding { value, ..Finding::of_name(self.file.variable, reason, remedy) })
     }
 
-    fn lacks(&self, what: &str) -> Box<Finding> {
+    fn missing_error(&self, what: &str) -> Box<Finding> {
         self.error(format!("it has no {what} in PEM"), "check the path")
     }
 
-    /// The contents of the PEM blocks with a wanted label. The parser of rustls skips the labels
-    /// that it does not know, and refuses headers; Go reads both.
+    /// Returns the decoded contents of the PEM blocks whose label `is_wanted` accepts. The PEM
+    /// parser of rustls is not used, because it skips labels that it does not know and refuses
+    /// header lines, whereas Go accepts both.
     fn blocks(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Vec<Vec<u8>>, Box<Finding>> {
         let broken = || {
             self.error("a PEM block in it is incomplete or damaged", "write the whole file again")
@@ -89,13 +94,13 @@ impl Contents {
                 }
             }
             if is_wanted(label) {
-                blocks.push(decoded(&body).ok_or_else(broken)?);
+                blocks.push(decode_base64(&body).ok_or_else(broken)?);
             }
         }
         Ok(blocks)
     }
 
-    fn parsed(&self) -> Result<Vec<Certificate>, Box<Finding>> {
+    fn certificates(&self) -> Result<Vec<Certificate>, Box<Finding>> {
         let parse = |(at, der): (usize, &Vec<u8>)| {
             Certificate::parse(der).map_err(|_| {
                 self.error(format!("certificate {} in it is not X.509", at + 1), "replace it")
@@ -106,26 +111,28 @@ impl Contents {
 
     /// The leaf, and the certificates after it.
     pub(super) fn chain(&self) -> Result<(Certificate, Vec<Certificate>), Box<Finding>> {
-        let mut all = self.parsed()?.into_iter();
-        Ok((all.next().ok_or_else(|| self.lacks("certificate"))?, all.collect()))
+        let mut all = self.certificates()?.into_iter();
+        Ok((all.next().ok_or_else(|| self.missing_error("certificate"))?, all.collect()))
     }
 
-    /// At least one. As in etcd, a CA may have another label, such as `X509 CERTIFICATE`.
+    /// Returns the CAs in the file, or an error if there are none. As in etcd, a CA may have
+    /// another label than `CERTIFICATE`, such as `X509 CERTIFICATE`; such a block is skipped if it
+    /// does not parse.
     pub(super) fn authorities(&self) -> Result<Vec<Certificate>, Box<Finding>> {
-        let mut all = self.parsed()?;
+        let mut all = self.certificates()?;
         let others = self.blocks(|label| label != CERTIFICATE && label.ends_with(CERTIFICATE))?;
         all.extend(others.iter().filter_map(|der| Certificate::parse(der).ok()));
-        if all.is_empty() { Err(self.lacks("certificate")) } else { Ok(all) }
+        if all.is_empty() { Err(self.missing_error("certificate")) } else { Ok(all) }
     }
 
-    /// The first key. As in Go, its label does not have to match its form.
+    /// Returns the first private key. As in Go, its PEM label need not match its encoding.
     pub(super) fn key(&self) -> Result<Arc<dyn SigningKey>, Box<Finding>> {
         let has = |mark: &[u8]| self.bytes.windows(mark.len()).any(|it| it == mark);
         if has(b"BEGIN ENCRYPTED PRIVATE KEY") || has(b"Proc-Type: 4,ENCRYPTED") {
             return Err(self.error("the key is encrypted", "decrypt it with `openssl pkey`"));
         }
         let blocks = self.blocks(|label| label.ends_with(b"PRIVATE KEY"))?;
-        let der = blocks.first().ok_or_else(|| self.lacks("private key"))?.as_slice();
+        let der = blocks.first().ok_or_else(|| self.missing_error("private key"))?.as_slice();
         let forms = [
             PrivateKeyDer::Pkcs8(der.into()),
             PrivateKeyDer::Pkcs1(der.into()),
@@ -140,19 +147,22 @@ impl Contents {
         })
     }
 
-    /// One list in DER, or at least one in PEM.
+    /// Returns the revocation lists in DER. The file contains either one list in DER, or one or
+    /// more in PEM.
     pub(super) fn revocation_lists(&self) -> Result<Vec<Vec<u8>>, Box<Finding>> {
         match self.blocks(|label| label == b"X509 CRL") {
             Ok(lists) if !lists.is_empty() => Ok(lists),
             _ if self.bytes.first() == Some(&SEQUENCE) => Ok(vec![self.bytes.clone()]),
-            Ok(_) => Err(self.lacks("revocation list in DER or")),
+            // `missing_error` appends "in PEM" to this text.
+            Ok(_) => Err(self.missing_error("revocation list in DER or")),
             Err(broken) => Err(broken),
         }
     }
 }
 
-/// Decodes Base64 as rustls does for a key: in constant time.
-fn decoded(body: &[u8]) -> Option<Vec<u8>> {
+/// Decodes Base64 in constant time, because `body` may be a private key. To use the decoder of
+/// rustls, it wraps `body` in the PEM block of a key, whatever `body` contains.
+fn decode_base64(body: &[u8]) -> Option<Vec<u8>> {
     let block: [&[u8]; 3] =
         [b"-----BEGIN PRIVATE KEY-----\n", body, b"\n-----END PRIVATE KEY-----\n"];
     let der = PrivatePkcs8KeyDer::from_pem_slice(&block.concat()).ok()?;

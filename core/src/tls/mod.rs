@@ -1,10 +1,12 @@
-//! TLS on both ports: the files, who is trusted, and the connection that results.
-//! docs/design/security.md#tls has the reasons, and `server/net/` accepts the connections.
+//! TLS on the client port and the peer port: the files, the decision whom to trust, and the
+//! resulting connections. `docs/design/security.md#tls` explains the design, and `server/net/`
+//! accepts the connections.
 //!
-//! `files.rs` reads what `credentials.rs` turns into the configurations of rustls. Their verifier
-//! (`verifier.rs`) asks `x509/`. A [`Port`] has the credentials in use, replaces them when the
-//! files change, and ends each [`Connection`] that the new ones refuse. `check.rs` checks the
-//! files without starting a port.
+//! `files.rs` reads certificates and keys, and `credentials.rs` builds the rustls configurations
+//! from them. rustls calls `verifier.rs`, which verifies certificates with `x509/`. A [`Port`]
+//! holds the credentials in use. When the files change, the port gets new credentials, and ends
+//! each [`Connection`] whose certificate is no longer trusted. `check.rs` checks the files without
+//! starting a port.
 
 mod address;
 mod check;

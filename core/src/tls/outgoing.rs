@@ -1,4 +1,5 @@
-//! TLS for a connection to another cluster, with files that belong to no port.
+//! The client side of a TLS handshake. [`Outgoing`] connects to another cluster, with TLS files
+//! that belong to neither of this member's ports. The ports use the same handshake to call members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Outgoing(Arc<ClientConfig>);
 
 impl Outgoing {
-    /// Without trusted CAs in `files`, those of the system verify the server.
+    /// Loads the files. If `files` names no trusted CAs, the system's CAs verify the server.
     pub fn load(files: &PortTlsSettings, settings: &TlsSettings) -> Result<Self, Box<Finding>> {
         let calls = true;
         let credentials = Credentials::new(&Files::read(files)?, files, settings, calls)?;
@@ -34,11 +35,14 @@ impl Outgoing {
     }
 }
 
+/// Converts the host of a URL to the name for which the server's certificate must be valid.
 pub(super) fn server_name(host: &str) -> Result<ServerName<'static>, String> {
     ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
         .map_err(|_| "no certificate can be valid for the host of the URL".to_owned())
 }
 
+/// Performs the handshake within [`HANDSHAKE_TIMEOUT`]. If the server's certificate is refused, the
+/// error gives the verifier's reason instead of the generic error of rustls.
 pub(super) async fn handshake(
     config: &Arc<ClientConfig>,
     name: ServerName<'static>,

@@ -1,8 +1,9 @@
-//! TLS on one port: the credentials in use, handshakes with them, and the connections whose
-//! certificates must stay trusted.
+//! TLS on one port: the credentials in use, the handshakes that use them, and the open connections,
+//! which are ended if a reload of the credentials makes their certificates untrusted.
 //!
-//! The ports of this process that have TLS are set once, before the first connection, because a
-//! member calls others and reports its state before it has data, or a context for requests.
+//! The ports are global, and are installed once, before the first connection. They cannot be part
+//! of the context for requests, because a member calls other members and reports its state before
+//! it has data and that context.
 
 use std::collections::HashMap;
 use std::io;
@@ -34,7 +35,7 @@ pub enum Side {
 impl Side {
     pub const ALL: [Self; 2] = [Self::Client, Self::Peer];
 
-    /// As in metrics and logs.
+    /// The port's name in metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -46,17 +47,19 @@ impl Side {
 #[derive(Debug)]
 pub struct Port {
     pub side: Side,
-    /// Of the thread that makes the handshakes of this port.
+    /// The runtime of the thread that performs this port's handshakes.
     pub runtime: Handle,
     pub handshake_failures: AtomicU64,
     pub(super) credentials: ArcSwap<Credentials>,
     pub(super) reload_failure: Mutex<Option<String>>,
-    /// The CommonName of a caller is its user.
+    /// Whether the CommonName in a caller's certificate is its user name.
     pub(super) names_users: bool,
+    /// If set, a caller must connect from an address that its certificate names.
     pub(super) addresses: Option<AddressCheck>,
-    /// What the certificate of each called member must name, instead of its host.
+    /// If set, the certificate of a called member must be valid for this name instead of its host.
     pub(super) server_name: Option<String>,
-    /// At most twice as many as there were open connections at one time.
+    /// The certificates of the connections. Entries of closed connections are removed when the
+    /// vector is full, so its length is at most twice the peak number of open connections.
     pub(super) verified: Mutex<Vec<Weak<Verified>>>,
 }
 
@@ -64,7 +67,7 @@ pub struct Port {
 pub enum ConnectError {
     #[error("the TLS handshake has failed: {0}")]
     Handshake(String),
-    /// The handshake has not begun.
+    /// A failure in this process, such as an invalid host name.
     #[error("{0}")]
     Local(String),
 }
@@ -76,7 +79,7 @@ impl Port {
         self.credentials.load().expiries.clone()
     }
 
-    /// Why the files on the disk are not in use, if they are not.
+    /// Why the last reload of the files has failed. `None` if the files on the disk are in use.
     pub fn reload_failure(&self) -> Option<String> {
         self.reload_failure.lock().clone()
     }
@@ -85,7 +88,8 @@ impl Port {
         self.credentials.load().server.is_some()
     }
 
-    /// Answers a caller's hello. An error comes with the socket if an alert was sent on it.
+    /// Completes the handshake with a caller whose ClientHello has arrived. If the handshake itself
+    /// fails, the error includes the socket, on which a TLS alert was sent.
     pub async fn accept(
         &self,
         hello: StartHandshake<Socket>,
@@ -101,7 +105,7 @@ impl Port {
         let (stream, refusal) = with_refusal(hello.into_stream(config).into_fallible()).await;
         let stream = stream.map_err(|(error, socket)| (refusal.unwrap_or(error), Some(socket)))?;
 
-        let mut connection = self.watch(stream.into(), Role::Client, &credentials);
+        let mut connection = self.register_connection(stream.into(), Role::Client, &credentials);
         let leaf = connection.verified.as_ref().and_then(|it| it.chain.first());
         if let Some(names) = leaf.and_then(|der| Certificate::parse(der).ok()).map(|it| it.names) {
             if let Some(addresses) = &self.addresses {
@@ -125,7 +129,7 @@ impl Port {
         let handshake = async move {
             let credentials = port.credentials.load_full();
             let stream = outgoing::handshake(&credentials.client, name, socket).await?;
-            let mut connection = port.watch(stream, Role::Server, &credentials);
+            let mut connection = port.register_connection(stream, Role::Server, &credentials);
             connection.detach().map(|()| connection)
         };
         let ended = self
@@ -136,8 +140,14 @@ impl Port {
         ended.map_err(|error| ConnectError::Handshake(reason(&error)))
     }
 
-    /// Keeps the certificates of the other side, if `used` has verified them.
-    fn watch(&self, stream: TlsStream<Socket>, role: Role, used: &Arc<Credentials>) -> Connection {
+    /// Wraps `stream` in a connection. If `used`, the credentials of the handshake, verified the
+    /// other side's certificates, registers them so that each reload verifies them again.
+    fn register_connection(
+        &self,
+        stream: TlsStream<Socket>,
+        role: Role,
+        used: &Arc<Credentials>,
+    ) -> Connection {
         let (socket, state) = stream.get_ref();
         let verified = match state.peer_certificates() {
             Some(chain) if used.trust.is_some() => Some(Arc::new(Verified {
@@ -152,6 +162,8 @@ impl Port {
         };
         if let Some(verified) = &verified {
             let mut all = self.verified.lock();
+            // Remove closed connections only when the vector is full, and then leave room for as
+            // many connections as are open. The amortized cost is constant.
             if all.len() == all.capacity() {
                 all.retain(|it| it.strong_count() > 0);
                 let open = all.len();
@@ -159,7 +171,8 @@ impl Port {
             }
             all.push(Arc::downgrade(verified));
             drop(all);
-            // A reload during the handshake has not seen this connection.
+            // If the credentials were reloaded during the handshake, the reload has missed this
+            // connection, so it is verified here.
             if !Arc::ptr_eq(&self.credentials.load(), used) {
                 self.end_untrusted(std::slice::from_ref(verified));
             }
@@ -176,29 +189,34 @@ impl Port {
         self.end_untrusted(&open);
     }
 
+    /// Verifies `connections` with the current credentials, and ends those that are refused. Each
+    /// distinct chain is verified once.
     fn end_untrusted(&self, connections: &[Arc<Verified>]) {
         let Some(trust) = self.credentials.load().trust.clone() else { return };
         let mut by_chain: HashMap<_, Vec<_>> = HashMap::new();
         for verified in connections {
             by_chain.entry((verified.role, &verified.chain)).or_default().push(verified);
         }
-        for ((role, chain), same) in by_chain {
-            let (Some((leaf, rest)), Some(first)) = (chain.split_first(), same.first()) else {
+        for ((role, chain), with_chain) in by_chain {
+            let (Some((leaf, rest)), Some(first)) = (chain.split_first(), with_chain.first())
+            else {
                 continue;
             };
-            // A certificate that has expired since its handshake ends no connection. A CA that was
-            // issued again with the same key was not valid then, and is now.
+            // A chain may be valid either now or at the time of its handshake. The earlier time
+            // keeps a connection whose certificate has merely expired since. The current time keeps
+            // a connection whose CA was issued again with the same key, and so was not valid yet at
+            // the handshake.
             let verify = |at| trust.verify(leaf, rest, role, at);
             if let Err(refusal) = verify(UnixTime::now()).or_else(|_| verify(first.at)) {
                 tracing::warn!(
                     port = self.side.name(),
                     address = %first.address,
                     common_name = ?Certificate::parse(leaf).map(|it| it.names.common_name).unwrap_or_default(),
-                    connections = same.len(),
+                    connections = with_chain.len(),
                     reason = refusal.sentence,
                     "core ends connections whose certificate is no longer trusted"
                 );
-                same.iter().for_each(|it| it.refuse());
+                with_chain.iter().for_each(|it| it.refuse());
             }
         }
     }
@@ -207,18 +225,19 @@ impl Port {
 static CLIENT: OnceLock<Arc<Port>> = OnceLock::new();
 static PEER: OnceLock<Arc<Port>> = OnceLock::new();
 
-fn place(side: Side) -> &'static OnceLock<Arc<Port>> {
+fn slot(side: Side) -> &'static OnceLock<Arc<Port>> {
     match side {
         Side::Client => &CLIENT,
         Side::Peer => &PEER,
     }
 }
 
+/// Makes `port` the global port of its side, unless that side already has a port.
 pub fn install(port: Arc<Port>) {
-    place(port.side).get_or_init(|| port);
+    slot(port.side).get_or_init(|| port);
 }
 
-/// `None`: the port has no TLS.
+/// Returns the installed port, or `None` if that port does not use TLS.
 pub fn port(side: Side) -> Option<&'static Arc<Port>> {
-    place(side).get()
+    slot(side).get()
 }

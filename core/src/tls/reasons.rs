@@ -1,4 +1,5 @@
-//! Puts the errors of a handshake into sentences. "It" is the other side.
+//! Turns the errors of a TLS handshake into sentences for operators. In these sentences, "it" is
+//! the other side of the connection, and "core" is this program.
 
 use std::io::{self, ErrorKind};
 
@@ -8,7 +9,7 @@ const TOO_LARGE: &str = "its certificate chain or another handshake message is l
 
 /// Why a handshake has failed.
 pub fn reason(error: &io::Error) -> String {
-    let Some(of_tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
+    let Some(tls_error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
         return match (error.kind(), error.to_string()) {
             (ErrorKind::UnexpectedEof, _) => "it has closed the connection".to_owned(),
             // rustls has no type for this error.
@@ -16,16 +17,17 @@ pub fn reason(error: &io::Error) -> String {
             (_, text) => text,
         };
     };
-    let sentence = match of_tls {
-        Error::AlertReceived(alert) => return of_alert(*alert),
+    let sentence = match tls_error {
+        Error::AlertReceived(alert) => return describe_alert(*alert),
         Error::NoCertificatesPresented => "it has sent no certificate from a trusted CA",
-        // `with_refusal` reports what is wrong with a chain, so this is about the proof.
+        // A refused chain is reported separately, by `with_refusal` in `verifier.rs`. So this error
+        // means that the other side failed to prove that it has the certificate's private key.
         Error::InvalidCertificate(_) => "its signature does not match the key in its certificate",
         Error::InvalidMessage(
             InvalidMessage::HandshakePayloadTooLarge | InvalidMessage::CertificatePayloadTooLarge,
         ) => TOO_LARGE,
         Error::InvalidMessage(_) | Error::PeerSentOversizedRecord => "what it sends is not TLS",
-        Error::PeerIncompatible(what) => of_incompatibility(what),
+        Error::PeerIncompatible(what) => describe_incompatibility(what),
         Error::NoApplicationProtocol => "it offers neither h2 nor http/1.1 in ALPN",
         Error::DecryptError => "core cannot decrypt what it sends",
         Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
@@ -39,7 +41,7 @@ pub fn reason(error: &io::Error) -> String {
     sentence.to_owned()
 }
 
-fn of_incompatibility(what: &PeerIncompatible) -> &'static str {
+fn describe_incompatibility(what: &PeerIncompatible) -> &'static str {
     match what {
         PeerIncompatible::NoCipherSuitesInCommon => "it has no cipher suite in common with core",
         PeerIncompatible::NoKxGroupsInCommon => "it has no key exchange group in common with core",
@@ -59,7 +61,7 @@ fn of_incompatibility(what: &PeerIncompatible) -> &'static str {
     }
 }
 
-fn of_alert(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     let sentence = match alert {
         AlertDescription::UnknownCA => "it does not trust the CA of this member's certificate",
         AlertDescription::CertificateExpired => {

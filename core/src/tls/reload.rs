@@ -1,4 +1,4 @@
-//! Reads the files of a port at the start, and again while core runs.
+//! Loads the TLS files of a port at startup, and reloads them when they change.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -16,16 +16,18 @@ use super::credentials::{Credentials, Files};
 use super::port::{Port, Side};
 use super::self_signed::SelfSigned;
 
-/// The pods of a StatefulSet that may be members, or about to join.
+/// In Kubernetes, this many pods of the StatefulSet are assumed to be members or about to join.
 const ORDINALS: u32 = 9;
 
 pub struct Reloader {
     pub port: Arc<Port>,
+    /// The paths of the files, and the port's other TLS settings.
     files: PortTlsSettings,
     settings: TlsSettings,
     self_signed: Option<SelfSigned>,
+    /// The contents of the files that are in effect.
     used: Files,
-    /// What the last poll has read, if that differs from `used`.
+    /// The contents or the error that the last poll has read, if they differ from `used`.
     seen: Option<Result<Files, String>>,
 }
 
@@ -33,8 +35,9 @@ impl Reloader {
     /// How often to call [`Self::poll`].
     pub const INTERVAL: Duration = Duration::from_secs(2);
 
-    /// Reads the files for the first time. An expired certificate is no error here: the member
-    /// still serves its other port, and the clients that do not verify.
+    /// Reads the files for the first time, and creates the port. An expired certificate causes only
+    /// a warning here, because the member can still serve its other port, and clients that do not
+    /// verify certificates.
     pub fn open(side: Side, settings: &Settings, runtime: Handle) -> Result<Self, String> {
         let mut files = match side {
             Side::Client => settings.tls.client.clone(),
@@ -70,8 +73,9 @@ impl Reloader {
         Ok(Self { port, files, settings: settings.tls.clone(), self_signed, used, seen: None })
     }
 
-    /// Takes the files if they have changed, and were the same at the last poll: a bundle that is
-    /// still being written may look whole, and lack the CA of open connections. Blocks.
+    /// Reads the files, and puts changed files into effect once two consecutive polls have read the
+    /// same contents. A CA bundle that is still being written may look complete, but lack the CA of
+    /// open connections, which would then be ended. This function blocks.
     pub fn poll(&mut self) {
         let now = UnixTime::now();
         let renewed = match &self.self_signed {
@@ -87,15 +91,16 @@ impl Reloader {
             self.seen = Some(read);
             return;
         }
-        let taken = read.and_then(|files| self.take(files, now).map_err(|it| it.to_string()));
-        if taken.is_err() {
+        let reloaded =
+            read.and_then(|files| self.put_into_effect(files, now).map_err(|it| it.to_string()));
+        if reloaded.is_err() {
             // The next poll tries the same files again.
             self.seen = last;
         }
-        self.report(taken.err());
+        self.report(reloaded.err());
     }
 
-    fn take(&mut self, files: Files, now: UnixTime) -> Result<(), Box<Finding>> {
+    fn put_into_effect(&mut self, files: Files, now: UnixTime) -> Result<(), Box<Finding>> {
         let side = self.port.side;
         let credentials =
             Credentials::new(&files, &self.files, &self.settings, side == Side::Peer)?;
@@ -106,6 +111,7 @@ impl Reloader {
         Ok(())
     }
 
+    /// Records the result of a poll in the port. Logs a failure unless it repeats the previous one.
     fn report(&self, failure: Option<String>) {
         let before = std::mem::replace(&mut *self.port.reload_failure.lock(), failure.clone());
         if let Some(reason) = failure.filter(|it| before.as_ref() != Some(it)) {
@@ -119,6 +125,8 @@ impl Reloader {
     }
 }
 
+/// Describes the certificate that core generates for a port with automatic TLS. It is valid for the
+/// hosts of the port's URLs and for loopback.
 fn self_signed(side: Side, settings: &Settings) -> SelfSigned {
     let member = &settings.member;
     let listen = &settings.listen;
@@ -151,8 +159,10 @@ fn self_signed(side: Side, settings: &Settings) -> SelfSigned {
     }
 }
 
-/// As in etcd: the system's CAs sign for any host that a forged SRV record may name, so a member
-/// must prove that it belongs to the domain.
+/// Returns the name for which other members' certificates must be valid instead of their hosts. As
+/// in etcd, this is the domain of DNS discovery, if no peer CA is configured. A forged SRV record
+/// could name any host with a certificate from the system's CAs, so a member must prove that it
+/// belongs to the domain.
 pub(super) fn server_name(settings: &Settings) -> Option<String> {
     if settings.tls.peer.trusted_ca_file.is_some() {
         return None;
@@ -167,7 +177,7 @@ fn member_hosts(settings: &Settings) -> Vec<String> {
     members.iter().flat_map(|member| &member.peer_urls).filter_map(|url| host(url)).collect()
 }
 
-/// In lower case, and without brackets.
+/// Returns the host of `scheme://host:port`, in lower case and without IPv6 brackets.
 pub(super) fn host(url: &str) -> Option<String> {
     let (_scheme, authority) = url.split_once("://")?;
     let (host, _port) = authority.rsplit_once(':')?;

@@ -1,4 +1,5 @@
-//! The certificate that core makes itself, with METASTORE_AUTO_TLS or METASTORE_PEER_AUTO_TLS.
+//! The certificate that core generates itself if `METASTORE_AUTO_TLS` or `METASTORE_PEER_AUTO_TLS`
+//! is set.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
@@ -13,7 +14,8 @@ use rustls::pki_types::UnixTime;
 use super::files::{BYTES_MAX, Contents};
 
 const DAY: u64 = 86_400;
-/// The sidecar warns from 14 days before the end. One hour earlier the certificate is renewed.
+/// The certificate is renewed this many seconds before it expires. That is one hour before the
+/// sidecar, which monitors core, would begin to warn of the expiry.
 const RENEW_BEFORE: u64 = 14 * DAY + 3600;
 
 #[derive(Debug)]
@@ -25,10 +27,11 @@ pub(super) struct SelfSigned {
 }
 
 impl SelfSigned {
-    /// Makes a new pair, unless the files have one that lasts.
+    /// Generates a new certificate and key, unless the files contain a matching pair that is valid
+    /// for longer than [`RENEW_BEFORE`].
     pub(super) fn renew(&self, now: UnixTime) -> Result<(), String> {
         let until = (now.as_secs() + RENEW_BEFORE).cast_signed();
-        if self.end().is_some_and(|end| end > until) {
+        if self.stored_expiry().is_some_and(|expiry| expiry > until) {
             return Ok(());
         }
         let path = &self.cert.path;
@@ -39,8 +42,9 @@ impl SelfSigned {
         Ok(())
     }
 
-    /// `None` if the files are no pair, as after a crash between their writes.
-    fn end(&self) -> Option<i64> {
+    /// Returns when the stored certificate expires, in Unix seconds. Returns `None` if the files
+    /// are unreadable or do not match, as after a crash between the two writes.
+    fn stored_expiry(&self) -> Option<i64> {
         let (leaf, _) = Contents::read(&self.cert, BYTES_MAX).ok()?.chain().ok()?;
         let key = Contents::read(&self.key, BYTES_MAX).ok()?.key().ok()?;
         let is_pair = key.public_key().as_deref() == Some(&*leaf.key.der);
@@ -63,7 +67,7 @@ impl SelfSigned {
     }
 }
 
-/// Replaces the file by one that only core's user may read.
+/// Atomically replaces the file with a new file that only core's user may read.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     if let Some(directory) = path.parent() {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;

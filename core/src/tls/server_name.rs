@@ -1,9 +1,11 @@
-//! Serves a client whose hello has a server name that is not a DNS name, such as `host:2379`.
+//! Serves a client whose TLS ClientHello has a server name (SNI) that is not a DNS name, such as
+//! `host:2379`.
 //!
-//! Core ignores the name, and so does etcd, but rustls ends such a handshake and has no setting for
-//! it. [`Hellos`] therefore masks the extension: it changes its type to one that rustls skips. Both
-//! sides must still hash the same bytes, so the cipher suites of such a connection restore the type
-//! when they hash the hello. All other connections use the unchanged hello and cipher suites.
+//! Core ignores the name, and so does etcd, but rustls aborts such a handshake and has no setting
+//! to allow it. [`Hellos`] therefore *masks* the extension: it changes the extension's type to a
+//! type that rustls skips. Both sides must still hash the same handshake bytes, so the cipher
+//! suites of such a connection restore the type when they hash the hello. All other connections use
+//! the unchanged hello and cipher suites.
 
 use std::borrow::Cow;
 use std::io;
@@ -26,35 +28,40 @@ const SERVER_NAME: [u8; 2] = [0, 0];
 /// An extension type from the range for private use.
 const MASKED: [u8; 2] = [0xff, 0x5a];
 
-/// Splits off a field that begins with its length in `width` bytes.
-fn counted(bytes: &[u8], width: usize) -> Option<(&[u8], &[u8])> {
+/// Splits off a field that is prefixed with its length in `width` bytes. Returns the field's
+/// content and the remaining bytes.
+fn split_length_prefixed(bytes: &[u8], width: usize) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_at_checked(width)?;
     rest.split_at_checked(length.iter().fold(0, |sum, byte| (sum << 8) | usize::from(*byte)))
 }
 
-/// The offset and the content of an extension, if `messages` begins with a whole ClientHello.
+/// Finds the extension of the type `wanted`, if `messages` begins with a whole ClientHello. Returns
+/// the extension's offset in `messages`, and its content.
 fn extension(messages: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
-    let (hello, _) = counted(messages.strip_prefix(&[CLIENT_HELLO])?, 3)?;
-    // The version and the random bytes; then the session, the suites and the compression methods.
+    let (hello, _) = split_length_prefixed(messages.strip_prefix(&[CLIENT_HELLO])?, 3)?;
+    // Skip the version and the random bytes, and then the session id, the cipher suites and the
+    // compression methods.
     let mut rest = hello.get(34..)?;
     for width in [1, 2, 1] {
-        let (_skipped, after) = counted(rest, width)?;
+        let (_skipped, after) = split_length_prefixed(rest, width)?;
         rest = after;
     }
+    // Skip the total length of the extensions.
     rest = rest.get(2..)?;
     loop {
-        let (content, after) = counted(rest.get(2..)?, 2)?;
+        let (content, after) = split_length_prefixed(rest.get(2..)?, 2)?;
         if rest.starts_with(&wanted) {
+            // The message's type and length take the 4 bytes before `hello`.
             return Some((4 + hello.len() - rest.len(), content));
         }
         rest = after;
     }
 }
 
-/// Masks a server name that rustls would refuse. `None`: the hello is unchanged.
+/// Masks the server name if rustls would refuse it. Returns `None` if the hello is left unchanged.
 fn mask(hello: &mut [u8]) -> Option<()> {
     let (at, content) = extension(hello, SERVER_NAME)?;
-    // The length of the list, and the type and the length of its only name.
+    // Skip the length of the list, and the type and the length of its only name.
     let name = content.get(5..)?;
     if ServerName::try_from(name).is_ok() || extension(hello, MASKED).is_some() {
         return None;
@@ -63,7 +70,7 @@ fn mask(hello: &mut [u8]) -> Option<()> {
     Some(())
 }
 
-/// Handshake messages as the client has sent them.
+/// Returns the handshake messages as the client has sent them, with the masking undone.
 pub fn unmasked(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut sent = Cow::Borrowed(messages);
     if let Some((at, _)) = extension(messages, MASKED)
@@ -74,23 +81,27 @@ pub fn unmasked(messages: &[u8]) -> Cow<'_, [u8]> {
     sent
 }
 
-/// Reads the first record of a caller, and masks its hello if necessary. It then also reads the
-/// next handshake record, which is a second hello after a HelloRetryRequest.
+/// A filter on the first bytes from a caller. It buffers the first TLS record, and masks its hello
+/// if necessary. If it has masked that hello, it also filters the next handshake record, which is a
+/// second hello after a HelloRetryRequest.
 #[derive(Debug, Default)]
 pub struct Hellos {
     record: Vec<u8>,
     /// The record is whole, and is being passed on.
     is_ready: bool,
+    /// No further record has to be filtered after this one.
     is_last: bool,
     pub has_masked: bool,
 }
 
 impl Hellos {
+    /// Whether all further bytes can bypass this filter.
     pub fn is_done(&self) -> bool {
         self.is_last && !self.is_ready
     }
 
-    /// Bytes that the record still lacks. A record that cannot contain a hello is left to rustls.
+    /// The number of bytes that the record still lacks. A record of another type, or an oversized
+    /// record, counts as complete after its header, and is left to rustls.
     fn missing(&self) -> usize {
         let length = match self.record.first_chunk::<HEADER_BYTES>() {
             Some(&[HANDSHAKE | CHANGE_CIPHER_SPEC, _, _, high, low]) => {
@@ -126,16 +137,19 @@ impl Hellos {
         Poll::Ready(Ok(()))
     }
 
+    /// Masks the buffered record if necessary, and decides whether to filter the next record too.
+    /// That is necessary after a first hello that was masked, and after a ChangeCipherSpec, which
+    /// may precede the second hello.
     fn finish_record(&mut self) {
         let is_first = !self.has_masked;
-        let goes_on = match self.record.as_mut_slice() {
+        let filters_next = match self.record.as_mut_slice() {
             [HANDSHAKE, _, _, _, _, hello @ ..] => mask(hello).is_some() && is_first,
             [CHANGE_CIPHER_SPEC, _, _, 0, 1, _] => !is_first,
             _ => false,
         };
-        self.has_masked |= goes_on;
+        self.has_masked |= filters_next;
         self.is_ready = true;
-        self.is_last = !goes_on;
+        self.is_last = !filters_next;
     }
 }
 
@@ -158,7 +172,8 @@ pub(super) static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(||
     aws_lc_rs::default_provider().cipher_suites.into_iter().map(changed).collect()
 });
 
-/// A hash of the handshake. rustls passes each hello to it in one piece.
+/// Wraps a hash function so that it hashes a masked hello as the client has sent it. This relies on
+/// rustls passing each hello in one piece.
 struct Unmasking<T>(T);
 
 impl Hash for Unmasking<&'static dyn Hash> {

@@ -1,4 +1,5 @@
-//! Lets rustls ask [`Trust`].
+//! Implements the certificate verifiers of rustls with [`Trust`], which applies the rules of Go's
+//! crypto/x509, as etcd does.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -16,7 +17,8 @@ use super::x509::{ALGORITHMS, Certificate, Refusal, Role, Trust};
 type Signed = Result<HandshakeSignatureValid, Error>;
 
 tokio::task_local! {
-    /// An error of rustls can select a specific alert or carry a sentence, but not both.
+    /// Why the current handshake has refused a certificate. It is passed outside of rustls, because
+    /// a rustls error can select a specific TLS alert or carry a message, but not both.
     static REFUSAL: Cell<Option<Refusal>>;
 }
 
@@ -26,6 +28,8 @@ pub(super) async fn with_refusal<T>(handshake: impl Future<Output = T>) -> (T, O
     REFUSAL.scope(Cell::new(None), run).await
 }
 
+/// Records the refusal for [`with_refusal`], if that is running, and returns the rustls error that
+/// selects the alert.
 fn refuse(refusal: Refusal) -> Error {
     let kind = refusal.kind.clone();
     REFUSAL.try_with(|noted| noted.set(Some(refusal))).ok();
@@ -36,8 +40,11 @@ fn refuse(refusal: Refusal) -> Error {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     trust: Arc<Trust>,
+    /// The names of the acceptable CAs, which are sent to the caller.
     hints: Vec<DistinguishedName>,
-    /// The caller's hello was masked, and TLS 1.2 signs it as it was sent.
+    /// Whether the caller's ClientHello was altered to hide an invalid server name from rustls
+    /// (`server_name.rs`). In TLS 1.2 the caller signs the original hello, so the change must be
+    /// undone before the signature is verified.
     unmasks: bool,
 }
 
@@ -47,15 +54,18 @@ impl ClientVerifier {
     }
 }
 
-/// Verifies the members that this one calls.
+/// Verifies the servers that this member calls.
 #[derive(Debug)]
 pub(super) struct ServerVerifier(pub Arc<Trust>);
 
-/// Accepts the self-signed certificate of any member that this one calls.
+/// Accepts any server certificate. It is used with automatic TLS, where each member has a
+/// self-signed certificate.
 #[derive(Debug)]
 pub(super) struct AnyServer;
 
-/// rustls's own function parses the certificate with webpki, which refuses version 1.
+/// Verifies a handshake signature of TLS 1.2 with the key of the certificate `der`. The function of
+/// rustls is not used, because it parses the certificate with webpki, which refuses X.509 version
+/// 1.
 fn verify_tls12(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> Signed {
     let of_scheme = ALGORITHMS.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
     let algorithms = of_scheme.map(|(_, algorithms)| *algorithms).unwrap_or_default();
@@ -72,7 +82,8 @@ fn verify_tls13(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> S
     rustls::crypto::verify_tls13_signature_with_raw_key(message, &key.der, signed, &ALGORITHMS)
 }
 
-/// The methods by which the other side proves that it has the key of its certificate.
+/// Implements the methods that verify that the other side has the private key of its certificate.
+/// `$unmasks` is a function that says whether the ClientHello has to be restored first.
 macro_rules! verify_signatures {
     ($unmasks:expr) => {
         fn verify_tls12_signature(

@@ -1,4 +1,5 @@
-//! One certificate of any version of X.509, and the checks that need no other certificate.
+//! A parsed certificate of any X.509 version, and the checks that need no whole chain. The rules
+//! are those of Go's crypto/x509, which etcd uses.
 
 use std::fmt;
 
@@ -30,10 +31,14 @@ pub struct Certificate {
     label: String,
     pub(super) issuer_label: String,
     is_version_3: bool,
-    /// Why no path may contain the certificate. It does no harm elsewhere in a bundle.
+    /// Why the certificate cannot be part of a verified path. The text continues "the certificate
+    /// …". A defect is not a parse error, because the certificate does no harm if it is merely
+    /// present in a bundle.
     defect: Option<String>,
+    /// The bytes that the signature covers (TBSCertificate).
     signed: Vec<u8>,
     signature: Vec<u8>,
+    /// The algorithms that may verify the signature, or why there are none.
     algorithms: Result<Vec<&'static dyn SignatureVerificationAlgorithm>, &'static str>,
 }
 
@@ -49,7 +54,7 @@ impl Certificate {
             return Err(Refusal::bad("a certificate in the chain is not valid X.509"));
         };
         let is_version_3 = x509.version() == X509Version::V3;
-        // Like Go, core ignores extensions in a version that has none.
+        // Like Go, core ignores extensions in versions 1 and 2, which do not define any.
         let read = syntax::check_certificate(der)
             .map_err(|part| format!("has an invalid {part}"))
             .and_then(|()| Extensions::read(if is_version_3 { x509.extensions() } else { &[] }));
@@ -64,7 +69,8 @@ impl Certificate {
         if common_name.is_none() {
             defect = Some("has a CommonName in an encoding that core cannot read".to_owned());
         }
-        // The signature does not cover the outer identifier.
+        // A certificate names its signature algorithm twice. The signature does not cover the outer
+        // identifier, so it must equal the inner identifier.
         let algorithms = if x509.signature_algorithm == x509.tbs_certificate.signature {
             signature::algorithms(&x509.signature_algorithm.algorithm)
         } else {
@@ -90,7 +96,8 @@ impl Certificate {
         })
     }
 
-    /// What must hold for each certificate in the path of a `role`, the trusted CA included.
+    /// Checks the form, the validity period and the extended key usage for `role`. Every
+    /// certificate in a path must pass, including the trusted CA.
     pub(crate) fn check(&self, role: Role, at: UnixTime) -> Result<(), Refusal> {
         self.check_form()?;
         self.check_time(at)?;
@@ -133,7 +140,8 @@ impl Certificate {
         Err(Refusal::new(CertificateError::NotValidForName, sentence))
     }
 
-    /// Versions 1 and 2 cannot state that they are a CA, so they issue only if they are trusted.
+    /// Checks that this certificate may issue others. A certificate of version 1 or 2 cannot state
+    /// that it is a CA, so it may issue only if it is itself trusted.
     pub(super) fn check_issuing(&self, is_trusted: bool) -> Result<(), Refusal> {
         self.check_form()?;
         let is_ca = self.extensions.is_ca.unwrap_or(is_trusted && !self.is_version_3);
@@ -148,7 +156,8 @@ impl Certificate {
         Err(Refusal::new(CertificateError::UnknownIssuer, sentence))
     }
 
-    /// An error: the signature has an algorithm that core does not verify.
+    /// Whether the key of `issuer` has signed this certificate. Returns an error if core does not
+    /// accept the signature's algorithm.
     pub(super) fn is_signed_by(&self, issuer: &Self) -> Result<bool, Refusal> {
         match &self.algorithms {
             Ok(algorithms) => Ok(issuer.key.has_signed(algorithms, &self.signed, &self.signature)),

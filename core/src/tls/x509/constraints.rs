@@ -17,7 +17,8 @@ impl Constraints {
         self.permitted.count() + self.excluded.count()
     }
 
-    /// A malformed exclusion would exclude nothing, so it invalidates the certificate.
+    /// Whether all constraints are well formed. A certificate with a malformed constraint must be
+    /// refused, because a malformed exclusion would exclude nothing.
     pub(super) fn are_well_formed(&self) -> bool {
         let is_domain_constraint =
             |text: &String| is_domain(text.strip_prefix('.').unwrap_or(text)) && text != ".";
@@ -46,27 +47,27 @@ impl Constraints {
         };
         let allows_mail = |text: &String| {
             let Some(mail) = mailbox(text) else { return false };
+            // A constraint is either a whole email address, which must be equal, or a domain.
             let matches =
-                |constraint: &String, of_domains: fn(&str, &str) -> bool| match mailbox(constraint)
-                {
+                |constraint: &String, covers: fn(&str, &str) -> bool| match mailbox(constraint) {
                     Some(whole) => whole == mail,
-                    None => of_domains(constraint, &mail.domain),
+                    None => covers(constraint, &mail.domain),
                 };
-            (permitted.mailboxes.is_empty()
-                || permitted.mailboxes.iter().any(|it| matches(it, contains)))
-                && !excluded.mailboxes.iter().any(|it| matches(it, overlaps))
+            let is_permitted = permitted.mailboxes.is_empty()
+                || permitted.mailboxes.iter().any(|it| matches(it, contains));
+            is_permitted && !excluded.mailboxes.iter().any(|it| matches(it, overlaps))
         };
         let allows_address = |bytes: &[u8]| {
             let is_in = |all: &[Vec<u8>]| all.iter().any(|it| is_in_network(it, bytes));
             (permitted.addresses.is_empty() || is_in(&permitted.addresses))
                 && !is_in(&excluded.addresses)
         };
-        let first = |what: &str, all: &[String], allows: &dyn Fn(&String) -> bool| {
+        let first_refused = |what: &str, all: &[String], allows: &dyn Fn(&String) -> bool| {
             all.iter().find(|it| !allows(it)).map(|it| format!("the {what} {}", quoted(it)))
         };
-        first("DNS name", &names.hosts, &allows_host)
-            .or_else(|| first("URI", &names.uris, &allows_uri))
-            .or_else(|| first("email address", &names.mailboxes, &allows_mail))
+        first_refused("DNS name", &names.hosts, &allows_host)
+            .or_else(|| first_refused("URI", &names.uris, &allows_uri))
+            .or_else(|| first_refused("email address", &names.mailboxes, &allows_mail))
             .or_else(|| {
                 let refused = names.addresses.iter().find(|it| !allows_address(it))?;
                 Some(match address(refused) {
@@ -77,6 +78,7 @@ impl Constraints {
     }
 }
 
+/// Whether `domain` is permitted and not excluded. An empty list `permitted` permits every domain.
 fn allows_domain(permitted: &[String], excluded: &[String], domain: &str) -> bool {
     (permitted.is_empty() || permitted.iter().any(|it| contains(it, domain)))
         && !excluded.iter().any(|it| overlaps(it, domain))
@@ -87,11 +89,13 @@ fn allows_domain(permitted: &[String], excluded: &[String], domain: &str) -> boo
 fn contains(constraint: &str, domain: &str) -> bool {
     let Some(start) = domain.len().checked_sub(constraint.len()) else { return false };
     let Some((labels, suffix)) = domain.split_at_checked(start) else { return false };
-    let is_whole = labels.is_empty() || labels.ends_with('.') || suffix.starts_with('.');
-    suffix.is_empty() || (is_whole && suffix.eq_ignore_ascii_case(constraint))
+    let is_at_label_boundary =
+        labels.is_empty() || labels.ends_with('.') || suffix.starts_with('.');
+    suffix.is_empty() || (is_at_label_boundary && suffix.eq_ignore_ascii_case(constraint))
 }
 
-/// `*.example.com` is also valid for an excluded `db.example.com`.
+/// Whether an exclusion applies to `domain`. Unlike [`contains`], it also applies to a wildcard
+/// that could match the excluded name: excluding `db.example.com` refuses `*.example.com`.
 fn overlaps(constraint: &str, domain: &str) -> bool {
     let are_siblings = match (constraint.split_once('.'), domain.split_once('.')) {
         (Some((_, one_parent)), Some((_, other_parent))) => {
@@ -107,7 +111,8 @@ fn is_domain(text: &str) -> bool {
     text.is_empty() || text.split('.').all(is_label)
 }
 
-/// `None`: the URI has no host name that a constraint could be compared with.
+/// Returns the host name of a URI, or `None` if the URI is malformed, has no host, or has an IP
+/// address as its host.
 fn host_of(uri: &str) -> Option<&str> {
     let (scheme, rest) = uri.split_once("//")?;
     let is_scheme = |it: &str| it.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b));
@@ -117,8 +122,8 @@ fn host_of(uri: &str) -> Option<&str> {
     let authority = rest.split(['/', '?', '#']).next()?.rsplit('@').next()?;
     let (host, port) = authority.split_once(':').unwrap_or((authority, ""));
     let is_name = !host.is_empty() && !host.contains(['[', '%', '\\']) && is_domain(host);
-    let has_port = port.bytes().all(|byte| byte.is_ascii_digit());
-    (is_name && has_port && host.parse::<IpAddr>().is_err()).then_some(host)
+    let is_port_valid = port.bytes().all(|byte| byte.is_ascii_digit());
+    (is_name && is_port_valid && host.parse::<IpAddr>().is_err()).then_some(host)
 }
 
 #[derive(PartialEq, Eq)]
@@ -133,7 +138,7 @@ struct Mailbox {
 fn mailbox(text: &str) -> Option<Mailbox> {
     let (written, domain) = text.rsplit_once('@')?;
     let in_quotes = written.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
-    let is_plain = |letter: char| match in_quotes {
+    let needs_no_escape = |letter: char| match in_quotes {
         Some(_) => !"\"\0\t\r\n".contains(letter),
         None => letter.is_ascii_graphic() && !"\"(),:;<>@[]".contains(letter),
     };
@@ -142,7 +147,7 @@ fn mailbox(text: &str) -> Option<Mailbox> {
     while let Some(letter) = letters.next() {
         local.push(match letter {
             '\\' => letters.next()?,
-            _ if is_plain(letter) => letter,
+            _ if needs_no_escape(letter) => letter,
             _ => return None,
         });
     }
@@ -150,7 +155,8 @@ fn mailbox(text: &str) -> Option<Mailbox> {
     (has_atoms && is_domain(domain)).then(|| Mailbox { local, domain: domain.to_ascii_lowercase() })
 }
 
-/// An address, followed by a mask whose ones come first.
+/// Whether `bytes` is an IPv4 or IPv6 address followed by a valid mask, in which all one bits
+/// precede all zero bits.
 fn is_network(bytes: &[u8]) -> bool {
     let mask = bytes.iter().skip(bytes.len() / 2);
     let mut rest = mask.skip_while(|byte| **byte == u8::MAX);

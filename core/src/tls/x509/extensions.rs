@@ -1,4 +1,5 @@
-//! The extensions of a certificate that take part in its verification: those that Go handles.
+//! Parses the certificate extensions that take part in verification. They are the extensions that
+//! Go's crypto/x509, and therefore etcd, handles.
 
 use std::collections::HashSet;
 
@@ -11,7 +12,7 @@ use super::names::{GeneralNames, address, is_uri};
 use super::policies::Policies;
 use super::syntax;
 
-/// What the other side of a connection is.
+/// The role of the side whose certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
     Client,
@@ -34,7 +35,8 @@ pub(super) struct Extensions {
 }
 
 impl Extensions {
-    /// The error continues "the certificate …".
+    /// Parses the extensions of a certificate. An error is the end of a sentence that begins with
+    /// "the certificate …".
     pub(super) fn read(all: &[X509Extension<'_>]) -> Result<Self, String> {
         let mut extensions = Self::default();
         let mut seen = HashSet::new();
@@ -56,7 +58,8 @@ impl Extensions {
         Ok(extensions)
     }
 
-    /// Returns whether all of the extension is understood. `None`: it is malformed.
+    /// Records one extension. Returns `None` if it is malformed, and otherwise whether core
+    /// enforces all of it. A critical extension that is not enforced makes the certificate invalid.
     fn add(&mut self, extension: &X509Extension<'_>) -> Option<bool> {
         let bytes = |oid: &Oid<'_>| oid.as_bytes().to_vec();
         match (known_name(&extension.oid), extension.parsed_extension()) {
@@ -66,7 +69,8 @@ impl Extensions {
                 | Some("subjectKeyIdentifier" | "authorityKeyIdentifier" | "authorityInfoAccess"),
                 _,
             ) => return Some(false),
-            // Core fetches no revocation lists. Go accepts the extension, too.
+            // Core fetches no revocation lists, but like Go it accepts this extension even if it is
+            // critical.
             (Some("cRLDistributionPoints"), _) => {}
             (Some("subjectAltName"), _) => {
                 self.alternative_names = alternative_names(extension.value)?;
@@ -122,7 +126,7 @@ fn known_name(oid: &Oid<'_>) -> Option<&'static str> {
     if *oid == OID_PKIX_AUTHORITY_INFO_ACCESS {
         return Some("authorityInfoAccess");
     }
-    // 2.5.29
+    // The other known extensions have the OID 2.5.29.x, whose encoding begins with these two bytes.
     let [0x55, 0x1d, number] = oid.as_bytes() else { return None };
     Some(match number {
         14 => "subjectKeyIdentifier",
@@ -141,7 +145,8 @@ fn known_name(oid: &Oid<'_>) -> Option<&'static str> {
     })
 }
 
-/// An unknown extension is named by its number, as `openssl x509 -text` shows it.
+/// The name of an extension for messages. An unknown extension is named by its OID, as `openssl
+/// x509 -text` shows it.
 fn name_of(oid: &Oid<'_>) -> String {
     match known_name(oid) {
         Some(name) => name.to_owned(),
@@ -153,11 +158,12 @@ fn name_of(oid: &Oid<'_>) -> String {
 fn alternative_names(der: &[u8]) -> Option<GeneralNames> {
     let mut names = GeneralNames::default();
     sequence(der)?.iter().try_for_each(|name| names.add(name))?;
-    let has_addresses = names.addresses.iter().all(|bytes| address(bytes).is_some());
-    (has_addresses && names.uris.iter().all(|it| is_uri(it))).then_some(names)
+    let are_addresses_valid = names.addresses.iter().all(|bytes| address(bytes).is_some());
+    (are_addresses_valid && names.uris.iter().all(|it| is_uri(it))).then_some(names)
 }
 
-/// x509-parser drops a list of subtrees that it cannot parse, which would lift the constraints.
+/// Parses nameConstraints. The result of x509-parser is not used, because it drops a list of
+/// subtrees that it cannot parse, which would lift the constraints.
 fn constraints(der: &[u8]) -> Option<Constraints> {
     let mut read = Constraints::default();
     for list in sequence(der)? {
@@ -174,6 +180,7 @@ fn constraints(der: &[u8]) -> Option<Constraints> {
     (has_any && read.are_well_formed()).then_some(read)
 }
 
+/// Returns the elements of the SEQUENCE with which `der` begins.
 fn sequence(der: &[u8]) -> Option<Vec<Any<'_>>> {
     let outer = elements(der)?;
     let first = outer.first().filter(|it| it.tag() == Tag::Sequence)?;

@@ -1,9 +1,9 @@
 //! Verifies certificates by the rules of Go's crypto/x509, which etcd uses. Nothing here does I/O,
 //! and the time is an argument.
 //!
-//! `trust.rs` decides. `path.rs` finds the paths from a trusted CA to the leaf and checks each one,
-//! with `constraints.rs` for name constraints and `policies.rs` for certificate policies.
-//! `syntax.rs` refuses malformed DER.
+//! `trust.rs` is the entry point, and decides whether a chain is accepted. `path.rs` finds the
+//! paths from a trusted CA to the leaf and checks each path, with `constraints.rs` for name
+//! constraints and `policies.rs` for certificate policies. `syntax.rs` refuses malformed DER.
 
 mod certificate;
 mod constraints;

@@ -1,4 +1,5 @@
-//! The names in a certificate.
+//! Parses the names in a certificate, and matches host names against them. The rules are those of
+//! Go's crypto/x509, which etcd uses.
 
 use std::net::IpAddr;
 
@@ -18,7 +19,8 @@ pub(super) struct GeneralNames {
 }
 
 impl GeneralNames {
-    /// `None`: the name is malformed.
+    /// Adds a GeneralName, whose tag gives its type (RFC 5280, section 4.2.1.6). Returns `None` if
+    /// the name is malformed.
     pub(super) fn add(&mut self, name: &Any<'_>) -> Option<()> {
         let text = || str::from_utf8(name.data).ok().filter(|it| it.is_ascii()).map(str::to_owned);
         let is_simple = name.class() == Class::ContextSpecific && name.header.is_primitive();
@@ -42,7 +44,8 @@ pub(super) fn address(bytes: &[u8]) -> Option<IpAddr> {
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// Whether Go accepts the text as a URI. It is strict only about the scheme, the host and the port.
+/// Whether Go accepts the text as a URI. Go is strict only about control characters, percent
+/// escapes, the scheme, the host and the port.
 pub(super) fn is_uri(text: &str) -> bool {
     let consists_of = |part: &str, signs: &str| {
         part.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
@@ -59,9 +62,9 @@ pub(super) fn is_uri(text: &str) -> bool {
     };
     let is_escape = |it: &str| it.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let authority = rest.strip_prefix("//").and_then(|it| it.split('/').next()?.rsplit('@').next());
-    let is_server = |server: &str| {
+    let is_host_and_port = |server: &str| {
         let (host, port) = match server.rsplit_once(':') {
-            // The colons of an IPv6 address in brackets begin no port.
+            // The colons inside a bracketed IPv6 address do not introduce a port.
             Some(parts) if !server.ends_with(']') => parts,
             _ => (server, ""),
         };
@@ -72,10 +75,11 @@ pub(super) fn is_uri(text: &str) -> bool {
             && !server.split('.').any(str::is_empty)
     };
     rest.split('%').skip(1).all(is_escape)
-        && authority.is_none_or(|it| it.is_empty() || is_server(it))
+        && authority.is_none_or(|it| it.is_empty() || is_host_and_port(it))
 }
 
-/// Empty if there is none. Of several, Go uses the last. `None`: it is not valid text.
+/// Returns the CommonName, or an empty string if there is none. If there are several, the last one
+/// wins, as in Go. Returns `None` if the CommonName is not valid text.
 pub(super) fn common_name(name: &X509Name<'_>) -> Option<String> {
     match name.iter_common_name().last() {
         Some(attribute) => text(attribute),
@@ -83,7 +87,8 @@ pub(super) fn common_name(name: &X509Name<'_>) -> Option<String> {
     }
 }
 
-/// What a message calls the owner of this name.
+/// The name by which messages refer to a subject or an issuer: its CommonName, or else its last
+/// attribute.
 pub(super) fn label(name: &X509Name<'_>) -> String {
     let last = || name.iter_attributes().last().and_then(text);
     common_name(name).filter(|it| !it.is_empty()).or_else(last).unwrap_or_default()
@@ -120,8 +125,8 @@ impl Names {
         Self { common_name, hosts: alternatives.hosts.clone(), addresses }
     }
 
-    /// Whether the certificate is valid for a host name or an IP address. A wildcard stands for one
-    /// label, and the CommonName does not count.
+    /// Whether the certificate is valid for a host name or an IP address. A wildcard matches
+    /// exactly one label, and the CommonName is ignored.
     pub(crate) fn cover(&self, host: &str) -> bool {
         if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             return self.addresses.contains(&address.to_canonical());

@@ -1,7 +1,8 @@
 //! Finds a valid path from a trusted CA to a leaf.
 //!
-//! The search goes from the trusted CAs down, shortest paths first. A signature is therefore never
-//! checked with a key that only the caller vouches for: a stranger could choose slow keys.
+//! The search is breadth first, and goes down from the trusted CAs. Each signature is therefore
+//! checked with a key that a trusted CA vouches for. A search up from the leaf would use keys that
+//! a stranger has chosen, and that could be slow to verify with.
 
 use std::collections::HashSet;
 
@@ -13,12 +14,13 @@ use super::extensions::Role;
 use super::policies;
 use super::refusal::Refusal;
 
-/// Signatures that one search checks, as in Go. It bounds the number of paths, too.
+/// The most signatures that one search checks, as in Go. This also bounds the number of paths.
 const SIGNATURES_MAX: usize = 100;
-/// Comparisons of a name with a name constraint in one search.
+/// The most comparisons of a name with a name constraint in one search.
 const COMPARISONS_MAX: usize = 1_000_000;
 
-/// Those of `others` that can be above `leaf` in a path, judged by their names alone.
+/// Returns the certificates in `others` that can be above `leaf` in a path, nearest first. Only
+/// subject and issuer names are compared; no signature is checked.
 pub(crate) fn ancestors<'c>(
     leaf: &Certificate,
     others: impl IntoIterator<Item = &'c Certificate>,
@@ -35,7 +37,9 @@ pub(crate) fn ancestors<'c>(
     found
 }
 
-/// `sent` has the other certificates of the caller, in any order. Those in no path are ignored.
+/// Verifies that `leaf` is trusted itself, or has a valid path from a CA in `trusted`. `sent`
+/// contains the other certificates that came with the leaf, in any order. Certificates that belong
+/// to no path are ignored.
 pub(super) fn verify(
     leaf: &Certificate,
     sent: &[Certificate],
@@ -56,25 +60,31 @@ pub(super) fn verify(
     let mut search = Search { role, at, signatures: 0, comparisons: 0, obstacle: None };
     let anchors = trusted.iter().filter(|it| issuers.contains(&it.subject));
     let mut paths: Vec<Vec<&Certificate>> =
-        anchors.filter(|it| search.may_issue(it, true)).map(|it| vec![*it]).collect();
+        anchors.filter(|it| search.check_may_issue(it, true)).map(|it| vec![*it]).collect();
     let has_anchor = !paths.is_empty();
 
     let mut first_refusal = None;
     while !paths.is_empty() {
         for path in &paths {
-            if search.continues(path, leaf)? {
+            if search.check_issued(path, leaf)? {
                 match search.check(path, leaf) {
                     Ok(()) => return Ok(()),
                     Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
                 }
             }
         }
-        paths = search.lengthened(&paths, &sent)?;
+        paths = search.extend_paths(&paths, &sent)?;
     }
-    Err(first_refusal.or(search.obstacle).unwrap_or_else(|| untrusted(leaf, &sent, has_anchor)))
+    // Report the most specific reason: why a complete path was invalid, or else why a path could
+    // not be extended, or else that no path exists.
+    Err(first_refusal
+        .or(search.obstacle)
+        .unwrap_or_else(|| untrusted_refusal(leaf, &sent, has_anchor)))
 }
 
-fn untrusted(leaf: &Certificate, sent: &[&Certificate], has_anchor: bool) -> Refusal {
+/// Builds the refusal for a leaf without a path. `has_anchor` says whether a trusted CA has the
+/// name of an issuer in the chain.
+fn untrusted_refusal(leaf: &Certificate, sent: &[&Certificate], has_anchor: bool) -> Refusal {
     let detail = if has_anchor {
         "a trusted CA has the name of its issuer, but the signature does not match".to_owned()
     } else {
@@ -95,8 +105,8 @@ struct Search {
 }
 
 impl Search {
-    /// Keeps the first refusal as the obstacle.
-    fn note<T>(&mut self, result: Result<T, Refusal>) -> Option<T> {
+    /// Converts `result` to an option, and records the first refusal in `obstacle`.
+    fn record_obstacle<T>(&mut self, result: Result<T, Refusal>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
             Err(refusal) => {
@@ -106,12 +116,17 @@ impl Search {
         }
     }
 
-    fn may_issue(&mut self, ca: &Certificate, is_trusted: bool) -> bool {
-        self.note(ca.check_issuing(is_trusted)).is_some()
+    fn check_may_issue(&mut self, ca: &Certificate, is_trusted: bool) -> bool {
+        self.record_obstacle(ca.check_issuing(is_trusted)).is_some()
     }
 
-    /// Whether the last CA of the path has issued `child`. An error ends the search.
-    fn continues(&mut self, path: &[&Certificate], child: &Certificate) -> Result<bool, Refusal> {
+    /// Checks whether the last CA of `path` has issued `child`. Returns an error, which ends the
+    /// search, if the limit of signature checks is exceeded.
+    fn check_issued(
+        &mut self,
+        path: &[&Certificate],
+        child: &Certificate,
+    ) -> Result<bool, Refusal> {
         let Some(issuer) = path.last().filter(|it| it.subject == child.issuer) else {
             return Ok(false);
         };
@@ -121,11 +136,11 @@ impl Search {
                 "no valid chain was found within {SIGNATURES_MAX} signature checks"
             )));
         }
-        Ok(self.note(child.is_signed_by(issuer)) == Some(true))
+        Ok(self.record_obstacle(child.is_signed_by(issuer)) == Some(true))
     }
 
-    /// Each path, continued by each CA that its last one has issued.
-    fn lengthened<'c>(
+    /// Returns every path that extends one of `paths` by one CA from `sent`.
+    fn extend_paths<'c>(
         &mut self,
         paths: &[Vec<&'c Certificate>],
         sent: &[&'c Certificate],
@@ -133,12 +148,13 @@ impl Search {
         let mut longer = Vec::new();
         for path in paths {
             for &ca in sent {
-                // A CA that is in the path under another certificate would make a loop.
+                // Skip a CA whose name and key are already in the path, even in another
+                // certificate, because it would form a loop.
                 let is_same =
                     |it: &&Certificate| it.subject == ca.subject && it.key.der == ca.key.der;
                 if !path.iter().any(is_same)
-                    && self.continues(path, ca)?
-                    && self.may_issue(ca, false)
+                    && self.check_issued(path, ca)?
+                    && self.check_may_issue(ca, false)
                 {
                     longer.push([path.as_slice(), &[ca]].concat());
                 }

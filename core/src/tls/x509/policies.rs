@@ -1,12 +1,14 @@
-//! Certificate policies (RFC 5280, section 6.1). Like etcd, core accepts any policy, so they matter
-//! only if a CA requires that one policy is valid for the whole path.
+//! Validates certificate policies (RFC 5280, section 6.1). Like etcd, core requires no particular
+//! policy. Policies therefore matter only if a certificate's requireExplicitPolicy demands that
+//! some policy is valid for the whole path.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// 2.5.29.32.0
+/// The OID of anyPolicy, 2.5.29.32.0.
 const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
-/// The policy extensions of one certificate. Each limit is a number of further certificates.
+/// The policy extensions of one certificate. Each of the three limits is the number of further
+/// certificates in the path after which its restriction takes effect.
 #[derive(Debug, Default)]
 pub(super) struct Policies {
     pub asserted: Vec<Vec<u8>>,
@@ -23,38 +25,42 @@ pub(super) struct Policies {
 /// it in the next certificate. The levels above cannot change whether the tree is empty.
 type Level<'a> = BTreeMap<&'a [u8], Vec<&'a [u8]>>;
 
-/// `intermediates` begins below the trusted CA, whose own policy extensions do not count.
+/// Whether the policies of a path are valid. `intermediates` begins below the trusted CA, whose own
+/// policy extensions are ignored.
 pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
     let mut level = Level::from([(ANY, vec![ANY])]);
-    // Each counts the further certificates until the limit of its name takes effect.
-    let mut explicit = u32::MAX;
-    let mut mapping = u32::MAX;
-    let mut any = u32::MAX;
-    // Go reads no mappings once a certificate has had no policies.
+    // The RFC's counters explicit_policy, policy_mapping and inhibit_anyPolicy. Each is the number
+    // of certificates until its restriction takes effect.
+    let mut until_explicit = u32::MAX;
+    let mut until_no_mapping = u32::MAX;
+    let mut until_no_any = u32::MAX;
+    // As in Go, mappings are no longer applied or checked once a certificate asserts no policy.
     let mut has_tree = true;
     for ca in intermediates {
         has_tree &= !ca.asserted.is_empty();
-        level = next(&level, ca, any > 0 || ca.is_self_issued);
-        if mapping == 0 {
+        level = next_level(&level, ca, until_no_any > 0 || ca.is_self_issued);
+        if until_no_mapping == 0 {
             for (from, _) in &ca.mappings {
                 level.remove(from.as_slice());
             }
-        } else if has_tree && !map(&mut level, ca) {
+        } else if has_tree && !apply_mappings(&mut level, ca) {
             return false;
         }
         let lowered = |left: u32, limit: Option<u32>| {
             let left = if ca.is_self_issued { left } else { left.saturating_sub(1) };
             left.min(limit.unwrap_or(u32::MAX))
         };
-        explicit = lowered(explicit, ca.require_explicit);
-        mapping = lowered(mapping, ca.inhibit_mapping);
-        any = lowered(any, ca.inhibit_any);
+        until_explicit = lowered(until_explicit, ca.require_explicit);
+        until_no_mapping = lowered(until_no_mapping, ca.inhibit_mapping);
+        until_no_any = lowered(until_no_any, ca.inhibit_any);
     }
-    let is_required = explicit <= 1 || leaf.require_explicit == Some(0);
-    !is_required || !next(&level, leaf, any > 0).is_empty()
+    let is_required = until_explicit <= 1 || leaf.require_explicit == Some(0);
+    !is_required || !next_level(&level, leaf, until_no_any > 0).is_empty()
 }
 
-fn next<'a>(above: &Level<'a>, certificate: &'a Policies, allows_any: bool) -> Level<'a> {
+/// Computes the level of the policy tree for `certificate` from the level above it. `allows_any`
+/// says whether the certificate's anyPolicy is honoured.
+fn next_level<'a>(above: &Level<'a>, certificate: &'a Policies, allows_any: bool) -> Level<'a> {
     let expected: BTreeSet<&[u8]> = above.values().flatten().copied().collect();
     let mut valid = BTreeSet::new();
     for policy in certificate.asserted.iter().map(Vec::as_slice) {
@@ -69,7 +75,7 @@ fn next<'a>(above: &Level<'a>, certificate: &'a Policies, allows_any: bool) -> L
 }
 
 /// Applies the mappings of a CA. Returns false if one of them names anyPolicy, which is forbidden.
-fn map<'a>(level: &mut Level<'a>, ca: &'a Policies) -> bool {
+fn apply_mappings<'a>(level: &mut Level<'a>, ca: &'a Policies) -> bool {
     let mut mapped = Level::new();
     for (from, to) in &ca.mappings {
         if from == ANY || to == ANY {

@@ -3,14 +3,16 @@
 use metastore_settings::harmless;
 use rustls::CertificateError;
 
-/// Characters of a name that a sentence shows. A stranger can choose the name.
+/// The most characters of a name that a message shows. The limit is necessary because a stranger
+/// can choose the name.
 const SHOWN_MAX: usize = 80;
 
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[error("{sentence}")]
 pub struct Refusal {
-    /// Selects the alert that the other side receives.
+    /// Selects the TLS alert that the other side receives.
     pub kind: CertificateError,
+    /// The reason, for logs and error messages.
     pub sentence: String,
 }
 
@@ -25,7 +27,7 @@ impl Refusal {
     }
 }
 
-/// A name from a certificate, in a form that is safe to log.
+/// Quotes a name from a certificate, and shortens and sanitizes it so that it is safe to log.
 pub(super) fn quoted(name: &str) -> String {
     let shown: String = name.chars().take(SHOWN_MAX).collect();
     format!("'{}{}'", harmless(&shown), if shown.len() < name.len() { "..." } else { "" })

@@ -11,7 +11,7 @@ use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::SubjectPublicKeyInfo;
 use x509_parser::public_key::PublicKey;
 
-/// None of them uses SHA-1 or MD5.
+/// The supported signature algorithms. None of them uses SHA-1 or MD5.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
 
@@ -22,13 +22,13 @@ type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 #[derive(Debug)]
 pub(crate) struct Key {
     pub der: SubjectPublicKeyInfoDer<'static>,
-    /// Why the key cannot be used. Continues "the certificate …".
+    /// Why the key cannot be used, as the end of a sentence that begins with "the certificate …".
     pub defect: Option<String>,
 }
 
 impl Key {
     pub(super) fn of(info: &SubjectPublicKeyInfo<'_>) -> Self {
-        Self { der: info.raw.to_vec().into(), defect: defect(info) }
+        Self { der: info.raw.to_vec().into(), defect: find_defect(info) }
     }
 
     /// Whether this key has signed the message with one of these algorithms.
@@ -44,14 +44,16 @@ impl Key {
     }
 }
 
-fn defect(info: &SubjectPublicKeyInfo<'_>) -> Option<String> {
+/// Returns why core cannot use this key, or `None` if it can.
+fn find_defect(info: &SubjectPublicKeyInfo<'_>) -> Option<String> {
     if let Ok(PublicKey::RSA(rsa)) = info.parsed() {
         let bits = BigUint::from_bytes_be(rsa.modulus).bits();
         if !RSA_BITS.contains(&bits) {
             return Some(format!("has an RSA key of {bits} bits, but core requires 2048 to 8192"));
         }
     }
-    // The identifier of the key's algorithm follows the headers of two sequences.
+    // The identifier of the key's algorithm follows the headers of two nested sequences. These
+    // headers take 4 to 6 bytes, depending on the size of the key.
     let fits_key = |algorithm: &Algorithm| {
         let id = algorithm.public_key_alg_id();
         (4..=6).any(|start| info.raw.get(start..).is_some_and(|rest| rest.starts_with(&id)))
@@ -62,9 +64,11 @@ fn defect(info: &SubjectPublicKeyInfo<'_>) -> Option<String> {
     Some("has a key of a type other than RSA, P-256, P-384, P-521 and Ed25519".to_owned())
 }
 
-/// The algorithms with this identifier: one for each type of key, and for RSA-PSS one for each
-/// hash. The error continues "the certificate …".
+/// Returns the supported signature algorithms with this OID. There can be several: one for each
+/// type of key, and for RSA-PSS one for each hash. An error is the end of a sentence that begins
+/// with "the certificate …".
 pub(super) fn algorithms(oid: &Oid<'_>) -> Result<Vec<Algorithm>, &'static str> {
+    // The encoded identifier begins with the OID's tag and length.
     let is_named = |algorithm: &Algorithm| match &*algorithm.signature_alg_id() {
         [_tag, length, rest @ ..] => rest.get(..usize::from(*length)) == Some(oid.as_bytes()),
         _ => false,

@@ -1,30 +1,38 @@
-//! The DER syntax of a certificate (RFC 5280, appendix A), as far as Go checks it.
+//! Checks the DER syntax of a certificate (RFC 5280, appendix A) as strictly as Go, and therefore
+//! etcd, does. The grammar is written as constants of the type [`Syntax`].
 //!
-//! x509-parser ignores the class of most tags, does not validate object identifiers, and skips what
-//! it cannot decode. A damaged constraint would then be ignored, where Go refuses the certificate.
+//! x509-parser alone is too lenient: it ignores the class of most tags, does not validate object
+//! identifiers, and skips what it cannot decode. A damaged constraint would be ignored, whereas Go
+//! refuses the certificate.
 
 use Syntax::{Any, Constructed, Many, OneOf, Optional, Primitive};
 
+/// A rule of the grammar.
 enum Syntax {
+    /// One element with any tag and content.
     Any,
     /// A tag, and the rule for the content.
     Primitive(u8, fn(&[u8]) -> bool),
+    /// A tag, and the fields of which the content consists.
     Constructed(u8, &'static [Self]),
     Optional(&'static Self),
+    /// Zero or more repetitions.
     Many(&'static Self),
     OneOf(&'static [Self]),
 }
 
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
-/// The context-specific tag `[0]` of a primitive and of a constructed element.
+/// The context-specific tag `[0]` of a primitive element. `FIELD + n` is the tag `[n]`.
 const FIELD: u8 = 0x80;
+/// Like [`FIELD`], for a constructed element.
 const NESTED: u8 = 0xa0;
 
 const REST: Syntax = Many(&Any);
 const BOOLEAN: Syntax = Primitive(1, |it| matches!(it, [0 | 0xff]));
 const UNSIGNED: Syntax = Primitive(2, is_unsigned);
 const BITS: Syntax = Primitive(3, is_bit_string);
+/// A BIT STRING without unused bits.
 const WHOLE_BYTES: Syntax = Primitive(3, |it| it.starts_with(&[0]));
 const OCTETS: Syntax = Primitive(4, |_| true);
 const OID: Syntax = Primitive(6, is_oid);
@@ -37,7 +45,8 @@ const TEXT: Syntax = OneOf(&[
     Primitive(22, <[u8]>::is_ascii),
     Primitive(30, is_bmp_string),
 ]);
-/// The standard lacks `*` and `&`, but CAs have issued both.
+/// The punctuation in a PrintableString. The standard does not allow `*` and `&`, but CAs have
+/// issued certificates with both.
 const PRINTABLE: &[u8] = b" '()+,-./:=?*&";
 /// UTCTime or GeneralizedTime.
 const TIME: Syntax = OneOf(&[
@@ -69,7 +78,7 @@ const SIGNED: [(&str, Syntax); 9] = [
     ),
 ];
 
-/// The error is the name of the first malformed part.
+/// Checks the syntax of a certificate. The error is the name of the first malformed part.
 pub(super) fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
     let Some((SEQUENCE, content, [])) = element(der) else { return Err("header") };
     let Some((SEQUENCE, mut rest, signature)) = element(content) else { return Err("header") };
@@ -79,7 +88,7 @@ pub(super) fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
     if !rest.is_empty() {
         return Err("list of extensions");
     }
-    if !are_all(&[ALGORITHM, WHOLE_BYTES], signature) {
+    if !consists_of(&[ALGORITHM, WHOLE_BYTES], signature) {
         return Err("signature");
     }
     Ok(())
@@ -93,9 +102,9 @@ pub(super) fn is_extension(name: &str, value: &[u8]) -> bool {
     const SKIPS: &[Syntax] =
         &[Optional(&Primitive(FIELD, is_unsigned)), Optional(&Primitive(FIELD + 1, is_unsigned))];
     let fields: &[Syntax] = match name {
-        "subjectKeyIdentifier" => return are_all(&[OCTETS], value),
-        "keyUsage" => return are_all(&[BITS], value),
-        "inhibitAnyPolicy" => return are_all(&[UNSIGNED], value),
+        "subjectKeyIdentifier" => return consists_of(&[OCTETS], value),
+        "keyUsage" => return consists_of(&[BITS], value),
+        "inhibitAnyPolicy" => return consists_of(&[UNSIGNED], value),
         "basicConstraints" => &[Optional(&BOOLEAN), Optional(&UNSIGNED)],
         "extendedKeyUsage" => &[Many(&OID)],
         "nameConstraints" => &[
@@ -110,11 +119,12 @@ pub(super) fn is_extension(name: &str, value: &[u8]) -> bool {
         "policyConstraints" => SKIPS,
         _ => &[REST],
     };
-    are_all(&[Constructed(SEQUENCE, fields)], value)
+    consists_of(&[Constructed(SEQUENCE, fields)], value)
 }
 
 impl Syntax {
-    /// What follows a match at the start of `der`. The recursion is only as deep as the syntax.
+    /// Matches this rule at the start of `der`, and returns the remaining bytes, or `None` if it
+    /// does not match. The depth of the recursion depends on the grammar, and not on the input.
     fn skip<'a>(&self, der: &'a [u8]) -> Option<&'a [u8]> {
         match self {
             Any => element(der).map(|(_tag, _content, rest)| rest),
@@ -124,7 +134,7 @@ impl Syntax {
             }
             Constructed(tag, fields) => {
                 let (found, content, rest) = element(der)?;
-                (found == *tag && are_all(fields, content)).then_some(rest)
+                (found == *tag && consists_of(fields, content)).then_some(rest)
             }
             Optional(Primitive(tag, _) | Constructed(tag, _)) if der.first() != Some(tag) => {
                 Some(der)
@@ -138,12 +148,12 @@ impl Syntax {
 }
 
 /// Whether `der` consists of exactly these fields.
-fn are_all(fields: &[Syntax], der: &[u8]) -> bool {
+fn consists_of(fields: &[Syntax], der: &[u8]) -> bool {
     matches!(fields.iter().try_fold(der, |rest, field| field.skip(rest)), Some([]))
 }
 
-/// The tag and the content of the first element, and the rest. A length must have its shortest
-/// form, and a tag one byte.
+/// Splits off the first element, and returns its tag, its content and the remaining bytes. The tag
+/// must be a single byte, and the length must be in its shortest form.
 fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (tag, rest) = der.split_first().filter(|(tag, _)| *tag & 0x1f != 0x1f)?;
     let (length, rest) = match rest {
@@ -158,11 +168,13 @@ fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((*tag, content, rest))
 }
 
+/// Whether `bytes` is a non-negative INTEGER in its shortest form.
 fn is_unsigned(bytes: &[u8]) -> bool {
     matches!(bytes, [0] | [0, 0x80..=0xff, ..] | [1..0x80, ..])
 }
 
-/// The first byte counts the unused bits of the last one, which must be zeros.
+/// Whether `bytes` is a valid BIT STRING. The first byte is the number of unused bits in the last
+/// byte, and these bits must be zero.
 fn is_bit_string(bytes: &[u8]) -> bool {
     match bytes {
         [unused @ ..8, .., last] => last.trailing_zeros() >= u32::from(*unused),
@@ -170,7 +182,8 @@ fn is_bit_string(bytes: &[u8]) -> bool {
     }
 }
 
-/// Numbers in base 128 without leading zeros. The last digit of each has no high bit.
+/// Whether `bytes` is a valid OID: numbers in base 128 without leading zeros. The high bit is set
+/// in every digit but the last of each number.
 fn is_oid(bytes: &[u8]) -> bool {
     let mut numbers = bytes.split_inclusive(|digit| *digit < 0x80);
     matches!(bytes.last(), Some(..0x80)) && numbers.all(|it| !it.starts_with(&[0x80]))
@@ -183,7 +196,8 @@ fn is_bmp_string(bytes: &[u8]) -> bool {
     odd.is_empty() && !points.any(|it| matches!(it, 0xd800..=0xdfff | 0xfdd0..=0xfdef | 0xfffe..))
 }
 
-/// This number of digits, and a time zone. x509-parser checks the calendar.
+/// Whether `bytes` consists of `digits` digits and a time zone. x509-parser checks that the date
+/// exists.
 fn is_time(bytes: &[u8], digits: usize) -> bool {
     let are_digits = |it: &[u8]| it.iter().all(u8::is_ascii_digit);
     match bytes.split_at_checked(digits) {

@@ -13,7 +13,8 @@ use super::path;
 use super::refusal::Refusal;
 use super::signature::ALGORITHMS;
 
-/// The names of CAs in a certificate request. Java refuses a handshake message above 32 KiB.
+/// The most bytes of CA names in a TLS certificate request. Java refuses a handshake message above
+/// 32 KiB.
 const HINT_BYTES_MAX: usize = 30_000;
 
 #[derive(Debug, Default)]
@@ -27,8 +28,10 @@ pub struct Trust {
 /// A revocation list.
 #[derive(Debug)]
 struct Revoked {
-    /// The indices of the trusted CAs whose key has signed it. Without one, a serial number counts
-    /// for every issuer, as in etcd: tools encode the issuer's name in a list in ways of their own.
+    /// The indices of the trusted CAs whose key has signed the list. The list applies to the
+    /// certificates that these CAs have issued. If no trusted CA has signed it, its serial numbers
+    /// are revoked for every issuer, as in etcd. The issuer's name in the list is not compared,
+    /// because tools encode it in different ways.
     signers: Vec<usize>,
     serials: HashSet<Vec<u8>>,
 }
@@ -38,12 +41,13 @@ impl Trust {
         Self { trusted, ..Self::default() }
     }
 
-    /// Adds a revocation list, and returns its nextUpdate. The list counts after that time, too.
+    /// Adds a revocation list, and returns its nextUpdate in Unix seconds. The list stays in effect
+    /// after that time.
     pub fn revoke(&mut self, der: &[u8]) -> Result<Option<i64>, CertificateError> {
         let Ok((rest, list)) = CertificateRevocationList::from_der(der) else {
             return Err(CertificateError::BadEncoding);
         };
-        // A second list behind it must not be dropped in silence.
+        // Refuse trailing data. It may be a second list, which must not be ignored silently.
         if !rest.trim_ascii().is_empty() {
             return Err(CertificateError::BadEncoding);
         }
@@ -56,13 +60,15 @@ impl Trust {
         Ok(list.next_update().map(|time| time.timestamp()))
     }
 
-    /// The issuers by which a client selects its certificate. Empty if they are too many: a client
-    /// then sends what it has, whereas a partial list could make it send nothing.
+    /// Returns the names of the acceptable issuers, by which a client selects its certificate. If
+    /// the names are too long together, returns none. A client then sends whatever certificate it
+    /// has, whereas a partial list could make it send no certificate.
     pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
         let mut names = BTreeSet::new();
         for certificate in &self.trusted {
             names.insert(&certificate.subject);
-            // A trusted leaf is selected by the name of its issuer.
+            // If the trusted certificate is a leaf and not a CA, a client selects it by the name of
+            // its issuer.
             if certificate.check_issuing(true).is_err() {
                 names.insert(&certificate.issuer);
             }
@@ -73,7 +79,7 @@ impl Trust {
         names.into_iter().map(|name| name.clone().into()).collect()
     }
 
-    /// Returns the leaf.
+    /// Verifies the chain of a client or server at the time `at`, and returns the parsed leaf.
     pub fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -95,13 +101,16 @@ impl Trust {
         role: Role,
         at: UnixTime,
     ) -> Result<(), Refusal> {
-        // A trusted intermediate CA can be revoked by its issuer, and a caller need not send it.
-        let (withdrawn, trusted): (Vec<_>, Vec<_>) =
+        // A trusted intermediate CA can be revoked by its issuer. The other side need not send that
+        // CA, so checking the sent chain is not enough: the CA is removed from the trusted CAs.
+        let (revoked_cas, trusted): (Vec<_>, Vec<_>) =
             self.trusted.iter().partition(|it| it.subject != it.issuer && self.is_revoked(it));
         let verified = path::verify(leaf, others, &trusted, role, at);
+        // A valid chain is refused if any sent certificate is revoked. For an invalid chain, the
+        // revocation of the leaf's issuer is reported as the reason.
         let revoked = match &verified {
             Ok(()) => [leaf].into_iter().chain(others).find(|it| self.is_revoked(it)),
-            Err(_) => withdrawn.into_iter().find(|it| it.subject == leaf.issuer),
+            Err(_) => revoked_cas.into_iter().find(|it| it.subject == leaf.issuer),
         };
         if let Some(revoked) = revoked {
             return Err(Refusal::new(CertificateError::Revoked, format!("{revoked} is revoked")));
@@ -124,7 +133,8 @@ impl Trust {
     }
 
     fn is_revoked(&self, certificate: &Certificate) -> bool {
-        // A CA may have been issued again, with a new key or under a new name.
+        // Either the name or the key must match, because a CA may have been issued again with a new
+        // key or under a new name.
         let has_issued = |ca: &Certificate| {
             ca.subject == certificate.issuer || certificate.is_signed_by(ca) == Ok(true)
         };

@@ -1,24 +1,28 @@
-//! The two clocks that label backups and writes: that of this host, and that of the object store.
+//! The two clocks that timestamp backups and writes: this host's clock and the object store's.
 //!
-//! If they disagree, either one may be wrong. So a label has both, and a decision takes the one
-//! that is on the safe side. No clock orders anything: indexes do.
+//! If the clocks disagree, either of them may be wrong. A timestamp ([`Reading`]) therefore
+//! contains both times, and each decision uses the time that errs on the safe side. Clocks are
+//! never used to order backups or writes; raft indexes are.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::moment::now_ms;
 
-/// Clocks agree if they differ by no more than this. The header `Date` has whole seconds.
+/// Two clocks agree if they differ by no more than this. The object store's time comes from the
+/// HTTP header `Date`, which has whole seconds only.
 pub const CLOCK_TOLERANCE_MS: i64 = 2000;
-/// The clocks of two members may differ by twice the tolerance. A time that falls by more went
-/// back.
+/// If a timestamp is earlier than its predecessor by more than this, a clock was set back. A
+/// smaller difference is normal, because the clocks of two members may differ by twice the
+/// tolerance.
 pub const STEP_BACK_MS: i64 = 2 * CLOCK_TOLERANCE_MS;
-/// The response to a slower request does not show precisely enough when it was made.
+/// A response is used as a sample of the object store's clock only if its request took at most this
+/// long. Otherwise it is too uncertain when the response was dated.
 const SAMPLE_WITHIN: Duration = Duration::from_secs(1);
 /// The object store's clock was set if a sample differs from the estimate by more than this.
 const STEP_MIN_MS: u64 = 60_000;
 
-/// The clocks of a host. The simulation has its own.
+/// The clocks of a host. Simulation tests provide their own implementation.
 pub trait HostClock: Send + Sync {
     fn monotonic(&self) -> Instant;
     fn unix_ms(&self) -> i64;
@@ -41,11 +45,12 @@ impl HostClock for SystemClock {
     }
 }
 
-/// One moment by two clocks.
+/// One moment, as two clocks show it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
     pub unix_ms: i64,
-    /// How far the other clock is ahead; 0 if it agrees, or is not known.
+    /// How far the other clock is ahead of `unix_ms`; 0 if the clocks agree, or if the other time
+    /// is unknown.
     pub skew_ms: i64,
 }
 
@@ -61,12 +66,12 @@ impl Reading {
         self.unix_ms.saturating_add(self.skew_ms)
     }
 
-    /// The true time is not earlier, if one of the clocks is right.
+    /// A lower bound for the true time, provided that one of the clocks is right.
     pub fn earliest_ms(self) -> i64 {
         self.unix_ms.min(self.other_ms()).saturating_sub(self.margin_ms())
     }
 
-    /// The true time is not later, if one of the clocks is right.
+    /// An upper bound for the true time, provided that one of the clocks is right.
     pub fn latest_ms(self) -> i64 {
         self.unix_ms.max(self.other_ms()).saturating_add(self.margin_ms())
     }
@@ -130,18 +135,18 @@ impl Clocks {
         self.host.sleep(time);
     }
 
-    /// By this host's clock. The other clock is the object store's.
+    /// The current time by this host's clock, with the object store's clock as the other clock.
     pub fn now(&self) -> Reading {
         Reading::of(self.host.unix_ms(), self.store_ms())
     }
 
-    /// `None` before the object store's first response.
+    /// The estimated time of the object store; `None` before the first sample.
     pub fn store_ms(&self) -> Option<i64> {
         self.estimate().at(self.monotonic())
     }
 
-    /// A response has just arrived whose request left at `sent`. `unix_ms` is the object store's
-    /// time in it, of which only the whole seconds count.
+    /// Updates the estimate from a response that has just arrived. Its request was sent at `sent`,
+    /// and `unix_ms` is the object store's time in the response. Fractions of a second are ignored.
     pub fn note_store(&self, sent: Instant, unix_ms: i64) {
         let now = self.monotonic();
         let took = self.elapsed(sent);
@@ -159,8 +164,9 @@ impl Clocks {
         estimate.sample = Some((now, unix_ms));
     }
 
-    /// Whether the object store's clock was set within this time. That of a local directory is the
-    /// host's, so the two agree although they may be wrong.
+    /// Whether the object store's clock was set within the last `time`. The skew does not always
+    /// reveal this: if the object store is a local directory, its clock is the host's, so the two
+    /// clocks agree even if they are wrong.
     pub(super) fn has_stepped_within(&self, time: Duration) -> bool {
         self.estimate().stepped.is_some_and(|at| self.elapsed(at) < time)
     }

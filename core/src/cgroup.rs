@@ -1,5 +1,5 @@
-//! The limits of memory and CPU that the cgroups of this process impose, and how often the CPU
-//! limit pauses it, in versions 1 and 2.
+//! Reads the memory and CPU limits that cgroups impose on this process, and how often the CPU limit
+//! throttles it. Both cgroup v1 and cgroup v2 are supported.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ pub(crate) const ONE_CPU: u64 = 1000;
 const NO_LIMIT: u64 = 1 << 60;
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// `None`: there is no limit, or it is not known.
+/// The lowest limits among the cgroups of this process. A field is `None` if there is no limit, or
+/// if the limit is not known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
     pub memory_bytes: Option<u64>,
@@ -20,16 +21,20 @@ pub(crate) struct Limits {
 }
 
 pub(crate) fn limits() -> Limits {
-    let limits = of_cgroup(&own_groups(), Path::new(ROOT));
+    let limits = read_limits(&own_groups(), Path::new(ROOT));
+    // A test can simulate a memory limit.
     let in_test = Some(Limit::MemoryBytes.or(usize::MAX) as u64).filter(|bytes| *bytes < NO_LIMIT);
     Limits { memory_bytes: least(limits.memory_bytes, in_test), ..limits }
 }
 
+/// The content of `/proc/self/cgroup`. It is empty if the file cannot be read, so no limit is
+/// found.
 fn own_groups() -> String {
     std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
-/// The controllers of each hierarchy, and the path of the group in it. Version 2 names none.
+/// Parses lines such as `3:cpu,cpuacct:/pod/core` into the controllers of a hierarchy and the path
+/// of the group. The list of controllers is empty for cgroup v2.
 fn hierarchies(groups: &str) -> impl Iterator<Item = (&str, &str)> {
     groups.lines().filter_map(|line| {
         let (_hierarchy_id, rest) = line.split_once(':')?;
@@ -37,14 +42,16 @@ fn hierarchies(groups: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// `groups` is `/proc/self/cgroup`, `root` where cgroups are mounted.
-fn of_cgroup(groups: &str, root: &Path) -> Limits {
+/// `groups` is the content of `/proc/self/cgroup`, and `root` is the directory where cgroups are
+/// mounted.
+fn read_limits(groups: &str, root: &Path) -> Limits {
     let mut limits = Limits::default();
     for (controllers, path) in hierarchies(groups) {
         let has = |name| controllers.split(',').any(|controller| controller == name);
-        if controllers.is_empty() {
-            limits.add_memory(&chain(root, path), "memory.max");
-            let quotas = chain(root, path).into_iter().filter_map(|group| {
+        let is_version_two = controllers.is_empty();
+        if is_version_two {
+            limits.add_memory(&group_and_ancestors(root, path), "memory.max");
+            let quotas = group_and_ancestors(root, path).into_iter().filter_map(|group| {
                 let text = read(&group.join("cpu.max"))?;
                 let (quota, period) = text.split_once(' ')?;
                 thousandths(quota, period)
@@ -52,13 +59,17 @@ fn of_cgroup(groups: &str, root: &Path) -> Limits {
             limits.add_cpu(quotas.min());
         }
         if has("memory") {
-            limits.add_memory(&chain(&root.join("memory"), path), "memory.limit_in_bytes");
+            limits.add_memory(
+                &group_and_ancestors(&root.join("memory"), path),
+                "memory.limit_in_bytes",
+            );
         }
         if has("cpu") {
-            let quotas = chain(&root.join("cpu"), path).into_iter().filter_map(|group| {
-                let quota = read(&group.join("cpu.cfs_quota_us"))?;
-                thousandths(&quota, &read(&group.join("cpu.cfs_period_us"))?)
-            });
+            let quotas =
+                group_and_ancestors(&root.join("cpu"), path).into_iter().filter_map(|group| {
+                    let quota = read(&group.join("cpu.cfs_quota_us"))?;
+                    thousandths(&quota, &read(&group.join("cpu.cfs_period_us"))?)
+                });
             limits.add_cpu(quotas.min());
         }
     }
@@ -77,7 +88,8 @@ impl Limits {
     }
 }
 
-/// Periods of the scheduler. A group with more throttled periods compares as greater.
+/// Counts of the periods in which the scheduler enforces a CPU quota. The order of the fields
+/// matters: the value with more throttled periods compares as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Periods {
     /// The periods in which a group was throttled.
@@ -91,15 +103,17 @@ pub(crate) struct Periods {
 pub(crate) struct Throttling(HashMap<PathBuf, Periods>);
 
 impl Throttling {
-    /// The periods since the last call, of the most throttled group.
+    /// Returns the periods since the last call, for the group that was throttled most often.
     pub(crate) fn sample(&mut self) -> Periods {
         self.sample_of(&own_groups(), Path::new(ROOT))
     }
 
     fn sample_of(&mut self, groups: &str, root: &Path) -> Periods {
         let groups = hierarchies(groups).flat_map(|(controllers, path)| match controllers {
-            "" => chain(root, path),
-            _ if controllers.split(',').any(|name| name == "cpu") => chain(&root.join("cpu"), path),
+            "" => group_and_ancestors(root, path),
+            _ if controllers.split(',').any(|name| name == "cpu") => {
+                group_and_ancestors(&root.join("cpu"), path)
+            }
             _ => Vec::new(),
         });
         let totals = groups.filter_map(|group| Some((group.clone(), periods(&group)?)));
@@ -122,9 +136,10 @@ fn periods(group: &Path) -> Option<Periods> {
     Some(Periods { throttled: number("nr_throttled ")?, all: number("nr_periods ")? })
 }
 
-/// The directories of a group and of those above it: the lowest of their limits holds. In a
-/// container they may be at the root, although the path names parents on the host.
-fn chain(root: &Path, path: &str) -> Vec<PathBuf> {
+/// The directories of a group and of all its ancestors, whose limits apply too. In a container,
+/// `path` may be the group's path on the host, while its files are directly in `root`. The last
+/// directory, which is `root`, covers that case.
+fn group_and_ancestors(root: &Path, path: &str) -> Vec<PathBuf> {
     let path = Path::new(path.trim_start_matches('/'));
     path.ancestors().map(|group| root.join(group)).collect()
 }
@@ -167,11 +182,11 @@ mod tests {
             ("pod/memory.max", "268435456"),
             ("pod/cpu.max", "50000 100000"),
         ]);
-        let limits = of_cgroup("0::/pod/core\n", root.path());
+        let limits = read_limits("0::/pod/core\n", root.path());
         assert_eq!(limits.memory_bytes, Some(256 << 20));
         assert_eq!(limits.cpu_thousandths, Some(500));
         let none = mounted(&[("memory.max", "max"), ("cpu.max", "max 100000")]);
-        assert_eq!(of_cgroup("0::/", none.path()), Limits::default());
+        assert_eq!(read_limits("0::/", none.path()), Limits::default());
     }
 
     #[test]
@@ -183,7 +198,7 @@ mod tests {
         ]);
         // The paths are the host's, as in a container without a view of its own.
         let groups = "12:memory:/kubepods/abc\n3:cpu,cpuacct:/kubepods/abc\n1:name=systemd:/x\n";
-        let limits = of_cgroup(groups, root.path());
+        let limits = read_limits(groups, root.path());
         assert_eq!(limits.memory_bytes, Some(128 << 20));
         assert_eq!(limits.cpu_thousandths, Some(1500));
         let none = mounted(&[
@@ -191,7 +206,7 @@ mod tests {
             ("cpu/cpu.cfs_quota_us", "-1"),
             ("cpu/cpu.cfs_period_us", "100000"),
         ]);
-        assert_eq!(of_cgroup("2:memory:/\n3:cpu:/\n", none.path()), Limits::default());
+        assert_eq!(read_limits("2:memory:/\n3:cpu:/\n", none.path()), Limits::default());
     }
 
     #[test]
@@ -219,7 +234,7 @@ mod tests {
     fn what_is_not_understood_is_no_limit() {
         let root = mounted(&[("memory.max", "much"), ("cpu.max", "100000 0")]);
         for groups in ["", "0", "0::", "0::/..", "::::", "0::/\n"] {
-            assert_eq!(of_cgroup(groups, root.path()), Limits::default(), "{groups:?}");
+            assert_eq!(read_limits(groups, root.path()), Limits::default(), "{groups:?}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Calls a running core: a command reads its settings, and makes one call to its admin socket.
+//! Lets a command call a running core: it reads the same settings as that core, and makes a gRPC
+//! call to core's admin socket.
 
 use std::error::Error;
 use std::future::Future;
@@ -17,8 +18,8 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{self, Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-/// The settings of the running core; `None` if they are wrong. That core reports the errors
-/// itself.
+/// Reads the settings from this command's environment, which should be the same as core's. Returns
+/// `None` if they contain errors. The errors are not printed, because core reports them itself.
 pub(crate) fn settings() -> Option<Settings> {
     let read = environment::review(None).into_result();
     read.ok().map(|(settings, _warnings)| settings)
@@ -41,6 +42,7 @@ pub(crate) enum NoResponse {
 }
 
 impl NoResponse {
+    /// The error message for the operator.
     pub(crate) fn sentence(self, socket: &Path) -> String {
         match self {
             Self::NotRunning => format!(
@@ -53,7 +55,7 @@ impl NoResponse {
     }
 }
 
-/// Connects and calls. The deadline is for both together.
+/// Connects to the Admin service and makes a call. `deadline` limits both steps together.
 pub(crate) fn call<T, F>(
     socket: &Path,
     deadline: Duration,
@@ -65,7 +67,8 @@ where
     call_service(socket, deadline, |channel| call(AdminClient::new(channel)))
 }
 
-/// Asks for core's state. `command` tells core that the caller is not its sidecar.
+/// Asks for core's state. The name of the `command` is sent along, which tells core that the caller
+/// is not its sidecar.
 pub(crate) fn observe(
     socket: &Path,
     deadline: Duration,
@@ -91,19 +94,23 @@ where
     let runtime = runtime.map_err(|error| NoResponse::Unknown(format!("no runtime: {error}")))?;
     let result = runtime.block_on(async {
         tokio::time::timeout(deadline, async {
-            call(connect(socket).await?).await.map_err(|status| {
-                NoResponse::Unknown(match status.code() {
-                    Code::Unimplemented => "the running core is of an older release".to_owned(),
-                    _ if status.source().is_some() => "the connection to core has ended".to_owned(),
-                    _ => status.message().to_owned(),
-                })
-            })
+            let channel = connect(socket).await?;
+            call(channel).await.map_err(|status| NoResponse::Unknown(describe_failure(&status)))
         })
         .await
     });
     match result {
         Ok(response) => Ok(response?.into_inner()),
         Err(_elapsed) => Err(NoResponse::Unknown(format!("no response within {deadline:?}"))),
+    }
+}
+
+fn describe_failure(status: &Status) -> String {
+    match status.code() {
+        Code::Unimplemented => "the running core is of an older release".to_owned(),
+        // A status has a source only if it was made from a transport error, and not sent by core.
+        _ if status.source().is_some() => "the connection to core has ended".to_owned(),
+        _ => status.message().to_owned(),
     }
 }
 

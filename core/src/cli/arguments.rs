@@ -1,4 +1,6 @@
-//! The command line. The doc comments of its types are the text of `--help`.
+//! Parses the command line of `metastore-core`. The program accepts etcd's flags, which are split
+//! off here and parsed with the settings, and its own subcommands, which clap parses. The doc
+//! comments of the types that derive clap's traits are the text of `--help`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -123,9 +125,11 @@ fn command() -> clap::Command {
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
     let mut words = words.into_iter().peekable();
     let program = words.next().unwrap_or_default();
-    // The program may be a link with etcd's name, and a container's command may begin with it.
+    // The program stands in for etcd if it is run through a link named `etcd`, or if its first
+    // argument is `etcd`, as in a container whose command was written for etcd's image.
     let is_etcd = |word: &OsString| Path::new(word).file_name().is_some_and(|it| it == "etcd");
     let stands_for_etcd = words.next_if(is_etcd).is_some() || is_etcd(&program);
+    // The closure says whether a flag that follows a subcommand is one of etcd's flags.
     let (mut flags, mut words) =
         metastore_settings::divide(words.collect(), |command, name| match command {
             "validate" => !["explain", "json", "help", "h"].contains(&name),
@@ -135,11 +139,13 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
             _ => false,
         });
     if stands_for_etcd && flags.is_empty() {
-        // A command line of etcd without a flag. It gives etcd's defaults.
+        // etcd's defaults apply only if there is a flag, so `--` serves as a flag that sets
+        // nothing.
         flags.push("--".into());
     }
-    // The commands that kubelet runs have no options but help, which counts in any position. All
-    // else is a value, so that `prestop -1` does not fail.
+    // Kubelet runs `probe` and `prestop`. Their only option is help, which is recognised in any
+    // position. Otherwise `--` makes clap treat all arguments as values, so that `prestop -1` does
+    // not fail.
     if words.first().is_some_and(|it| it == "probe" || it == "prestop") {
         let wants_help = words.iter().any(|it| it == "--help" || it == "-h");
         words.insert(1, if wants_help { "--help" } else { "--" }.into());
@@ -162,10 +168,11 @@ pub(crate) fn completions(shell: Shell) -> ExitCode {
 /// Prints a usage error on standard error, or the help or the version on standard output.
 pub(crate) fn report(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
-    // A closed stream does not change the exit code.
+    // The error may quote a private key that was given as an argument, and is then printed without
+    // the key. A closed stream does not change the exit code.
     drop(match metastore_backups::without_private_keys(&text) {
-        hidden if hidden == text => error.print(),
-        hidden => std::io::Write::write_all(&mut std::io::stderr(), hidden.as_bytes()),
+        redacted if redacted == text => error.print(),
+        redacted => std::io::Write::write_all(&mut std::io::stderr(), redacted.as_bytes()),
     });
     if error.use_stderr() { ExitCode::from(EX_USAGE) } else { ExitCode::SUCCESS }
 }

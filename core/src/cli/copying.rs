@@ -1,28 +1,30 @@
-//! Makes copies of memory fast on every processor:
-//! `docs/design/requests.md#memory-allocation-and-copies`.
+//! Stops glibc's `memcpy` from using the instruction `rep movsb`, which is many times slower on AMD
+//! EPYC for some alignments. glibc reads this setting only when a process starts, so the program
+//! re-executes itself. See `docs/design/requests.md#memory-allocation-and-copies`.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// What glibc reads at the start of a process.
+/// The environment variable from which glibc reads its settings.
 const TUNABLES: &str = "GLIBC_TUNABLES";
-/// Copies of up to 1 GiB do without the instruction `rep movsb`.
+/// Makes glibc use `rep movsb` only for copies of more than 1 GiB.
 const WITHOUT_REP_MOVSB: &str = "glibc.cpu.x86_rep_movsb_threshold=0x40000000";
 /// Set for the re-executed program, to prevent an endless loop: the system may remove [`TUNABLES`]
 /// for a privileged program.
 const IS_TUNED: &str = "CORE_IS_TUNED";
 
-/// Re-executes this program, unless an operator has set `GLIBC_TUNABLES`. To be
-/// called before there are threads.
+/// Re-executes this program with the setting, unless an operator has set `GLIBC_TUNABLES`. Call
+/// this before any thread is started.
 pub(crate) fn make_fast() {
     let is_set = |name| std::env::var_os(name).is_some();
     let has_glibc = cfg!(all(target_arch = "x86_64", target_env = "gnu"));
     if !has_glibc || is_set(TUNABLES) || is_set(IS_TUNED) {
         return;
     }
-    // If core was started through the dynamic loader (`ld.so`), `current_exe` is the loader.
+    // If core was started through the dynamic loader (`ld.so`), `current_exe` is the loader, which
+    // must not be run with core's arguments. Core then runs without the setting.
     let is_loader = |program: &PathBuf| {
         program.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"ld"))
     };

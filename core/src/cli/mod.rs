@@ -1,5 +1,5 @@
-//! The commands of `metastore-core`, one file each, and what they share. These modules belong to
-//! the binary, not to the library.
+//! The subcommands of `metastore-core`, each in its own module, and the code that they share. These
+//! modules belong to the binary, not to the library.
 
 pub(crate) mod arguments;
 pub(crate) mod inspect;

@@ -1,4 +1,4 @@
-//! What the commands share to report their result.
+//! Prints the results of commands on standard output.
 
 use std::io::{self, Write};
 
@@ -9,13 +9,14 @@ use serde::Serialize;
 /// sysexits.h: the command line or the configuration is wrong.
 pub(crate) const EX_USAGE: u8 = 64;
 
-/// Prints a line on standard output. A closed output is no error: the exit code has the result.
+/// Prints a line on standard output. A failure is ignored, because the exit code also reports the
+/// result.
 pub(crate) fn print_line(text: &str) {
     drop(writeln!(io::stdout(), "{text}"));
 }
 
 /// Prints a result as JSON or as text. A failure to write it is an error, unless the reader has
-/// left.
+/// closed the pipe, as `head` does.
 pub(crate) fn print_result<T: Serialize>(
     result: &T,
     as_json: bool,

@@ -1,10 +1,11 @@
-//! `metastore-core prestop [seconds] [quorum-seconds]`: makes core unready, and waits before the
-//! process is told to stop.
+//! `metastore-core prestop [seconds] [quorum-seconds]`: the pod's preStop hook. It makes core
+//! unready, and delays the SIGTERM that kubelet sends when the hook returns.
 //!
-//! Kubernetes takes some seconds to remove the pod from the endpoints of its Service. Until then
-//! clients still connect. So readiness fails at once, and core serves on for these seconds before
-//! kubelet sends SIGTERM. In a pod that a rollout replaces, the hook also waits until core says
-//! that the quorum can spare it.
+//! Kubernetes takes some seconds to remove the pod from the endpoints of its Service, and until
+//! then clients still connect. So the hook tells core to *drain*, which makes readiness fail at
+//! once, and core keeps serving for `seconds`. In a pod that a rollout replaces, the hook also
+//! waits for up to `quorum-seconds` until core reports that the cluster keeps its quorum without
+//! this member.
 
 use std::ffi::OsStr;
 use std::process::ExitCode;
@@ -18,25 +19,26 @@ use crate::cli::admin_call::{self, NoResponse, settings};
 use crate::cli::output::print_line;
 use crate::cli::probe;
 
-const PAUSE: Duration = Duration::from_secs(5);
+const DEFAULT_PAUSE: Duration = Duration::from_secs(5);
 /// No pod needs longer than ten minutes to end.
 const SECONDS_MAX: u64 = 600;
-const DEADLINE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A busy core may miss a deadline. One that is silent for this time no longer votes.
+/// The hook stops waiting for the quorum if core has not responded for this long, because such a
+/// core no longer votes. A busy core may miss single calls.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Always succeeds: the pod stops even if its hook fails, so a failure would only cause an alert.
 pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -> ExitCode {
     let begun = Instant::now();
     let argument = seconds.map(OsStr::to_string_lossy);
-    let pause = pause(argument.as_deref()).unwrap_or_else(|| {
+    let pause = parse_pause(argument.as_deref()).unwrap_or_else(|| {
         let given = argument.as_deref().unwrap_or_default();
         print_line(&format!(
             "{given} is not a number of seconds up to {SECONDS_MAX}: waiting {} seconds",
-            PAUSE.as_secs()
+            DEFAULT_PAUSE.as_secs()
         ));
-        PAUSE
+        DEFAULT_PAUSE
     });
     let wait_seconds = quorum_seconds.and_then(|it| it.to_str()?.parse().ok()).unwrap_or(0);
     let settings = settings();
@@ -55,7 +57,9 @@ pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -
     ExitCode::SUCCESS
 }
 
-/// Kubelet also runs the hook before it restarts a core that has failed its liveness probe.
+/// Polls core until it no longer waits for the quorum, or until the time limit. The wait also ends
+/// if core fails its liveness probe, because kubelet runs the hook before it restarts such a core
+/// too.
 fn wait_for_quorum(
     settings: &Settings,
     request: DrainRequest,
@@ -63,21 +67,21 @@ fn wait_for_quorum(
     has_responded: bool,
 ) {
     let limit = Duration::from_secs(request.wait_seconds);
-    let mut responded = has_responded.then(Instant::now);
+    let mut responded_at = has_responded.then(Instant::now);
     let mut printed = String::new();
-    // Core ends the wait at the limit, and logs that.
-    while !limit.is_zero() && begun.elapsed() < limit.saturating_add(DEADLINE) {
+    // Core itself ends the wait at the limit, and logs that. So the hook polls slightly longer.
+    while !limit.is_zero() && begun.elapsed() < limit.saturating_add(CALL_TIMEOUT) {
         match drain(settings, request) {
             Ok(DrainResponse { waits_for }) if waits_for.is_empty() => return,
             Ok(DrainResponse { waits_for }) => {
                 if waits_for != printed {
                     print_line(&format!("waiting for {waits_for}"));
                 }
-                responded = Some(Instant::now());
+                responded_at = Some(Instant::now());
                 printed = waits_for;
             }
             Err(NoResponse::Unknown(_))
-                if responded.is_some_and(|at| at.elapsed() < SILENCE_MAX) => {}
+                if responded_at.is_some_and(|at| at.elapsed() < SILENCE_MAX) => {}
             Err(_) => return,
         }
         if !probe::is_live(settings) {
@@ -87,16 +91,17 @@ fn wait_for_quorum(
     }
 }
 
-fn pause(argument: Option<&str>) -> Option<Duration> {
+/// Returns the default if there is no argument, and `None` if the argument is invalid.
+fn parse_pause(argument: Option<&str>) -> Option<Duration> {
     let Some(argument) = argument else {
-        return Some(PAUSE);
+        return Some(DEFAULT_PAUSE);
     };
     let seconds = argument.parse().ok().filter(|seconds| *seconds <= SECONDS_MAX);
     seconds.map(Duration::from_secs)
 }
 
 fn drain(settings: &Settings, request: DrainRequest) -> Result<DrainResponse, NoResponse> {
-    admin_call::call(&settings.admin.socket, DEADLINE, async |mut client| {
+    admin_call::call(&settings.admin.socket, CALL_TIMEOUT, async |mut client| {
         client.drain(request).await
     })
 }
@@ -116,7 +121,7 @@ mod tests {
             (Some("-1"), None),
             (Some("5s"), None),
         ] {
-            assert_eq!(pause(argument), expected.map(Duration::from_secs), "{argument:?}");
+            assert_eq!(parse_pause(argument), expected.map(Duration::from_secs), "{argument:?}");
         }
     }
 }

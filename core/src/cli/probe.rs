@@ -86,8 +86,8 @@ pub(super) fn is_live(settings: &Settings) -> bool {
     run(Probe::Live, settings).passes
 }
 
-/// The result if the settings are wrong. Liveness passes: core was started with other settings, and
-/// runs.
+/// The result if this command cannot read valid settings. Only the liveness probe passes: core may
+/// be running with earlier, valid settings, and must not be restarted.
 fn without_settings(probe: Probe) -> Finding {
     let passes = probe == Probe::Live;
     Finding { passes, line: "the settings are wrong, so core was not asked".to_owned() }
@@ -103,16 +103,21 @@ fn run(probe: Probe, settings: &Settings) -> Finding {
     from_core(probe, &observed, settings.sidecar.health.readiness_mode)
 }
 
-/// `None` where the response is not that of a probe: another program may listen on the port.
+/// Interprets the sidecar's response. Returns `None` if it does not look like the response to a
+/// probe, because another program may listen on the port.
 fn from_sidecar(response: &Response) -> Option<Finding> {
     let passes = match response.status {
         200 => true,
         503 => false,
         _ => return None,
     };
+    // The sidecar marks each failed check with "[-]". A 503 without such a line is not from it.
     let failure = response.body.lines().find_map(|line| line.strip_prefix("[-]"));
-    let line = if passes { "the sidecar reports success" } else { failure? };
-    Some(Finding { passes, line: line.to_owned() })
+    if passes {
+        Some(Finding::passing("the sidecar reports success"))
+    } else {
+        failure.map(Finding::failing)
+    }
 }
 
 fn from_core(
@@ -166,7 +171,7 @@ fn describe(phase: Phase) -> &'static str {
     }
 }
 
-/// The checks of the sidecar that are possible with one response of core.
+/// Makes those of the sidecar's readiness checks that need only a single response from core.
 fn ready(observed: &ObserveResponse, mode: ReadinessMode) -> Finding {
     let phase = phase(observed);
     if phase != Phase::Serving {

@@ -23,14 +23,17 @@ struct Display {
     last: Option<(Progress, Instant)>,
 }
 
-/// Runs `command`. A stage that reports nothing for a while is shown again.
-pub(crate) fn shown<T>(command: impl FnOnce(&dyn Fn(Progress)) -> T) -> T {
+/// Runs `command`, and passes it the function with which it reports its progress. A background
+/// thread repeats the last report, so that a stage that reports nothing for a while still appears
+/// active.
+pub(crate) fn with_progress<T>(command: impl FnOnce(&dyn Fn(Progress)) -> T) -> T {
     let bar = stderr().is_terminal().then(ProgressBar::no_length);
     let bar = bar.filter(|it| !it.is_hidden()).map(|it| it.with_finish(ProgressFinish::AndClear));
     let display = &Mutex::new(Display { bar, last: None });
     thread::scope(|scope| {
+        // Dropping `_running` when the command returns ends the thread.
         let (_running, ended) = mpsc::sync_channel::<()>(0);
-        // Without the thread, only reports are shown.
+        // If the thread cannot be started, reports are still shown, but are not repeated.
         drop(thread::Builder::new().name("progress".into()).spawn_scoped(scope, move || {
             while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 display.lock().repeat();
@@ -49,7 +52,7 @@ impl Display {
 
     fn show(&mut self, progress: Progress) {
         let Progress { ref stage, done, total } = progress;
-        // Both times are `None` if a new stage begins.
+        // When a line was last printed for this stage. It is `None` if a new stage begins.
         let printed_at = match self.last.take() {
             Some((last, at)) if last.stage.name() == stage.name() => Some(at),
             Some(_) | None => None,
@@ -82,6 +85,7 @@ impl Display {
                 bar.set_position(done);
                 bar.tick();
             }
+            // Without a bar, and for the reason of a wait, a line is printed once per interval.
             _ if recently_printed_at.is_some() => {}
             Some(bar) => bar.suspend(print),
             None => print(),

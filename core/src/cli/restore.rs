@@ -23,7 +23,7 @@ use metastore_settings::{Login, Password, Review, Secret, Settings, TlsFile, sou
 
 use crate::cli::copying;
 use crate::cli::output::print_line;
-use crate::cli::progress::shown;
+use crate::cli::progress::with_progress;
 
 #[derive(Debug, PartialEq, Eq, Args)]
 pub(crate) struct Restore {
@@ -92,7 +92,9 @@ pub(super) fn time(text: &str) -> Result<i64, &'static str> {
 }
 
 impl SourceArguments {
-    /// `before` and `rest` are the words of the command line around these arguments.
+    /// Combines these arguments with the settings from the environment. `before` and `rest` are the
+    /// words of the command line before and after these arguments. An error uses them to suggest a
+    /// corrected command.
     pub(super) fn into_source(
         self,
         before: Vec<String>,
@@ -103,7 +105,8 @@ impl SourceArguments {
         }
         let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
         let is_running = RestoreSource::is_running(&self.source);
-        let settings = if is_running { settings("METASTORE_FOLLOW_")? } else { review().settings };
+        let settings =
+            if is_running { checked_settings("METASTORE_FOLLOW_")? } else { review().settings };
         Ok(RestoreSource {
             access: Access::of(&settings),
             location: self.source,
@@ -123,7 +126,7 @@ pub(super) fn option(name: &str, value: impl ToString) -> [String; 2] {
 fn identity_file(given: Option<PathBuf>) -> Result<Option<PathBuf>, Fault> {
     match given {
         Some(file) => Ok(Some(file)),
-        None => Ok(settings("METASTORE_BACKUP_IDENTITY_FILE")?.backup.identity_file),
+        None => Ok(checked_settings("METASTORE_BACKUP_IDENTITY_FILE")?.backup.identity_file),
     }
 }
 
@@ -131,11 +134,11 @@ fn review() -> Review {
     metastore_settings::review(std::env::vars_os(), metastore_settings::read_file)
 }
 
-/// Only errors in variables that begin with `variable` count: the other settings may be for a core
-/// that does not run here.
-fn settings(variable: &str) -> Result<Settings, Fault> {
+/// Reads the settings, and fails only for errors in the variables whose names begin with `prefix`.
+/// The other settings may be meant for a core that does not run here.
+fn checked_settings(prefix: &str) -> Result<Settings, Fault> {
     let Review { settings, errors, .. } = review();
-    match errors.iter().find(|error| error.variable.starts_with(variable)) {
+    match errors.iter().find(|error| error.variable.starts_with(prefix)) {
         Some(error) => Err(Fault::setting(error.to_string())),
         None => Ok(settings),
     }
@@ -143,7 +146,7 @@ fn settings(variable: &str) -> Result<Settings, Fault> {
 
 impl Restore {
     pub(crate) fn execute(self) -> ExitCode {
-        finish("restore", || {
+        run_with_summary("restore", || {
             let Self { source, data_dir, bump_revision, follow, wal_dir, access } = self;
             let mut rest = Vec::from(option("--data-dir", data_dir.display()));
             if let Some(bump) = bump_revision {
@@ -154,9 +157,10 @@ impl Restore {
             access.apply(&mut source)?;
             let request = Request { source, bump_revision, follows: follow };
 
-            let restored = shown(|progress| restore::run(&request, &data_dir, progress));
+            let restored = with_progress(|progress| restore::run(&request, &data_dir, progress));
             let restored = restored.map_err(|fault| with_scarce_resource(fault, &data_dir));
-            let mut restored = restored.map_err(|it| naming_the_option(it, "--data-dir"))?;
+            let mut restored =
+                restored.map_err(|it| replace_data_dir_variable(it, "--data-dir"))?;
             if let Some(warning) = restored.revision_warning("--bump-revision") {
                 restored.warnings.push(warning);
             }
@@ -215,19 +219,20 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
     lines.join("\n")
 }
 
-/// The faults of a data directory are worded for a core that serves. A command ignores the
-/// variable that they name.
-pub(super) fn naming_the_option(fault: Fault, option: &str) -> Fault {
+/// Replaces METASTORE_DATA_DIR in a fault's message with the command's `option`. Such messages are
+/// worded for a core that serves, but a command ignores that variable.
+pub(super) fn replace_data_dir_variable(fault: Fault, option: &str) -> Fault {
     Fault::new(fault.kind, fault.message().replace("METASTORE_DATA_DIR", option))
 }
 
 impl Export {
     pub(crate) fn execute(self) -> ExitCode {
-        finish("export", || {
+        run_with_summary("export", || {
             let source = self
                 .source
                 .into_source(vec!["export".to_owned()], vec![self.file.display().to_string()])?;
-            let (exported, warnings) = shown(|it| restore::export(&source, &self.file, it))?;
+            let (exported, warnings) =
+                with_progress(|it| restore::export(&source, &self.file, it))?;
             let Exported { revision, keys, bytes, .. } = exported;
             let file = self.file.display();
             let keys = counted(keys, "key", "keys");
@@ -240,10 +245,12 @@ impl Export {
 
 impl Verify {
     pub(crate) fn execute(self) -> ExitCode {
-        finish("verify", || {
+        run_with_summary("verify", || {
             let location = match self.source {
                 Some(location) => Some(location),
-                None => settings("METASTORE_BACKUP_URL")?.backup.url.map(|url| url.to_string()),
+                None => {
+                    checked_settings("METASTORE_BACKUP_URL")?.backup.url.map(|url| url.to_string())
+                }
             };
             let missing = || Fault::setting("name the backups, or set METASTORE_BACKUP_URL");
             let location = location.ok_or_else(missing)?;
@@ -251,7 +258,7 @@ impl Verify {
             let scratch = self.scratch.unwrap_or_else(std::env::temp_dir);
             let Verified { proofs, warnings } = backup::verify(&source, &scratch, &|progress| {
                 if let Stage::Waiting(why) = progress.stage {
-                    complain("verify", &why);
+                    print_error("verify", &why);
                 }
             })?;
             let lines: Vec<_> = proofs.iter().map(ToString::to_string).collect();
@@ -260,15 +267,16 @@ impl Verify {
     }
 }
 
-/// The text may have the name of a foreign file, with control characters, or a key that was given
-/// in place of a path. A closed stream does not change the exit code.
-pub(super) fn complain(name: &str, text: &str) {
+/// Prints a message of the command `name` on standard error. The text is sanitised first: it may
+/// contain a file name with control characters, or a private key that was given in place of a path.
+/// A closed stream does not change the exit code.
+pub(super) fn print_error(name: &str, text: &str) {
     let text = metastore_settings::harmless(&without_private_keys(text));
     drop(writeln!(stderr(), "metastore-core {name}: {text}"));
 }
 
 pub(super) fn warn(name: &str, warnings: &[String]) {
-    warnings.iter().for_each(|warning| complain(name, &format!("warning: {warning}")));
+    warnings.iter().for_each(|warning| print_error(name, &format!("warning: {warning}")));
 }
 
 /// What a command prints if it succeeds.
@@ -278,7 +286,7 @@ struct Done {
 }
 
 /// Runs a command, and prints its result or its fault.
-fn finish(name: &str, run: impl FnOnce() -> Result<Done, Fault>) -> ExitCode {
+fn run_with_summary(name: &str, run: impl FnOnce() -> Result<Done, Fault>) -> ExitCode {
     run_command(name, || {
         let Done { summary, warnings } = run()?;
         warn(name, &warnings);
@@ -292,7 +300,7 @@ pub(super) fn run_command(name: &str, run: impl FnOnce() -> Result<(), Fault>) -
     copying::make_fast();
     file_modes::restrict_umask();
     let Err(fault) = run() else { return ExitCode::SUCCESS };
-    complain(name, &fault.to_string());
+    print_error(name, &fault.to_string());
     u8::try_from(fault.kind.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
@@ -316,9 +324,11 @@ pub(super) struct AccessArguments {
 }
 
 impl AccessArguments {
-    /// Replaces the credentials that the variables have given `source`.
+    /// Replaces the credentials in `source`, which come from environment variables, with those that
+    /// were given as options.
     pub(super) fn apply(self, source: &mut RestoreSource) -> Result<(), Fault> {
-        if self != Self::default() && !RestoreSource::is_running(&source.location) {
+        let has_options = self != Self::default();
+        if has_options && !RestoreSource::is_running(&source.location) {
             return Err(Fault::setting(
                 "certificates and users are for a running source; begin its URL with https:// or \
                  http://",

@@ -1,5 +1,6 @@
-//! `metastore-core root-password`: gives root a new password through the admin socket. The right to
-//! open that socket is the proof that the caller operates this member.
+//! `metastore-core root-password`: sets a new password for the user root through the admin socket.
+//! No old password is required: the permission to open that socket proves that the caller operates
+//! this member.
 
 use std::fs::File;
 use std::io::{IsTerminal, Write, stderr, stdin};
@@ -18,7 +19,7 @@ use crate::cli::restore::warn;
 
 /// Longer than core waits for consensus with the default election timeout.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// sysexits.h: core does not run, or cannot do it now.
+/// sysexits.h: core does not run, or cannot change the password now.
 const EX_UNAVAILABLE: u8 = 69;
 
 struct Failure {
@@ -27,7 +28,7 @@ struct Failure {
 }
 
 pub(crate) fn execute(file: Option<&Path>) -> ExitCode {
-    match set(file) {
+    match set_password(file) {
         Ok(()) => {
             print_line("root has the new password, and its tokens have ended");
             ExitCode::SUCCESS
@@ -40,11 +41,11 @@ pub(crate) fn execute(file: Option<&Path>) -> ExitCode {
     }
 }
 
-fn set(file: Option<&Path>) -> Result<(), Failure> {
+fn set_password(file: Option<&Path>) -> Result<(), Failure> {
     let wrong = "the settings are wrong; run this with the environment of core";
     let settings =
         settings().ok_or_else(|| Failure { exit_code: EX_USAGE, why: wrong.to_owned() })?;
-    let hash = hash(file, settings.auth.bcrypt_cost).map_err(|why| Failure {
+    let hash = read_and_hash(file, settings.auth.bcrypt_cost).map_err(|why| Failure {
         exit_code: EX_USAGE,
         why: format!("{why}; pipe the password in, or name its file with --file"),
     })?;
@@ -57,7 +58,8 @@ fn set(file: Option<&Path>) -> Result<(), Failure> {
         .map_err(|error| Failure { exit_code: EX_UNAVAILABLE, why: error.sentence(socket) })
 }
 
-fn hash(file: Option<&Path>, cost: u32) -> Result<Bytes, String> {
+/// Reads the password from `file` or from standard input, and returns its bcrypt hash.
+fn read_and_hash(file: Option<&Path>, cost: u32) -> Result<Bytes, String> {
     let password = match file {
         Some(path) => {
             read_password(File::open(path).map_err(|it| format!("{}: {it}", path.display()))?)

@@ -19,7 +19,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn execute() -> ExitCode {
     copying::make_fast();
-    // After `make_fast`, whose new process must inherit the original umask.
+    // This must follow `make_fast`, which re-executes the program: the new process must inherit the
+    // original umask.
     file_modes::restrict_umask();
     #[cfg(target_env = "gnu")]
     crate::cli::allocator::tune();
@@ -27,8 +28,8 @@ pub(crate) fn execute() -> ExitCode {
     let Review { mut settings, mut errors, warnings } = environment::review(None);
     log::init(&settings);
     errors.extend(metastore_settings::data_dir_errors(&settings));
-    let patience = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
-    errors.extend(metastore_settings::peer_address_mismatch(&settings, patience));
+    let resolve_timeout = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
+    errors.extend(metastore_settings::peer_address_mismatch(&settings, resolve_timeout));
     let secrets = Secrets::load(&settings);
     if errors.is_empty()
         && secrets.is_ok()
@@ -36,7 +37,8 @@ pub(crate) fn execute() -> ExitCode {
     {
         errors.push(error);
     }
-    // The start reports a file that cannot be read.
+    // A member that has data keeps the peer URLs that it advertised last. An error is ignored here,
+    // because the server reports an unreadable file when it starts.
     if let Ok(Some(last)) = read_incarnation(&settings.member.data_dir) {
         settings.keep_peer_urls(&last.advertised);
     }
@@ -46,19 +48,20 @@ pub(crate) fn execute() -> ExitCode {
             run(&settings, &secrets, &[warnings, secrets.warnings.clone()].concat())
         }
         Ok(_) => refuse_settings(&settings, &errors),
-        Err(of_secrets) => {
-            errors.extend(of_secrets.into_iter().map(|error| settings.respelled(error)));
+        Err(secret_errors) => {
+            errors.extend(secret_errors.into_iter().map(|error| settings.respelled(error)));
             refuse_settings(&settings, &errors)
         }
     }
 }
 
-/// Reports the errors in the format of the log: a reader of JSON logs cannot parse plain lines. A
-/// person who mistypes a flag gets plain lines, although JSON is etcd's default.
+/// Reports the errors in the format of the log, because a reader of JSON logs cannot parse plain
+/// lines. As an exception, a person who uses etcd's flags at a terminal gets plain lines, although
+/// JSON is etcd's default.
 fn refuse_settings(settings: &Settings, errors: &[ConfigError]) -> ExitCode {
-    let is_typed = settings.is_like_etcd() && std::io::stderr().is_terminal();
-    if settings.log.format == LogFormat::Text || is_typed {
-        return refuse(errors);
+    let is_interactive = settings.is_like_etcd() && std::io::stderr().is_terminal();
+    if settings.log.format == LogFormat::Text || is_interactive {
+        return refuse_with_plain_lines(errors);
     }
     for error in errors {
         tracing::error!("{error}");
@@ -66,11 +69,13 @@ fn refuse_settings(settings: &Settings, errors: &[ConfigError]) -> ExitCode {
     ExitCode::from(EX_USAGE)
 }
 
-/// A panic in any thread aborts the process. The other threads could not serve without that one.
+/// Makes a panic in any thread abort the process, because the other threads could not serve without
+/// the thread that panicked.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // The report blocks if standard error is not read.
+        // This thread aborts the process even if `report` blocks because standard error is not
+        // read.
         drop(std::thread::Builder::new().spawn(|| {
             std::thread::sleep(2 * log::outputs::FLUSH_TIMEOUT);
             std::process::abort();
@@ -94,7 +99,7 @@ fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
         dropped_log_lines: log::dropped_lines,
     };
     let ended = metastore_core::server::run(settings, secrets, warnings, hooks);
-    // Before the last error, which must not wait behind a backlog.
+    // The queued lines are flushed first, so that the final error does not wait behind them.
     flush_log();
     let code = match ended {
         Ok(()) => 0,
@@ -116,8 +121,8 @@ fn flush_log() {
     log::outputs::flush();
 }
 
-/// Ends the process without waiting for threads. One may be inside a call of the disk that does not
-/// return, and at a usual exit RocksDB waits for its threads too.
+/// Ends the process without waiting for threads. A thread may be blocked in a disk operation that
+/// never returns, and a normal exit would wait for RocksDB's threads.
 #[expect(unsafe_code, reason = "there is no safe call that ends a process at once with a code")]
 fn exit_at_once(code: i32) -> ! {
     // SAFETY: _exit takes a number and does not return.
@@ -126,7 +131,7 @@ fn exit_at_once(code: i32) -> ! {
 
 /// Reports all errors at once, so that they can be fixed together.
 #[expect(clippy::print_stderr, reason = "plain lines for a person")]
-fn refuse(errors: &[ConfigError]) -> ExitCode {
+fn refuse_with_plain_lines(errors: &[ConfigError]) -> ExitCode {
     for error in errors {
         eprintln!("metastore-core: {error}");
     }

@@ -1,4 +1,9 @@
 //! A member that cannot serve sends its clients to other members, and logs why.
+//!
+//! A *dismissal* is the error that ends a stream for this purpose. A member that has no leader
+//! dismisses only the streams that require a leader. A member *sheds* its clients if it dismisses
+//! all streams, and a pod then also closes its connections. A member does so if it is [`Unfit`],
+//! for example because its disk hangs, or if it is a pod whose linearizable reads do not complete.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -13,9 +18,11 @@ use crate::api::status;
 use crate::clock;
 use crate::replica::Unfit;
 
-/// The least age of a connection that is shed: the Service takes seconds to drop a pod.
+/// A connection is not shed before it has this age. The Kubernetes Service takes seconds to remove
+/// a pod, and until then the client may reconnect to the same pod.
 const SHED_AFTER: Duration = Duration::from_secs(2);
-/// Streams end once in this many ticks, which paces the clients that return at once.
+/// Streams are dismissed only once in this many ticks, which slows down the clients that reconnect
+/// at once.
 const TICKS_PER_DISMISSAL: u32 = 4;
 
 impl Context {
@@ -50,8 +57,9 @@ impl Context {
         }
     }
 
-    /// Why all streams end. A client of a Service cannot choose another member by itself, so a pod
-    /// also ends those that require no leader.
+    /// The reason for dismissing all streams, if there is one. If reads fail, only a pod also
+    /// dismisses the streams that require no leader, because a client of a Kubernetes Service
+    /// cannot choose another member by itself.
     fn reason_to_shed(&self) -> Option<String> {
         if let Some(why) = self.replica.status.unfit() {
             return Some(why.to_string());
@@ -64,7 +72,8 @@ impl Context {
     /// Whether calls that require a leader are refused.
     pub(crate) fn lacks_leader(&self) -> bool {
         let state = self.replica.status.state();
-        // A transfer must fail no call, so calls wait for the end of its vote.
+        // A leadership transfer must not fail any call. So during its vote, calls wait for the new
+        // leader instead of being refused.
         let expects_leader = state.voting_since.is_some_and(|since_ms| {
             u128::from(clock::monotonic_ms().abs_diff(since_ms))
                 < self.leaderless_timeout().as_millis()
@@ -78,7 +87,8 @@ impl Context {
         3 * self.settings().raft.election_timeout
     }
 
-    /// Returns the error that ends a stream, when its client should go to another member.
+    /// Waits until the client of a stream should go to another member, and returns the error that
+    /// ends the stream.
     pub async fn dismissal(&self, needs_leader: bool) -> Status {
         if needs_leader {
             self.is_leaderless.notified().await;
@@ -99,8 +109,10 @@ impl Context {
         *self.is_stale.borrow()
     }
 
-    /// [`Self::dismissal`] for a call that waits for events. Keep-alives need none, and etcd's
-    /// client gives up a lease whose stream ends with this error.
+    /// Like [`Self::dismissal`], for a call that waits for events. If the call requires a leader,
+    /// it is also dismissed when the member [is stale](Self::is_stale). Keep-alive streams are not
+    /// dismissed for that reason: they need no events, and etcd's client gives up a lease whose
+    /// stream ends with this error.
     pub async fn dismissal_of_watcher(&self, needs_leader: bool) -> Status {
         let mut is_stale = self.is_stale.subscribe();
         tokio::select! {
@@ -109,9 +121,10 @@ impl Context {
         }
     }
 
-    /// Returns when a connection that begins now is to get a GOAWAY, because this pod cannot serve.
-    /// A client whose only endpoint is the Service would otherwise retry here for ever.
-    pub async fn sheds_connection(&self) {
+    /// Waits until a connection that was just accepted must get a GOAWAY, because this pod cannot
+    /// serve. A client whose only endpoint is the Service would otherwise retry here for ever.
+    /// Outside a pod, this never returns.
+    pub async fn wait_until_shed(&self) {
         if self.settings().pod.is_none() {
             return std::future::pending().await;
         }
@@ -142,8 +155,8 @@ impl Context {
             }
             let limit = self.leaderless_timeout();
             let is_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= limit);
-            let refuses =
-                sheds || ((is_leaderless || self.readiness.is_stalled()) && self.lacks_leader());
+            let has_waited_too_long = is_leaderless || self.readiness.is_stalled();
+            let refuses = sheds || (has_waited_too_long && self.lacks_leader());
             if refuses {
                 self.is_leaderless.notify_waiters();
             }
@@ -165,7 +178,7 @@ impl Context {
     }
 }
 
-/// The failures that the log has reported.
+/// The failures that existed at the last check. A failure is logged only when it begins or ends.
 #[derive(Default)]
 struct Logged {
     disk: bool,
@@ -178,7 +191,8 @@ struct Logged {
 impl Logged {
     fn update(&mut self, context: &Context) {
         let status = &context.replica.status;
-        // The consensus thread logs the other reasons to be unfit, and cannot log this one.
+        // The consensus thread logs the other reasons for which a member is unfit. It cannot log a
+        // hanging disk, which may block that thread.
         let hangs = status.disk_hangs();
         let has_hung = replace(&mut self.disk, hangs);
         match (has_hung, hangs) {

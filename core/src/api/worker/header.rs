@@ -1,13 +1,15 @@
-//! The header that etcd's responses carry.
+//! Builds the header of etcd's responses.
 //!
-//! As in etcd, its term is that of the last applied entry. Clients recognise a stale member by it,
-//! so it must not be newer than the data.
+//! As in etcd, the header contains the term of the last applied entry. Clients recognise a stale
+//! member by this term, so the term must not be newer than the data in the response.
 
 use metastore_messages::etcdserverpb::ResponseHeader;
 
 use crate::api::worker::context::Context;
 
-/// Call this before a read that may be stale, and the result with the revision that was read.
+/// Captures the current term, and returns a function that builds the header for a revision. Call
+/// this before a read that may be stale, and call the returned function with the revision that was
+/// read.
 pub fn before_read(context: &Context) -> impl Fn(i64) -> ResponseHeader + Copy + use<> {
     let cluster_id = context.identity.cluster_id;
     let member_id = context.identity.member_id;

@@ -1,8 +1,8 @@
-//! What the consensus thread sends to one worker: outcomes, events, and finished rounds of reads.
+//! The mailbox through which the consensus thread sends one worker the outcomes of proposals, watch
+//! events, and the rounds of linearizable reads that have ended (`read_rounds.rs`).
 //!
 //! Waking a thread costs more than a small write does. So events for which nothing waits stay in
-//! the mailbox until the worker wakes for another reason, or until the next tick. They are late,
-//! but never lost.
+//! the mailbox until the worker wakes for another reason, or until the next tick.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use crate::replica::{EventBatch, ProposalOutcome};
 /// Bytes of events that may wait in a mailbox. Beyond this they are dropped, and the watchers of
 /// the thread read them from the store.
 const EVENT_BYTES_MAX: usize = 64 << 20;
-/// A sixteenth of that wakes the worker, so that it frees their memory.
+/// The worker is woken when the waiting events exceed the limit divided by this number, so that it
+/// frees their memory.
 const WAKING_DIVISOR: usize = 16;
 
 /// The mailbox of a worker. The consensus thread may fill it several times before the worker
@@ -32,7 +33,7 @@ struct Inner {
     mail: Mail,
     /// The revision of the newest events that were added.
     revision: i64,
-    /// All events up to this revision wake the worker.
+    /// The worker is woken for all events up to this revision, even if no watcher wants them.
     awaited: i64,
 }
 
@@ -43,7 +44,7 @@ pub(super) struct Mail {
     pub(super) rounds: Vec<u64>,
     pub(super) batches: Vec<Arc<EventBatch>>,
     event_bytes: usize,
-    /// Events up to this revision were dropped.
+    /// The events up to this revision were dropped. It is 0 if no events were dropped.
     pub(super) gap: i64,
 }
 
@@ -69,8 +70,8 @@ pub(super) fn event_bytes_max() -> usize {
 }
 
 impl Mailbox {
-    /// Adds mail. If the events exceed the bound, all that wait are dropped. Returns whether the
-    /// worker must wake even if none of its watchers wants the events.
+    /// Adds mail. If the events in the mailbox then exceed the limit, all of them are dropped.
+    /// Returns whether the worker must wake even if none of its watchers wants the events.
     pub(super) fn add(
         &self,
         outcomes: Vec<ProposalOutcome>,
@@ -102,7 +103,7 @@ impl Mailbox {
     }
 
     /// Makes sure that the worker gets the events up to `revision` without delay.
-    pub(super) fn expect(&self, revision: i64) {
+    pub(super) fn expedite_until(&self, revision: i64) {
         let mut inner = self.inner.lock();
         inner.awaited = inner.awaited.max(revision);
         drop(inner);

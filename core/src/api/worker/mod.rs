@@ -1,5 +1,6 @@
-//! A worker is a thread that serves connections. This folder has its state, the context that all
-//! workers share, and how a request waits for the replica.
+//! A worker is a thread that serves client connections. This folder contains the state of one
+//! worker (`state.rs`), the context that all workers share (`context.rs`), a worker's watchers
+//! (`watchers/`), and the code with which a request waits for the replica.
 
 pub(super) mod call;
 pub mod context;

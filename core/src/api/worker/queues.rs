@@ -1,7 +1,10 @@
-//! The calls of this member that wait for a lock or observe an election, by name.
+//! Tracks the calls of this member that wait for a lock or observe an election.
 //!
-//! Each name with such a call has one [`Mirror`], whichever threads its calls are on. The first
-//! worker gives the events to all mirrors, and an event wakes only the calls that it concerns.
+//! The keys below the *name* of a lock or election form its queue, in the order of their create
+//! revisions. A [`Place`] is one of these keys with its create revision, and the first place holds
+//! the lock. While any call is registered with a name, the member keeps one in-memory copy of that
+//! queue, a [`Mirror`], which the calls of all threads share. The first worker applies new events
+//! to all mirrors, and an event wakes only the calls that it concerns.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,13 +27,16 @@ use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::replica::{EventBatch, Reader, Unreadable};
 
-/// Memory for the keys of all mirrors, and of one. A mirror that lacks memory has only the oldest
-/// keys, and reads the store again when those are gone.
+/// The memory limit for the keys of all mirrors together. A mirror that lacks memory keeps only the
+/// oldest keys, and reads the store again when those keys have been deleted.
 const MIRRORS_BYTES: usize = 32 << 20;
+/// The memory limit for the keys of one mirror.
 const MIRROR_BYTES: usize = 8 << 20;
-/// What a mirror gets besides the length of its name, however much the others take.
+/// A mirror may always use this much memory plus the length of its name, even if the other mirrors
+/// have reached the common limit.
 const MIRROR_BYTES_ALWAYS: usize = 512;
-/// Clean-ups that are proposed at the same time. Others wait.
+/// A clean-up deletes the key of a cancelled call. At most this many clean-ups are proposed at the
+/// same time, and the others wait.
 const CLEANUPS_MAX: usize = 256;
 /// The key of a [`Group`] of observers. No key in the store is empty.
 const OBSERVERS: Bytes = Bytes::new();
@@ -45,14 +51,16 @@ pub struct Queues {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Finds the names of a key. A key can be below several names.
+    /// Finds the names to which a key belongs. A key can be below several names. This is the index
+    /// that watchers use, so each name has a `WatcherId`.
     registry: Registry,
     ids: HashMap<KeyRange, WatcherId>,
     names: HashMap<WatcherId, Name>,
     last_id: u64,
-    /// Of all mirrors.
+    /// The memory that all mirrors use.
     bytes: usize,
-    /// The number of changes of users and roles for which all calls were woken.
+    /// The number of changes of users and roles so far. When it changes, all calls are woken to
+    /// check their rights again.
     checked_changes: u64,
 }
 
@@ -61,17 +69,17 @@ struct Name {
     range: KeyRange,
     registered: GroupId,
     mirror: Mirror,
-    /// The read of the mirror from the store.
+    /// Lets only one call at a time load the mirror from the store.
     loading: Arc<SingleFlight>,
     groups: HashMap<Bytes, Group>,
 }
 
-/// The calls that wait with one key, because they have one lease.
+/// The calls that wait with the same key, because they use the same lease.
 #[derive(Debug, Default)]
 struct Group {
     wake: watch::Sender<()>,
     registrations: usize,
-    /// Calls that were cancelled, and are deleting the key.
+    /// The number of calls that were cancelled, and are deleting the key.
     leaving: usize,
     /// The create revision with which a call was told that it holds the lock.
     granted: i64,
@@ -88,7 +96,8 @@ impl Default for Queues {
 }
 
 impl Queues {
-    /// Registers a call that holds `memory`: a waiter with its key, or an observer.
+    /// Registers a call with the name whose keys are in `range`. A waiter passes its `key`, and an
+    /// observer passes `None`. The registration keeps `memory` until it is dropped.
     pub fn join(
         self: &Arc<Self>,
         range: &KeyRange,
@@ -122,8 +131,9 @@ impl Queues {
         }
     }
 
-    /// Takes a worker's mail: dropped events up to the revision `gap`, the events after them, and
-    /// the number of changes of users and roles.
+    /// Applies a worker's mail to the mirrors. If `gap` is not 0, the events up to that revision
+    /// were dropped. `batches` are the events after the gap, and `auth_changes` is the number of
+    /// changes of users and roles so far.
     pub fn follow(&self, gap: i64, batches: &[Arc<EventBatch>], auth_changes: u64) {
         let inner = &mut *self.inner.lock();
         let rights_have_changed = inner.checked_changes != auth_changes;
@@ -132,11 +142,11 @@ impl Queues {
             return;
         }
         if gap > 0 {
-            inner.gap(gap);
+            inner.note_gap(gap);
         }
         for batch in batches {
             if batch.is_spilled {
-                inner.gap(batch.revision);
+                inner.note_gap(batch.revision);
             } else {
                 inner.follow(&batch.events);
             }
@@ -146,8 +156,9 @@ impl Queues {
         }
     }
 
-    /// A place that has been the first of `range`, if calls of this member wait there. It is still
-    /// the first if its key has that place in the store.
+    /// The first place in the mirror of `range`, if this member has such a mirror. The mirror may
+    /// be behind, but the place is still the first if the store still contains its key with the
+    /// same create revision.
     pub fn first(&self, range: &KeyRange) -> Option<Place> {
         let inner = self.inner.lock();
         let name = inner.names.get(inner.ids.get(range)?)?;
@@ -185,7 +196,8 @@ impl Queues {
 }
 
 impl Inner {
-    /// Changes a name's mirror, whose keys may take the bytes that `change` gets.
+    /// Calls `change` with a name and the memory limit of its mirror, and updates the total memory.
+    /// Returns `None` if no call is registered with the name any more.
     fn change<T>(
         &mut self,
         id: WatcherId,
@@ -195,9 +207,9 @@ impl Inner {
         let bytes_before = name.mirror.queue().bytes();
         let was_current = name.mirror.is_current();
         self.bytes -= bytes_before;
-        let always = MIRROR_BYTES_ALWAYS + name.range.start().len();
+        let guaranteed = MIRROR_BYTES_ALWAYS + name.range.start().len();
         let free = MIRRORS_BYTES.saturating_sub(self.bytes).min(MIRROR_BYTES);
-        let changed = change(name, free.max(always).max(bytes_before));
+        let changed = change(name, free.max(guaranteed).max(bytes_before));
         self.bytes += name.mirror.queue().bytes();
         if was_current && !name.mirror.is_current() {
             // One of the woken calls reads the store again.
@@ -218,7 +230,8 @@ impl Inner {
         }
     }
 
-    fn gap(&mut self, revision: i64) {
+    /// Tells all mirrors that they have missed events up to `revision`.
+    fn note_gap(&mut self, revision: i64) {
         for id in self.names.keys().copied().collect::<Vec<_>>() {
             self.change(id, |name, _| name.mirror.gap(revision));
         }
@@ -235,7 +248,9 @@ impl Inner {
 
 impl Name {
     fn follow(&mut self, event: &Event, bytes_max: usize) {
-        if self.mirror.follow(event, self.groups.contains_key(&OBSERVERS), bytes_max) {
+        let is_observed = self.groups.contains_key(&OBSERVERS);
+        let first_has_changed = self.mirror.follow(event, is_observed, bytes_max);
+        if first_has_changed {
             self.wake(&OBSERVERS);
             if let Some((first, _)) = self.mirror.first() {
                 self.wake(&first.key);
@@ -261,7 +276,7 @@ fn spec(range: &KeyRange) -> Spec {
     Spec { range: range.clone(), skip_puts: false, skip_deletes: false, prev_kv: false }
 }
 
-/// One call's registration with a name. The name's mirror is kept while it has any.
+/// One call's registration with a name. The name's mirror is dropped with its last registration.
 #[derive(Debug)]
 pub struct Registration {
     queues: Arc<Queues>,
@@ -287,8 +302,8 @@ pub(crate) async fn estimate_queue(
 }
 
 impl Registration {
-    /// Asks the mirror, after reading it from the store if it is not current. Whatever changes
-    /// after this question ends the next [`Self::woken`].
+    /// Evaluates `question` on the mirror, which is first loaded from the store if it is not
+    /// current. Any change after the evaluation ends the next wait in [`Self::woken`].
     pub async fn ask<T>(
         &mut self,
         (reader, pools): (&Reader, &Arc<ReadPools>),
@@ -347,8 +362,9 @@ impl Registration {
         self.with_group(|group| group.leaving > 0)
     }
 
-    /// Notes that the client is told that `place` holds the lock, so that no other call with its
-    /// lease deletes it. Returns `false` if one is deleting it already.
+    /// Records that the client is about to be told that `place` holds the lock, so that no other
+    /// call with the same lease deletes the key. Returns `false`, and records nothing, if such a
+    /// call is already deleting the key.
     pub fn grant(&self, place: &Place) -> bool {
         self.with_group(|group| {
             if group.leaving == 0 {
@@ -358,8 +374,8 @@ impl Registration {
         })
     }
 
-    /// Notes that this call deletes `place`. Returns `false` if it must not, because another call
-    /// was granted it.
+    /// Records that this call is about to delete the key of `place`. Returns `false` if the key
+    /// must stay, because another call was granted the lock with it.
     pub fn leave(&mut self, place: &Place) -> bool {
         self.is_leaving = self.with_group(|group| {
             let may_leave = group.granted != place.create;

@@ -1,4 +1,8 @@
-//! Admits a write to a prefix that is near its quota.
+//! Checks a write against the quotas of key prefixes, and reserves its space in them.
+//!
+//! A quota is *ample* if so much of it is free that an upper bound of the write's growth fits.
+//! Otherwise the exact growth is computed from the store. A *trial* quota refuses nothing, and only
+//! counts the writes that it would refuse.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +20,26 @@ use crate::replica::prefix_quota::{Reservation, count_for_trial, is_near_trial};
 
 /// How long a write waits for proposals in flight that have reserved the last space.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause between two attempts to reserve space doubles up to this length.
 const PAUSE_MAX: Duration = Duration::from_millis(64);
-/// A serving thread reads the rows for up to 8 operations itself.
+/// A worker reads the rows for a command with up to this many operations itself. The rows for a
+/// larger command are read on a pool thread.
 const OPERATIONS_MAX: usize = 8;
 
 impl Worker {
-    /// Reserves the space of a command in its prefixes, unless that requires a read.
+    /// Reserves the space for a command without reading the store. Returns `None` if a quota is
+    /// nearly full, and the caller must then use [`Self::reserve_in_prefixes`].
     pub(super) fn reserve_in_ample_prefixes(&self, command: &Command) -> Option<Reservation> {
         let lists = self.context.replica.status.quotas.lists();
         if is_near_trial(&lists, command) { None } else { Reservation::if_ample(&lists, command) }
     }
 
-    /// Refuses only a write that does not fit beside the acknowledged writes: deletes through
-    /// another member count, and reservations that turn out to be too large do not.
+    /// Reserves the space for a command, and reads the store if necessary.
+    ///
+    /// The command is refused with `NoSpace` only if the acknowledged writes leave no space for it.
+    /// If the reservations of other proposals are in the way, this waits, because they may turn out
+    /// to be too large. If the quota is full, this member first catches up with the leader, because
+    /// keys may have been deleted through another member.
     pub(crate) async fn reserve_in_prefixes(
         &self,
         call: Option<&CallRecord>,
@@ -44,14 +55,14 @@ impl Worker {
         }
         let until = Instant::now() + WAIT_MAX;
         let mut pause = Duration::from_millis(1);
-        let mut is_current = member.reads_are_linear();
+        let mut is_caught_up = member.reads_are_linear();
         loop {
             if let Some(reservation) = Reservation::if_ample(&lists, command) {
                 return Ok(reservation);
             }
-            let for_read = Arc::clone(&lists);
+            let lists_for_read = Arc::clone(&lists);
             let exact =
-                move |reader: &_, command: &_| Reservation::exact(reader, &for_read, command);
+                move |reader: &_, command: &_| Reservation::exact(reader, &lists_for_read, command);
             let refusal = match self.read_for(call, command, exact).await? {
                 Ok(reservation) => return Ok(reservation),
                 Err(refusal) => refusal,
@@ -61,9 +72,9 @@ impl Worker {
                 pause = PAUSE_MAX.min(pause * 2);
             } else if !refusal.is_full {
                 return Err(status::overloaded().into());
-            } else if !is_current {
+            } else if !is_caught_up {
                 self.catch_up().await?;
-                is_current = true;
+                is_caught_up = true;
             } else {
                 refusal.record(&lists);
                 return Err(Rejection::NoSpace.into());

@@ -19,10 +19,11 @@ use crate::replica::Unreadable;
 
 /// At least this many reads of a kind run at the same time.
 const PERMITS_MIN: usize = 4;
-/// Reads from the disk that are in flight for clients that miss the page cache. Three saturate a
-/// cloud's usual volume, and each one delays the syncs of the log.
+/// The most short reads that run at the same time for connections that miss the page cache. Three
+/// such reads saturate a typical cloud volume, and each read delays the syncs of the log.
 const MISSING_PERMITS: usize = 8;
-/// A worker's preloads for live watchers and for lagging ones (`watchers/preload.rs`).
+/// The threads for a worker's preloads (`watchers/preload.rs`): one for live watchers, and one for
+/// lagging watchers.
 const PRELOADS: usize = 2;
 
 /// The read pools of a member.
@@ -36,13 +37,15 @@ pub struct ReadPools {
     pub messages: ReadPool,
     /// Transactions that only read, and the responses of transactions that write.
     pub txns: ReadPool,
-    /// Counts of the keys that the compares of a transaction look at, and its growth near a quota.
+    /// Reads that count the keys that a transaction compares, or that compute the growth of a
+    /// transaction near a quota.
     pub compares: ReadPool,
-    /// Short reads while `misses` are recent, of the connections that have had none themselves.
+    /// Short reads that were moved off a worker because of recent cache misses, for connections
+    /// that have not missed the page cache themselves.
     short: ReadPool,
-    /// Short reads of the other connections.
+    /// Short reads for connections that have recently missed the page cache.
     missing: ReadPool,
-    /// Whether any worker has missed the page cache, which they all share.
+    /// Records whether any worker has recently missed the page cache. All workers share it.
     pub misses: Arc<CacheMisses>,
     /// Pool threads of each worker: one for each read that the pools may run at once, and
     /// at least 4 more for other blocking work.
@@ -99,7 +102,8 @@ impl ReadPools {
         pool.read(call.and_then(|call| call.deadline), read).await
     }
 
-    /// Estimates the size of a read. `are_few` reads a few rows itself.
+    /// Estimates whether a read covers few rows or many. `are_few` decides that, and is run as a
+    /// short read.
     pub async fn estimate_rows(
         &self,
         call: Option<&CallRecord>,
@@ -108,7 +112,8 @@ impl ReadPools {
         self.read_short(call, move || Ok(StoredRows::few_if(are_few()?))).await
     }
 
-    /// Runs `read` where its rows delay no other client. `long` is the pool for many rows.
+    /// Runs `read` on a thread where it delays no other client, which depends on the number of
+    /// `rows`. A read of many rows runs in the pool `long`.
     pub async fn read_rows<T: Send + 'static>(
         &self,
         rows: StoredRows,

@@ -1,5 +1,7 @@
-//! Each serving thread makes a linearizable read once a second, on the path of a client's read.
-//! Knowing a leader proves less: heartbeats also reach a member that cannot send.
+//! Tests whether this member can serve linearizable reads. Each serving thread makes such a read
+//! once a second, on the same path as a client's read, and reports it to `readiness.rs`.
+//!
+//! Knowing a leader would prove less, because heartbeats also reach a member that cannot send.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use crate::replica::{Operation, Phase, Role};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Worker {
-    /// Never returns.
+    /// Repeats the read for this thread. Never returns.
     pub async fn probe_reads(self: Arc<Self>) {
         let Context { replica, readiness, .. } = &*self.context;
         self.context.until(|state| state.phase == Phase::Serving).await;
@@ -24,7 +26,7 @@ impl Worker {
             if !replica.status.reads_are_linear() {
                 let mut read_index = pin!(self.join_read_round());
                 while timeout(INTERVAL, &mut read_index).await.is_err() {
-                    if is_overload(&self.context) {
+                    if detect_overload(&self.context) {
                         note_read();
                     }
                 }
@@ -37,9 +39,10 @@ impl Worker {
     }
 }
 
-/// Whether a read waits for writes that delay the leader too. No other member would serve it
-/// sooner, so the member stays ready for as long as it applies them.
-fn is_overload(context: &Context) -> bool {
+/// Returns whether the pending read waits behind writes that delay the leader too. No other member
+/// would serve the read sooner, so this member stays ready for as long as it applies these writes.
+/// On the leader, this also records the overload in the member's readiness.
+fn detect_overload(context: &Context) -> bool {
     let status = &context.replica.status;
     let readiness = &context.readiness;
     let is_recent = |at_ms: i64| clock::monotonic_ms() - at_ms <= INTERVAL.as_millis() as i64;

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use crate::replica::{Inbox, Input, Unavailable};
 
-/// The rounds of a member. Each has a number, one more than the one before.
+/// The rounds of a member, which are numbered consecutively.
 #[derive(Debug, Default)]
 pub struct ReadRounds(Mutex<Rounds>);
 
@@ -17,7 +17,7 @@ pub struct ReadRounds(Mutex<Rounds>);
 struct Rounds {
     /// The newest round that has requested a read index.
     requested: u64,
-    /// The workers with reads of that round. Empty: the round has its read index.
+    /// The workers that have reads in the round `requested`. It is empty once that round has ended.
     threads: Vec<usize>,
     /// The workers with reads of the next round.
     next: Vec<usize>,
@@ -27,13 +27,13 @@ struct Rounds {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Joined {
     pub round: u64,
-    /// No round waits for its read index, and no read of this thread waits: the caller has to call
-    /// [`ReadRounds::ask`] soon.
-    pub is_first: bool,
+    /// Whether the caller must call [`ReadRounds::ask`] soon. That is the case for a thread's first
+    /// read in the round, unless an earlier round is still waiting for its read index.
+    pub must_ask: bool,
 }
 
 impl ReadRounds {
-    /// A read begins on a worker.
+    /// Adds a read of the worker `thread` to the next round.
     pub fn join(&self, thread: usize) -> Joined {
         let mut rounds = self.0.lock();
         let is_new = !rounds.next.contains(&thread);
@@ -42,7 +42,7 @@ impl ReadRounds {
         }
         // The first read of each thread asks, because the thread with the round's first read may be
         // busy.
-        Joined { round: rounds.requested + 1, is_first: is_new && rounds.threads.is_empty() }
+        Joined { round: rounds.requested + 1, must_ask: is_new && rounds.threads.is_empty() }
     }
 
     /// Asks for the read index of the next round, unless an earlier round waits for its own.
@@ -76,7 +76,8 @@ impl Rounds {
 pub(super) struct WaitingReads {
     /// The newest round that has ended.
     ended: AtomicU64,
-    /// For rounds with even and with odd numbers: only two rounds have reads that wait.
+    /// One notifier for the rounds with even numbers, and one for those with odd numbers. Two are
+    /// enough, because reads wait only for the current round and the next round.
     notifiers: [Notify; 2],
 }
 
@@ -90,7 +91,7 @@ impl WaitingReads {
                 return;
             }
             notified.await;
-            // The notification may be for the round before the last one.
+            // Check again: the notification may be for an earlier round with the same parity.
         }
     }
 
@@ -126,8 +127,8 @@ mod tests {
         let rounds = ReadRounds::default();
         let inbox = Inbox::default();
         let join = |thread| {
-            let Joined { round, is_first } = rounds.join(thread);
-            (round, is_first)
+            let Joined { round, must_ask } = rounds.join(thread);
+            (round, must_ask)
         };
         assert_eq!([join(0), join(1), join(0)], [(1, true), (1, true), (1, false)]);
         rounds.ask(&inbox).unwrap();

@@ -1,5 +1,6 @@
-//! Whether this member serves clients: its own linearizable reads complete (`read_probe.rs`), and
-//! it accepts connections. `docs/operations/monitoring.md` describes the consequences.
+//! Tracks whether this member can serve clients: whether its own linearizable reads complete
+//! (`read_probe.rs`), and whether it accepts connections. `docs/operations/monitoring.md` describes
+//! the consequences.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,22 +9,26 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The age of a read is counted in ticks, so that a pause of the whole process fails nothing.
+/// The age of a read is counted in ticks of this length instead of by the clock, so that a pause of
+/// the whole process does not make the member unready.
 pub(super) const TICK: Duration = Duration::from_millis(250);
-/// A shorter burst of connections is not reported.
+/// A listener's failure to accept connections is reported only after it has lasted this long, so
+/// that a short burst of connections is ignored.
 const NOT_ACCEPTING_MIN: Duration = Duration::from_secs(2);
-/// A listener that cannot accept says so more often than this.
+/// A listener that cannot accept connections reports that more often than this. After a longer gap,
+/// the failure counts as ended.
 const NOT_ACCEPTING_GAP: Duration = Duration::from_millis(500);
 /// The warning about refused connections lasts for this time.
 const REFUSAL_SHOWN: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct Readiness {
-    /// The greatest age of the last read. It allows for an election with a split vote.
+    /// The member is stalled if a serving thread has completed no read for this long. The time is
+    /// enough for an election with a split vote.
     pub(super) timeout: Duration,
     /// For each serving thread, the ticks since its last read.
     ages: Mutex<Vec<Arc<AtomicU32>>>,
-    /// Written with `ages` locked. Calls read it without the lock.
+    /// Written only while `ages` is locked. Calls read it without the lock.
     is_stalled: AtomicBool,
     refuses_keep_alives: AtomicBool,
     ticked_at: Mutex<Instant>,
@@ -38,6 +43,7 @@ pub struct Readiness {
 struct NotAccepting {
     reason: String,
     since: Instant,
+    /// The time of the listener's latest report.
     until: Instant,
 }
 
@@ -64,7 +70,7 @@ impl Readiness {
         move || {
             let ages = self.ages.lock();
             age.store(0, Relaxed);
-            self.decide(&ages);
+            self.update_is_stalled(&ages);
         }
     }
 
@@ -73,10 +79,10 @@ impl Readiness {
         *self.ticked_at.lock() = Instant::now();
         let ages = self.ages.lock();
         ages.iter().for_each(|age| age.store(age.load(Relaxed).saturating_add(1), Relaxed));
-        self.decide(&ages);
+        self.update_is_stalled(&ages);
     }
 
-    fn decide(&self, ages: &[Arc<AtomicU32>]) {
+    fn update_is_stalled(&self, ages: &[Arc<AtomicU32>]) {
         let is_stalled = ages.iter().any(|age| TICK * age.load(Relaxed) >= self.timeout);
         self.is_stalled.store(is_stalled, Relaxed);
     }
@@ -95,8 +101,8 @@ impl Readiness {
         self.overloaded_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
     }
 
-    /// Whether this member ends keep-alive streams, at least those that require a leader, unless it
-    /// can pass their renewals on.
+    /// Whether this member ends the keep-alive streams that require a leader, and possibly all
+    /// others. A stream stays open nevertheless if the member can forward its renewals.
     pub fn refuses_keep_alives(&self) -> bool {
         self.refuses_keep_alives.load(Relaxed)
     }
@@ -110,17 +116,19 @@ impl Readiness {
         *self.renewer_seen_at.lock() = Instant::now().checked_sub(age);
     }
 
+    /// Whether the leader or a standby's source has served keep-alives within this time.
     pub fn had_renewer(&self, within: Duration) -> bool {
         self.renewer_seen_at.lock().is_some_and(|at| at.elapsed() < within)
     }
 
-    /// See `Voters::are_stalled` in `domain/src/cluster/disks.rs`.
+    /// Records that the whole cluster is stalled: a majority of the voters responds, but cannot
+    /// serve because disks hang.
     pub fn note_stalled_disks(&self) {
         *self.disks_stalled_at.lock() = Some(Instant::now());
     }
 
-    /// Whether the cluster waits for its disks, or for the election after that. No other member
-    /// would serve better, so this one keeps its watches and keep-alives.
+    /// Whether the cluster is waiting for its disks, or for the election that follows such a stall.
+    /// No other member would serve better, so this member keeps its watch and keep-alive streams.
     pub fn are_disks_stalled(&self) -> bool {
         self.disks_stalled_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
     }
@@ -136,7 +144,8 @@ impl Readiness {
         *noted = Some(NotAccepting { reason, since, until });
     }
 
-    /// Records that a connection was refused at the limit. That does not make the member unready.
+    /// Records that a connection was refused because of the connection limit. That does not make
+    /// the member unready.
     pub fn note_refusal(&self, reason: &'static str) {
         *self.last_refusal.lock() = Some((Instant::now(), reason));
     }
@@ -148,7 +157,7 @@ impl Readiness {
         (refused_at.elapsed() < REFUSAL_SHOWN).then_some(reason)
     }
 
-    /// Why new clients cannot connect.
+    /// The reason why new clients cannot connect, or `None` if they can.
     pub fn accept_failure(&self) -> Option<String> {
         if self.ticked_at.lock().elapsed() > self.timeout {
             return Some("new clients are not accepted: core's main thread is blocked".to_owned());

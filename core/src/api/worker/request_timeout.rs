@@ -1,9 +1,9 @@
 //! How long a request waits for the replica.
 //!
-//! A delete of millions of keys takes longer than the request timeout, and all entries after it
-//! wait. "Timed out" would make clients repeat writes that are about to be applied. So the timeout
-//! counts from the last progress of such a change, as that of a proposal does
-//! (`replica/deadline.rs`).
+//! A large change, such as a delete of millions of keys, takes longer to apply than the request
+//! timeout, and all later entries wait for it. A timeout error would make clients repeat writes
+//! that are about to be applied. So the timeout counts from the last progress of a large change.
+//! The replica treats the timeouts of proposals in the same way (`replica/deadline.rs`).
 
 use std::pin::pin;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 use crate::clock;
 use crate::replica::{CallTimes, MemberStatus};
 
-/// No request waits longer, whatever is applied. A client with a deadline cancels it earlier.
+/// No request waits longer than this, even if a large change is still making progress. A client
+/// with a deadline cancels its request earlier.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The times of a call that proposes now, and whose caller gives up at `deadline`.
@@ -25,7 +26,8 @@ pub(super) fn call_times(deadline: Option<Instant>) -> CallTimes {
     CallTimes { proposed_ms, deadline_ms: deadline_ms.min(longest_ms) }
 }
 
-/// Waits for `outcome` for `usual`, and longer while a large change is applied.
+/// Waits for `outcome`. The timeout is `usual`, and is extended while a large change makes
+/// progress.
 pub(crate) fn wait<T>(
     status: &MemberStatus,
     usual: Duration,
@@ -38,23 +40,24 @@ pub(crate) fn wait<T>(
     wait_after_progress(usual, since_progress, outcome)
 }
 
+/// `since_progress` returns the time since a large change last made progress, if there was one.
 async fn wait_after_progress<T>(
     usual: Duration,
     since_progress: impl Fn() -> Option<Duration>,
     outcome: impl Future<Output = T>,
 ) -> Result<T, Elapsed> {
     let mut outcome = pin!(outcome);
-    let mut next = usual;
+    let mut next_wait = usual;
     let mut waited = Duration::ZERO;
     loop {
-        let result = timeout(next, &mut outcome).await;
+        let result = timeout(next_wait, &mut outcome).await;
         if result.is_ok() {
             return result;
         }
-        waited += next;
+        waited += next_wait;
         let left = since_progress().map_or(Duration::ZERO, |since| usual.saturating_sub(since));
-        next = left.min(WAIT_MAX.saturating_sub(waited));
-        if next.is_zero() {
+        next_wait = left.min(WAIT_MAX.saturating_sub(waited));
+        if next_wait.is_zero() {
             return result;
         }
     }
@@ -66,8 +69,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether an outcome that takes `takes` seconds is waited for, and the seconds of the wait. A
-    /// large change makes progress for the first `progress` seconds.
+    /// Waits for an outcome that takes `takes` seconds, while a large change makes progress for the
+    /// first `progress` seconds. Returns whether the outcome arrived, and the seconds of the wait.
     async fn waited(progress: Option<u64>, takes: u64) -> (bool, u64) {
         let start = Instant::now();
         let seconds = Duration::from_secs;

@@ -1,5 +1,5 @@
-//! Applies changed settings while core runs: from the sidecar, through the admin API, or from its
-//! own file on SIGHUP.
+//! Applies changed settings while core runs. The sidecar sends them through the admin API, or core
+//! reads its own settings file again on SIGHUP.
 
 use metastore_settings::{Change, ConfigError, Process, Settings, Variable, Warning};
 
@@ -8,9 +8,10 @@ use super::state::{AS_MEMBER, Worker};
 use crate::api::usage;
 
 /// Variables on which the quota depends.
-const QUOTA: [&str; 2] = ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPACITY_BYTES"];
+const QUOTA_VARIABLES: [&str; 2] =
+    ["METASTORE_QUOTA_BACKEND_BYTES", "METASTORE_DISK_CAPACITY_BYTES"];
 
-fn is_of_core(name: &str) -> bool {
+fn concerns_core(name: &str) -> bool {
     Variable::find(name).is_some_and(|it| it.process.concerns(Process::Core))
 }
 
@@ -29,10 +30,11 @@ impl Context {
         let (fresh, warnings) = (self.hooks.read)(variables.clone())?;
         *last_sent = variables;
         let mut change = self.settings().change_to(&fresh);
-        // The sidecar sends only core's part of the file, so its own variables seem to be gone.
-        change.now.retain(|name| is_of_core(name));
-        change.later.retain(|name| is_of_core(name));
-        change.lost.retain(|warning| is_of_core(&warning.variable));
+        // The sidecar sends only the variables that concern core, so the sidecar's own variables
+        // would wrongly be reported as changed.
+        change.now.retain(|name| concerns_core(name));
+        change.later.retain(|name| concerns_core(name));
+        change.lost.retain(|warning| concerns_core(&warning.variable));
         let Settings { store, rates, quotas, traces, log, .. } = &change.settings;
         self.replica.quota.change(store.quota_backend_bytes, store.disk_capacity_bytes);
         usage::quotas::apply(quotas, &self.replica.status);
@@ -65,14 +67,14 @@ impl Worker {
         if !(now.is_empty() && later.is_empty()) {
             tracing::info!(?now, at_next_start = ?later, "settings were reloaded");
         }
-        if now.iter().any(|name| QUOTA.contains(name)) {
+        if now.iter().any(|name| QUOTA_VARIABLES.contains(name)) {
             self.clear_quota_alarm().await;
         }
         Ok((change, warnings))
     }
 
     /// Clears the alarm NOSPACE if this member's quota has raised it, and the data fits now.
-    /// Returns `false` if that has failed.
+    /// Returns `false` only if the proposal that clears the alarm has failed.
     pub async fn clear_quota_alarm(&self) -> bool {
         let Some(command) = self.context.replica.quota.alarm_to_clear() else { return true };
         let cleared = self.propose(command, AS_MEMBER).await;

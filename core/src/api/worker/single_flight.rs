@@ -1,7 +1,8 @@
-//! Lets one of several calls do a job that they all need, while the others wait for its end.
+//! Lets one of several calls run a job that they all need, while the others wait for its end.
 //!
-//! A mutex would be handed to the next waiter, which may be a stream that is not polled while its
-//! client does not read. All other calls would then wait for that client.
+//! A fair mutex is not suitable for this. It is handed to the next waiter, which may be a stream
+//! that is not polled because its client does not read. All other calls would then wait for that
+//! client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,8 @@ impl SingleFlight {
     /// Returns a guard at once if the job is not running. Otherwise it waits for the job's end, and
     /// returns `None`.
     pub(super) async fn begin_or_wait(self: &Arc<Self>) -> Option<FlightGuard> {
-        // It is created first, so that it also sees an end right after the swap.
+        // The future is created before the swap, so that it also sees a job that ends right after
+        // the swap.
         let ended = self.ended.notified();
         if !self.is_running.swap(true, Ordering::SeqCst) {
             return Some(FlightGuard(Arc::clone(self)));

@@ -1,5 +1,7 @@
-//! Connects one worker with the replica. Holds the requests that wait for an outcome, the
-//! watchers, and the mail of the consensus thread.
+//! Connects one worker, which is a thread that serves connections, with the replica. A request
+//! submits its proposal or its linearizable read here and waits. The consensus thread puts the
+//! results and new events into the worker's mailbox, and the worker dispatches this mail to the
+//! waiting requests and to its watchers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -30,13 +32,14 @@ use crate::clock;
 use crate::replica::prefix_quota::Reservation;
 use crate::replica::{Input, Outcome, Proposal, ProposalOutcome, Unavailable, Unfit};
 
-/// The timeout for a permit, unless METASTORE_RATE_LIMIT_WAIT is longer. A client that
-/// sends a burst exceeds no rate limit, and a disk may stall for seconds.
+/// How long a call waits for a permit, which is a slot in the proposal queue, unless
+/// METASTORE_RATE_LIMIT_WAIT is longer. The wait is generous because the queue also fills without
+/// any fault of the client: during a burst, or while a disk stalls for seconds.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of one worker. The consensus thread fills its mailbox, and looks at its watchers to
 /// decide whether to wake it. The threads `admin` and `peers` each have one too, without watchers.
-/// The main thread shares that of `admin`.
+/// The main thread uses the `Worker` of the thread `admin`.
 #[derive(Debug)]
 pub struct Worker {
     pub context: Arc<Context>,
@@ -48,8 +51,10 @@ pub struct Worker {
     /// Each proposal keeps its permit and its space in the prefixes until its outcome comes.
     proposals: Arc<Waiting<Outcome, (Option<Permit>, Reservation)>>,
     reads: WaitingReads,
+    /// Notified whenever mail or waiting events have been dispatched.
     dispatched: Notify,
-    /// Finite calls in flight, so no watch or keep-alive streams. A shutdown waits for these calls.
+    /// The number of calls in flight, without watch and keep-alive streams. A shutdown waits for
+    /// these calls.
     pub finite_calls: AtomicUsize,
     is_stopping: tokio::sync::watch::Sender<bool>,
 }
@@ -65,17 +70,18 @@ pub struct Executed {
 /// The options of a proposal.
 #[derive(Debug)]
 pub struct ProposeOptions<'c> {
-    /// The command is applied only if this caller then has the right.
+    /// The command is executed only if this caller has the required rights when it is applied.
     pub caller: Caller,
-    /// Only a command with a call waits for a permit.
+    /// The client's call, if there is one. A command without a call needs no permit.
     pub call: Option<&'c CallRecord>,
     /// The command does not enter the log after this time.
     pub deadline: Option<Instant>,
-    /// This is set if the quotas by prefix have been checked already.
+    /// The space that is reserved in the quotas of prefixes, if the caller has already checked
+    /// them.
     pub in_prefixes: Option<Reservation>,
 }
 
-/// The member proposes a command for itself.
+/// The options for a command that the member proposes on its own behalf.
 pub const AS_MEMBER: ProposeOptions<'_> =
     ProposeOptions { caller: Caller::Member, call: None, deadline: None, in_prefixes: None };
 
@@ -132,13 +138,14 @@ impl Worker {
         self.mailbox.wake();
     }
 
-    /// Wakes the worker if it has events for which nothing waits. They take memory, and keep a
-    /// compaction from freeing space.
+    /// Wakes the worker if its mailbox contains events, even if nothing waits for them. Such events
+    /// take memory, and keep a compaction from freeing space.
     pub fn wake_for_events(&self) {
         self.mailbox.wake_for_events();
     }
 
-    /// Locks and usage need every event, but one copy is enough for the whole member.
+    /// Whether this worker passes events on to the queues of locks and to the usage statistics.
+    /// They need every event, but exist only once in a member, so the first worker does it.
     fn follows_all_events(&self) -> bool {
         self.thread == 0
     }
@@ -159,8 +166,10 @@ impl Worker {
         }
     }
 
-    /// Makes the watchers lag if an event up to `revision` still waits for its previous value. A
-    /// newer header may then be sent, because a lagging watcher gathers its events up to it.
+    /// Drops the events that wait for their previous values, if any of them is not newer than
+    /// `revision`. The watchers then lag, and read these events from the store. Afterwards a stream
+    /// may send a header with `revision`, because a lagging watcher collects its events up to the
+    /// newest header into one response.
     pub(crate) fn drop_waiting_events(&self, revision: i64) {
         self.watching.drop_waiting(revision);
         self.dispatched.notify_waiters();
@@ -173,7 +182,7 @@ impl Worker {
         // Events come first, so that a client's next request on a watch stream rarely waits for
         // them.
         if mail.gap > 0 {
-            self.watching.gap(mail.gap);
+            self.watching.note_gap(mail.gap);
         }
         for batch in &mail.batches {
             self.watching.deliver(batch);
@@ -199,7 +208,7 @@ impl Worker {
         if current() >= revision {
             return;
         }
-        self.mailbox.expect(revision);
+        self.mailbox.expedite_until(revision);
         loop {
             let dispatched = self.dispatched.notified();
             if current() >= revision {
@@ -244,8 +253,9 @@ impl Worker {
         self.replicate(command, options, needed).await
     }
 
-    /// The first refused request proposes the alarm NOSPACE, and returns its error after that. The
-    /// others wait: a client that gets one error may cancel the first call, and with it the alarm.
+    /// Raises the alarm NOSPACE, or waits until another request has raised it. The first refused
+    /// request proposes the alarm. The other requests must not return their errors earlier, because
+    /// a client that gets an error may cancel the first call, and with it the alarm.
     async fn raise_no_space(&self, cause: AlarmCause) {
         const POLL_INTERVAL: Duration = Duration::from_millis(10);
         let replica = &self.context.replica;
@@ -281,18 +291,18 @@ impl Worker {
         };
         match needed.map_err(|fault| status::fault(&fault))? {
             Some(history_bytes) => Ok(history_bytes + command.entry_bytes()),
-            None => Err(self.no_space()),
+            None => Err(self.refuse_delete()),
         }
     }
 
     /// Refuses a delete for which the disk has no space, and asks the sidecar for a compaction.
-    fn no_space(&self) -> RequestError {
+    fn refuse_delete(&self) -> RequestError {
         self.context.replica.status.space.note_refusal(clock::monotonic_ms());
         Rejection::NoSpace.into()
     }
 
-    /// Proposes a command and waits for its outcome. `needed` bytes of the disk, and the space in
-    /// its prefixes, are reserved until then.
+    /// Proposes a command and waits for its outcome. Until then, `needed` bytes of disk space and
+    /// the command's space in the quotas of prefixes stay reserved.
     async fn replicate(
         &self,
         command: Command,
@@ -307,13 +317,13 @@ impl Worker {
             None => None,
         };
         let mut ticket = self.proposals.issue((permit, in_prefixes.unwrap_or_default()));
-        if call.is_some_and(|call| !call.proposes(ticket.counter)) {
+        if call.is_some_and(|call| !call.try_record_proposal(ticket.counter)) {
             self.proposals.withdraw(ticket.counter);
             return Err(Unavailable::TimedOut.into());
         }
         if needed > 0 && !replica.quota.reserve_deletes(ticket.counter, needed) {
             self.proposals.withdraw(ticket.counter);
-            return Err(self.no_space());
+            return Err(self.refuse_delete());
         }
 
         let leader_changes = replica.status.state().leader_changes;
@@ -334,7 +344,7 @@ impl Worker {
             Ok(Some(Outcome::Decided { result, revision, times })) => {
                 timer.succeeded();
                 if let Some(call) = call {
-                    call.written(times);
+                    call.record_write(times);
                 }
                 return Ok(Executed { response: result?, revision });
             }
@@ -408,7 +418,8 @@ impl Worker {
             return Ok(permit);
         }
         // Subtracts the time for which a rate limit has delayed the call.
-        let mut max_wait = rates.max_wait().max(PERMIT_TIMEOUT).saturating_sub(call.waited());
+        let mut max_wait =
+            rates.max_wait().max(PERMIT_TIMEOUT).saturating_sub(call.admission_wait());
         if let Some(deadline) = call.deadline {
             max_wait = max_wait.min(deadline.duration_since(Instant::now()));
         }
@@ -431,7 +442,8 @@ impl Worker {
         permit.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
     }
 
-    /// Like [`Self::linearize`], but a member that cannot ask a leader goes on with what it has.
+    /// Like [`Self::linearize`], but succeeds at once if this member cannot catch up with a leader
+    /// now. The caller then continues with data that may be stale.
     pub async fn catch_up(&self) -> Result<(), RequestError> {
         if self.context.reason_to_lag().is_some() { Ok(()) } else { self.linearize().await }
     }
@@ -462,8 +474,8 @@ impl Worker {
 
     /// Does the same as [`Self::read_index`], without a timeout.
     pub(crate) fn join_read_round(&self) -> impl Future<Output = ()> {
-        let Joined { round, is_first } = self.context.replica.reads.join(self.thread);
-        if is_first {
+        let Joined { round, must_ask } = self.context.replica.reads.join(self.thread);
+        if must_ask {
             self.after_batching(|context| {
                 if context.replica.reads.ask(&context.replica.inbox).is_err() {
                     context.telemetry.metrics.read_indexes_failed.inc();

@@ -1,5 +1,6 @@
-//! What the member itself does for users: it checks that all members know them, and keeps the
-//! tokens that are in use.
+//! Background work and checks for authentication: verifies that all members support a feature
+//! level, such as the level that introduces users, and keeps simple (non-JWT) tokens from expiring
+//! while they are in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +14,14 @@ use super::state::{AS_MEMBER, Worker};
 use crate::api::auth::simple::Timing;
 use crate::replica::Role;
 
-/// How long a change waits for the first contact with a member, and how often it looks.
+/// How long [`Worker::check_level`] waits for a member whose feature level is not known yet.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most tokens in one log entry: 320 kB.
 const RENEWED_MAX: usize = 10_000;
 
-/// A member that keeps the cluster from having users, by its name.
+/// Why the cluster cannot use a feature level. Each variant contains the name of the member that
+/// prevents it.
 #[derive(Debug, thiserror::Error)]
 pub enum Unready {
     #[error(
@@ -35,7 +37,9 @@ pub enum Unready {
 }
 
 impl Unready {
-    /// Why the source or the standby, which `cluster` names, is not ready for a take-over.
+    /// Describes this as an obstacle to a take-over, in which a standby cluster replaces its
+    /// source. `cluster` says which of the two has the member, and `upgrade` is the advice for an
+    /// older release.
     pub fn obstacle(&self, cluster: &str, upgrade: &str) -> String {
         match self {
             Self::Older(name) => {
@@ -60,7 +64,7 @@ impl Worker {
     pub async fn check_level(&self, level: u32) -> Result<(), Unready> {
         let until = Instant::now() + CONTACT_TIMEOUT;
         loop {
-            match self.unready(level) {
+            match self.find_unready(level) {
                 None => return Ok(()),
                 Some(Unready::Unknown(_)) if Instant::now() < until => sleep(POLL_INTERVAL).await,
                 Some(unready) => return Err(unready),
@@ -68,8 +72,10 @@ impl Worker {
         }
     }
 
-    /// A member that may not know the level. Once the cluster has it, all members do.
-    fn unready(&self, required: u32) -> Option<Unready> {
+    /// Finds a member that may not support the level `required`. An older member is reported in
+    /// preference to a member that does not respond. Once the cluster has reached the level, all
+    /// members support it.
+    fn find_unready(&self, required: u32) -> Option<Unready> {
         let context = &self.context;
         let status = &self.context.replica.status;
         if status.state().level >= required {
@@ -83,7 +89,8 @@ impl Worker {
                 Some(level) if level < required => {
                     return Some(Unready::Older(member.name.clone()));
                 }
-                // A member that is only announced has no data. If it is old, it refuses the data.
+                // A member that was added but has never started is ignored. It has no data yet, and
+                // if it runs an older release, it refuses the data.
                 None if member.has_started() => {
                     unknown = Some(Unready::Unknown(member.name.clone()));
                 }
@@ -93,8 +100,9 @@ impl Worker {
         unknown
     }
 
-    /// Reports the simple tokens that were used here. On the leader, also lets time pass for the
-    /// others. Never returns.
+    /// Periodically renews the simple tokens that were used at this member. The leader also
+    /// proposes a tick, which ages all tokens and ends those that were unused for too long. Never
+    /// returns.
     pub async fn keep_tokens(self: Arc<Self>) {
         let auth = &self.context.auth;
         let status = &self.context.replica.status;
@@ -104,7 +112,7 @@ impl Worker {
         loop {
             sleep(period).await;
             let mut has_failed = false;
-            for hashes in auth.next_period().chunks(RENEWED_MAX) {
+            for hashes in auth.begin_next_period().chunks(RENEWED_MAX) {
                 let renewal = Command::Tokens(TokenChange::Renew(hashes.to_vec()));
                 has_failed = has_failed || self.propose(renewal, AS_MEMBER).await.is_err();
                 if has_failed {

@@ -8,8 +8,9 @@ use tokio::sync::oneshot;
 
 use crate::replica::write::proposer::counter;
 
-/// The waiting requests, by the counter that their outcome will carry. Each keeps a `K` until the
-/// outcome comes, also when the client has given up: the replica still works on it.
+/// The waiting requests, indexed by the counter that identifies their proposal and its outcome `T`.
+/// `K` is what a request has reserved, such as its permit. It is kept until the outcome arrives,
+/// even if the client has given up, because the replica still works on the proposal.
 #[derive(Debug)]
 pub struct Waiting<T, K> {
     thread: usize,
@@ -43,6 +44,7 @@ impl<T, K> Waiting<T, K> {
         Arc::new(Self { thread, inner: Mutex::new(inner) })
     }
 
+    /// Registers a request under a new counter.
     pub fn issue(&self, kept: K) -> Ticket<T> {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.inner.lock();
@@ -53,7 +55,7 @@ impl<T, K> Waiting<T, K> {
         Ticket { counter, receiver }
     }
 
-    /// Expects no outcome for this request any more.
+    /// Removes a request for which no outcome will arrive, and releases what it has reserved.
     pub fn withdraw(&self, counter: u64) {
         let withdrawn = self.inner.lock().pending.remove(&counter);
         // Dropped after the unlock, because dropping the `K` may wake other requests.
@@ -70,7 +72,7 @@ impl<T, K> Waiting<T, K> {
 }
 
 impl<T> Ticket<T> {
-    /// `None` if the worker ends before the outcome comes.
+    /// Waits for the outcome. Returns `None` if the worker ends first.
     pub async fn outcome(&mut self) -> Option<T> {
         (&mut self.receiver).await.ok()
     }

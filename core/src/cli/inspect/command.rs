@@ -1,4 +1,5 @@
-//! The arguments of `inspect`. Their doc comments are the text of `--help`.
+//! Runs `inspect`, which reads a stopped store, a backup or a snapshot, and shows either the usage
+//! by prefix or the history of one key. The doc comments of the arguments are the text of `--help`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +13,7 @@ use metastore_settings::{USAGE_DEPTH_MAX, unescaped_key};
 use super::document::Document;
 use super::text::text;
 use crate::cli::output::print_result;
-use crate::cli::progress::shown;
+use crate::cli::progress::with_progress;
 use crate::cli::restore::{SourceArguments, run_command, warn};
 use crate::cli::scratch::{default_directory, temporary_for};
 
@@ -54,14 +55,17 @@ impl Inspect {
                 },
                 None => Question::Usage,
             };
+            // The two lists are the words before and after the source, for commands that errors
+            // suggest.
             let source = source.into_source(vec!["inspect".to_owned()], Vec::new())?;
             let scratch = match scratch {
                 Some(directory) => directory,
                 None => default_directory()?,
             };
             let temporary = temporary_for(&source, &scratch)?;
-            let inspected =
-                shown(|progress| restore::inspect(&source, &question, temporary, progress))?;
+            let inspected = with_progress(|progress| {
+                restore::inspect(&source, &question, temporary, progress)
+            })?;
             print_result(&Document::new(&inspected, depth, values), json, text)?;
             warn("inspect", &inspected.warnings);
             Ok(())

@@ -1,5 +1,5 @@
-//! The result of `inspect`. `--json` prints it, so the names of fields must not change. Ids are
-//! hexadecimal texts, as in the sidecar's report.
+//! The result of `inspect`. `--json` prints it, so the names of the fields must not change. Ids are
+//! hexadecimal strings, as in the sidecar's report.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -17,10 +17,11 @@ use serde::{Serialize, Serializer};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Document {
+    /// The kind of the source, such as "backup".
     pub source: &'static str,
     pub cluster_id: Option<String>,
     pub member_id: Option<String>,
-    /// Of a backup, in RFC 3339.
+    /// The time of a backup, in RFC 3339 format.
     pub time: Option<String>,
     pub etcd: Option<EtcdFile>,
     pub members: Vec<Member>,
@@ -38,7 +39,7 @@ pub(super) struct Document {
     pub warnings: Vec<String>,
 }
 
-/// As in `etcdutl snapshot status`.
+/// The facts about etcd's database file that `etcdutl snapshot status` also prints.
 #[derive(Debug, Serialize)]
 pub(super) struct EtcdFile {
     pub hash: u32,
@@ -55,11 +56,13 @@ pub(super) struct Member {
     pub is_learner: bool,
 }
 
+/// The state of a standby, which is a live copy of another cluster, its source.
 #[derive(Debug, Serialize)]
 pub(super) struct Standby {
     pub source_cluster_id: String,
     pub has_stopped: bool,
-    /// At the last comparison, if there was one.
+    /// Whether the standby's data had the same hash as the source's data at the last comparison. It
+    /// is `None` if they were never compared.
     pub hashes_agree: Option<bool>,
 }
 
@@ -164,6 +167,7 @@ fn change(change: &KeyChange, with_value: bool) -> Change {
                 create_revision: fields.create,
                 version: fields.version,
                 lease: (fields.lease != 0).then(|| id(fields.lease.cast_unsigned())),
+                // A value that is stored apart from its row has its length recorded in the row.
                 value_bytes: fields.apart.map_or(fields.value.len(), |it| it.len),
                 value: with_value.then(|| version.value()),
             }

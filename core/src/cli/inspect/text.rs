@@ -1,4 +1,5 @@
-//! The result of `inspect` for a terminal.
+//! Formats the result of `inspect` as text: a summary of the source, followed by the usage by
+//! prefix or by the history of one key.
 
 use metastore_domain::usage::names::escaped;
 use metastore_messages::usage::KEYS_SHOWN;
@@ -41,6 +42,7 @@ fn summary(document: &Document) -> String {
         ("alarms", (!document.alarms.is_empty()).then(|| document.alarms.join(", "))),
     ];
 
+    // The facts come from a foreign file, so `harmless` keeps control characters from the terminal.
     let line = |label: &str, fact: &str| format!("{label:<10}{}\n", harmless(fact));
     let mut text = String::new();
     for (label, fact) in facts {

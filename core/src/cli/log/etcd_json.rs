@@ -1,5 +1,5 @@
-//! JSON lines with etcd's keys, which log pipelines expect: `level`, `ts`, `caller` and `msg`, and
-//! then the fields.
+//! Formats log events as JSON lines with the keys that etcd uses and that log pipelines expect:
+//! `level`, `ts`, `caller` and `msg`, followed by the event's own fields.
 
 use std::fmt::{self, Write};
 
@@ -24,8 +24,8 @@ where
         mut line: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let about = event.metadata();
-        let level = match *about.level() {
+        let metadata = event.metadata();
+        let level = match *metadata.level() {
             Level::ERROR => "error",
             Level::WARN => "warn",
             Level::INFO => "info",
@@ -33,8 +33,8 @@ where
         };
         write!(line, r#"{{"level":"{level}","ts":""#)?;
         SystemTime.format_time(&mut line)?;
-        let file = about.file().and_then(|path| path.rsplit("src/").next()).unwrap_or_default();
-        let caller = Value::from(format!("{file}:{}", about.line().unwrap_or_default()));
+        let file = metadata.file().and_then(|path| path.rsplit("src/").next()).unwrap_or_default();
+        let caller = Value::from(format!("{file}:{}", metadata.line().unwrap_or_default()));
         let mut fields = Fields::default();
         event.record(&mut fields);
         let message = Value::from(fields.message);
@@ -45,7 +45,7 @@ where
 #[derive(Default)]
 struct Fields {
     message: String,
-    /// Each with a comma before it.
+    /// The other fields as JSON members, each preceded by a comma.
     others: String,
 }
 
@@ -54,6 +54,7 @@ impl Fields {
         match (field.name(), value) {
             ("message", Value::String(text)) => self.message = text,
             (name, value) => {
+                // A field that has the name of one of etcd's keys gets an underscore appended.
                 let is_taken = ["level", "ts", "caller", "msg"].contains(&name);
                 let key = Value::from(if is_taken { format!("{name}_") } else { name.to_owned() });
                 // Writing to a string cannot fail.

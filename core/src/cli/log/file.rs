@@ -1,4 +1,4 @@
-//! A file of the log, and its rotation. A line is never split between two files.
+//! Writes the log to a file, and rotates that file. A line is never split between two files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -21,7 +21,8 @@ pub(super) struct LogFile {
     /// Written since the last attempt to rotate.
     bytes: u64,
     rotation: Option<LogRotation>,
-    /// Compression takes seconds, for which no thread that logs may wait.
+    /// The thread that compresses and removes rotated files. That takes seconds, and the log must
+    /// not wait for it. The next rotation is postponed until this thread has finished.
     compressing: Option<JoinHandle<()>>,
 }
 
@@ -33,7 +34,7 @@ impl LogFile {
         {
             fs::create_dir_all(directory)?;
         }
-        let file = append(&path)?;
+        let file = open_for_append(&path)?;
         let found = file.metadata()?;
         if rotation.is_some() && !found.is_file() {
             return Err(io::Error::other("only a regular file can be rotated"));
@@ -41,8 +42,9 @@ impl LogFile {
         Ok(Self { path, file, bytes: found.len(), rotation, compressing: None })
     }
 
-    /// The file for the next line, which has this number of bytes. Rotates first if that is due.
-    pub(super) fn for_line(&mut self, bytes: usize) -> &File {
+    /// Counts a line of `bytes` bytes, and returns the file to which the caller must write it.
+    /// Rotates the file first if the line would exceed the size limit.
+    pub(super) fn prepare_line(&mut self, bytes: usize) -> &File {
         let len = bytes as u64;
         if let Some(rotation) = self.rotation
             && self.bytes + len > rotation.bytes_max
@@ -58,27 +60,29 @@ impl LogFile {
     }
 
     fn rotate(&mut self, rotation: LogRotation) -> io::Result<()> {
-        // The library panics if it cannot list the directory or open the file. It also assumes that
-        // no file was moved since it has looked, so each rotation has a new `FileRotate`.
+        // `FileRotate` panics if it cannot list the directory or open the file, so both are tried
+        // first. It also assumes that no file was moved since it listed the directory, so each
+        // rotation creates a new `FileRotate`.
         fs::read_dir(self.path.parent().unwrap_or(&self.path))?;
-        append(&self.path)?;
+        open_for_append(&self.path)?;
         let limit = rotation.files_max.map_or(FileLimit::Unlimited, FileLimit::MaxFiles);
         let suffix = AppendTimestamp::default(limit);
         let options = Some(options());
         let mut files =
             FileRotate::new(&self.path, suffix, ContentLimit::None, Compression::None, options);
         let rotated = files.rotate();
-        self.file = append(&self.path)?;
+        self.file = open_for_append(&self.path)?;
         rotated?;
         let old = files.log_paths();
-        let tidy = move || {
+        let tidy_all = move || {
             for path in old {
                 if let Err(error) = tidy(&path, rotation) {
                     report(&path, &error);
                 }
             }
         };
-        self.compressing = Some(std::thread::Builder::new().name("log".to_owned()).spawn(tidy)?);
+        self.compressing =
+            Some(std::thread::Builder::new().name("log".to_owned()).spawn(tidy_all)?);
         Ok(())
     }
 }
@@ -87,7 +91,7 @@ fn options() -> fs::OpenOptions {
     File::options().create(true).append(true).mode(MODE).clone()
 }
 
-fn append(path: &Path) -> io::Result<File> {
+fn open_for_append(path: &Path) -> io::Result<File> {
     options().open(path)
 }
 
@@ -109,7 +113,7 @@ fn tidy(path: &Path, rotation: LogRotation) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// The log cannot tell of its own failure.
+/// Reports a failed rotation on standard error, because the log cannot report its own failure.
 fn report(path: &Path, error: &io::Error) {
     drop(writeln!(io::stderr(), "metastore-core: cannot rotate {}: {error}", path.display()));
 }

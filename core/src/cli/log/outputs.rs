@@ -1,5 +1,5 @@
-//! Where the lines of the log go, without the passwords of URLs. Until the outputs are open that is
-//! standard error, so an operator sees why settings are refused.
+//! Sends each log line to the configured outputs, after removing passwords from its URLs. Until the
+//! outputs are open, lines go to standard error, so that an operator sees why settings are refused.
 
 use std::borrow::Cow;
 use std::io;
@@ -24,8 +24,9 @@ static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
 struct Outputs {
     configured: Vec<Arc<Queue>>,
-    /// Standard error, unless it is configured. It takes the lines that an output refuses: a full
-    /// disk must not hide why core stops.
+    /// The queue for standard error, or `None` if standard error is a configured output. It gets
+    /// the lines that another output fails to write, so that a full disk does not hide why core
+    /// stops.
     fallback: Option<Arc<Queue>>,
 }
 
@@ -45,12 +46,15 @@ impl Output {
         match self {
             Self::Stderr => writer.write(io::stderr(), text),
             Self::Stdout => writer.write(io::stdout(), text),
-            Self::Journal(socket) => socket.send_to(&entry(*level, text), JOURNAL).map(drop),
-            Self::File(file) => writer.write(file.for_line(text.len()), text),
+            Self::Journal(socket) => {
+                socket.send_to(&journal_entry(*level, text), JOURNAL).map(drop)
+            }
+            Self::File(file) => writer.write(file.prepare_line(text.len()), text),
         }
     }
 
-    /// Each output has its own thread, so one that blocks does not affect the others.
+    /// Starts the thread that writes to this output, and returns its queue. Each output has its own
+    /// thread, so an output that blocks does not affect the others.
     fn start(mut self, fallback: Option<Arc<Queue>>) -> io::Result<Arc<Queue>> {
         let mut writer = LineWriter::default();
         let write = move |line: &Line| {
@@ -84,7 +88,9 @@ pub(crate) fn open(settings: &Settings) -> Result<(), ConfigError> {
         let output = match output {
             LogOutput::Stderr => Output::Stderr,
             LogOutput::Stdout => Output::Stdout,
-            LogOutput::Journal => Output::Journal(journal().map_err(|it| refused(&JOURNAL, it))?),
+            LogOutput::Journal => {
+                Output::Journal(open_journal().map_err(|it| refused(&JOURNAL, it))?)
+            }
             LogOutput::File(path) => {
                 let file = LogFile::open(path, settings.log.rotation);
                 Output::File(Box::new(file.map_err(|it| refused(&path.display(), it))?))
@@ -96,7 +102,7 @@ pub(crate) fn open(settings: &Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Takes one whole line. Never blocks once the outputs are open.
+/// Sends one whole line to all outputs. Never blocks once the outputs are open.
 pub(super) fn write(line: Line) {
     let line = Line { text: without_passwords(&line.text).into_owned(), ..line };
     match OUTPUTS.get() {
@@ -118,17 +124,18 @@ pub(crate) fn flush() {
     }
 }
 
-/// It stays unconnected, so that it outlives a restart of the journal.
-fn journal() -> io::Result<UnixDatagram> {
+/// Checks that the systemd journal listens, and returns a socket for sending to it. That socket is
+/// not connected, so that it keeps working after a restart of the journal.
+fn open_journal() -> io::Result<UnixDatagram> {
     UnixDatagram::unbound()?.connect(JOURNAL)?;
     let socket = UnixDatagram::unbound()?;
     socket.set_write_timeout(Some(JOURNAL_TIMEOUT))?;
     Ok(socket)
 }
 
-/// An entry in the journal's native protocol. The message is the whole line, as with etcd, and has
-/// its length before it: no text in it can begin another field.
-fn entry(level: Level, line: &[u8]) -> Vec<u8> {
+/// Builds an entry in the journal's native protocol. The message is the whole line, as with etcd.
+/// It is preceded by its length, so that no text in the line can begin another field.
+fn journal_entry(level: Level, line: &[u8]) -> Vec<u8> {
     let priority = match level {
         Level::ERROR => 3,
         Level::WARN => 4,
@@ -142,7 +149,7 @@ fn entry(level: Level, line: &[u8]) -> Vec<u8> {
 
 const SEPARATOR: &str = "://";
 /// Characters that the authority of a URL cannot contain.
-const ENDS: [char; 7] = ['/', '?', '#', '"', '\\', ' ', '\n'];
+const AUTHORITY_ENDS: [char; 7] = ['/', '?', '#', '"', '\\', ' ', '\n'];
 
 /// Removes the users and passwords of URLs from a log line. An earlier release, or an older member,
 /// may have put such a URL into the member list, and many messages quote a member's URL.
@@ -154,7 +161,7 @@ fn without_passwords(line: &[u8]) -> Cow<'_, [u8]> {
     let mut parts = text.split(SEPARATOR);
     let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let authority = part.split(ENDS).next().unwrap_or_default();
+        let authority = part.split(AUTHORITY_ENDS).next().unwrap_or_default();
         // A user without a password is kept: it may be the container in an Azure URL.
         let secret_len = match authority.rsplit_once('@') {
             Some((user, _host)) if user.contains(':') => user.len() + 1,

@@ -1,6 +1,6 @@
-//! The lines that wait for one output of the log. A thread writes them, so a reader that stops
-//! delays no other thread. Lines that do not fit, or that the output refuses, are dropped and
-//! counted.
+//! The queue of lines for one output of the log. A separate thread writes them, so a program that
+//! stops reading the log delays no other thread. Lines that do not fit into the queue, or that the
+//! output refuses, are dropped and counted.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -80,7 +80,8 @@ impl Queue {
     pub(super) fn drain(&self, mut write: impl FnMut(&Line) -> bool) {
         loop {
             let line = self.pop();
-            // An output that keeps failing would drop the report too, and so cause another one.
+            // Dropped lines are reported only after a successful write. An output that keeps
+            // failing would drop the report too, and so cause another report.
             if !write(&line) {
                 self.state.lock().count_dropped(&line);
             } else if let Some(Dropped { lines, audit_lines }) = self.take_dropped() {
@@ -108,7 +109,8 @@ impl Queue {
         }
     }
 
-    /// The numbers of dropped lines and audit lines, once the queue is empty.
+    /// Returns and resets the counts of dropped lines, but only if there are any and the queue is
+    /// empty.
     fn take_dropped(&self) -> Option<Dropped> {
         let mut state = self.state.lock();
         if state.lines.is_empty() && state.dropped.lines > 0 {

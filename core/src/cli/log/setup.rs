@@ -1,4 +1,4 @@
-//! The format of the log, and its level, which can change at run time.
+//! Sets up the format and the level of the log. The level can be changed at run time.
 
 use std::sync::OnceLock;
 
@@ -30,13 +30,16 @@ fn filter(level: LogLevel) -> EnvFilter {
     ))
 }
 
-/// A command reports its results itself, but must print this warning before it may be killed.
+/// Sets up the log for a subcommand. A subcommand prints its results itself, so only the warnings
+/// about RocksDB's MANIFEST file are logged. They must appear at once, because the process may be
+/// killed before it has a result.
 pub(crate) fn init_for_command() {
     let filter = Targets::new().with_target(manifest::LOG_TARGET, Level::WARN);
     let lines = fmt::layer().with_writer(std::io::stderr).with_target(false).with_ansi(false);
     tracing_subscriber::registry().with(filter).with(lines).init();
 }
 
+/// Sets up the log for a core that serves.
 pub(crate) fn init(settings: &Settings) {
     let log = &settings.log;
     let (filter, handle) = reload::Layer::new(filter(log.level));

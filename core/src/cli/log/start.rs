@@ -1,6 +1,7 @@
-//! The first line of the log says which store this is: data directory, name, settings file and
-//! revision. The revision is known only after the replay, so the other lines are held back until
-//! then: at most 2 s and 64 KiB, or until the process ends.
+//! Makes the first line of the log identify the store: its data directory, name, settings file and
+//! revision. The revision is known only after the Raft log was replayed, so other lines are held
+//! back until then. They are released earlier after 2 seconds, when they reach 64 KiB, or when the
+//! process ends.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;
@@ -19,9 +20,10 @@ const HELD_BYTES_MAX: usize = 64 << 10;
 
 /// The lines that wait for the first one. `None`: lines are written at once.
 static HELD: Mutex<Option<Held>> = Mutex::new(None);
-/// Keeps the lines of other threads behind the first one.
+/// Locked while the first line and the held lines are written, so that no other thread's line gets
+/// between them. It is reentrant because logging the first line locks it again.
 static ORDER: ReentrantMutex<()> = ReentrantMutex::new(());
-/// Locked while the first line is written, and then `false`.
+/// Whether the first line has yet to be written. It stays locked while that line is written.
 static IS_FIRST: Mutex<bool> = Mutex::new(true);
 static MEMBER: OnceLock<Member> = OnceLock::new();
 
@@ -38,7 +40,7 @@ struct Held {
 }
 
 impl Held {
-    fn write(held: Option<Self>) {
+    fn write_all(held: Option<Self>) {
         held.unwrap_or_default().lines.into_iter().for_each(outputs::write);
     }
 }
@@ -58,7 +60,7 @@ impl MakeWriter<'_> for Lines {
     }
 }
 
-/// The outputs, or the lines that are held back.
+/// Holds a line back, or passes it to the outputs if lines are no longer held back.
 pub(super) struct Writer {
     level: Level,
     is_audit: bool,
@@ -74,7 +76,7 @@ impl Write for Writer {
             held.bytes += text.len();
             return Ok(text.len());
         }
-        Held::write(held.take());
+        Held::write_all(held.take());
         outputs::write(line);
         Ok(text.len())
     }
@@ -103,8 +105,8 @@ pub(crate) fn hold(settings: &Settings) {
     }
 }
 
-/// Writes the first line, and then those that were held back. Later it writes a line only for a
-/// revision.
+/// The first call writes the first line, followed by the lines that were held back. A later call
+/// logs a line only if it has a `revision`, which the first line then lacked.
 pub(crate) fn announce(revision: Option<i64>) {
     let Some(member) = MEMBER.get() else { return };
     let data_dir = harmless(&member.data_dir);
@@ -116,13 +118,14 @@ pub(crate) fn announce(revision: Option<i64>) {
         let held = HELD.lock().take();
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(version, data_dir, name, settings_file, revision, "metastore-core starts");
-        Held::write(held);
+        Held::write_all(held);
     } else if revision.is_some() {
         tracing::info!(data_dir, name, settings_file, revision, "the data is open");
     }
 }
 
-/// Writes the lines that were held back. For a panic, in which no line may be logged.
+/// Writes the lines that were held back, without the first line. This is for the panic hook, which
+/// must not log.
 pub(crate) fn release() {
-    Held::write(HELD.try_lock().and_then(|mut held| held.take()));
+    Held::write_all(HELD.try_lock().and_then(|mut held| held.take()));
 }

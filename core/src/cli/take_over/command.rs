@@ -1,4 +1,11 @@
-//! The order of the command's calls. The doc comments of its arguments are the text of `--help`.
+//! Runs `take-over`, which makes a standby writable in place of the cluster that it copies, its
+//! source. The command checks and saves the source, asks the running core to begin, and polls until
+//! the end.
+//!
+//! An attempt first *fences* the source, so that the source accepts no more writes. It then ends as
+//! finished, or is undone. Core records its progress in *notes*, which the command prints.
+//!
+//! The doc comments of the arguments are the text of `--help`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,13 +24,14 @@ use tonic::{Response, Status};
 use super::{save, text};
 use crate::cli::admin_call;
 use crate::cli::output::print_line;
-use crate::cli::restore::{complain, naming_the_option, run_command};
+use crate::cli::restore::{print_error, replace_data_dir_variable, run_command};
 
 const NAME: &str = "take-over";
-/// A check reads all data on both sides.
+/// The timeout is long because a check reads all data of both the standby and the source.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The command ends if the source is not fenced after this time. Core goes on.
+/// The command stops waiting if the source is not fenced after this time. Core continues the
+/// attempt.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, PartialEq, Eq, Args)]
@@ -54,7 +62,7 @@ impl TakeOver {
 }
 
 fn check(settings: &Settings) -> Result<(), Fault> {
-    let state = state(settings)?;
+    let state = fetch_state(settings)?;
     match state.phase() {
         Phase::Finished => print_line(&text::finished(&state)),
         Phase::Fencing | Phase::Settling => {
@@ -65,7 +73,7 @@ fn check(settings: &Settings) -> Result<(), Fault> {
         }
         Phase::Unspecified | Phase::Undone => {
             print_last_attempt(&state);
-            let plan = plan(settings, pb::CheckTakeOverRequest { is_thorough: true })?;
+            let plan = fetch_plan(settings, pb::CheckTakeOverRequest { is_thorough: true })?;
             print_line(&text::plan(&plan));
             print_findings(&plan);
             refuse_obstacles(&plan)?;
@@ -76,29 +84,30 @@ fn check(settings: &Settings) -> Result<(), Fault> {
 }
 
 fn take_over(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<(), Fault> {
-    let mut state = state(settings)?;
-    // Of an attempt that is under way, only the newest note is current.
+    let mut state = fetch_state(settings)?;
+    // If an attempt is already under way, only its newest note is current, so the others are
+    // skipped.
     let mut printed = state.notes.len().saturating_sub(1);
     if matches!(state.phase(), Phase::Unspecified | Phase::Undone) {
         print_last_attempt(&state);
         state = begin(settings, id, directory).or_else(|fault| {
             // Each step can fail because another command has begun an attempt meanwhile.
-            let newer = self::state(settings).ok().filter(|now| now.attempt > state.attempt);
+            let newer = fetch_state(settings).ok().filter(|now| now.attempt > state.attempt);
             let Some(newer) = newer else { return Err(fault) };
-            complain(NAME, &format!("warning: {fault}"));
+            print_error(NAME, &format!("warning: {fault}"));
             print_line("a take-over has begun meanwhile, so this command reports its result");
             Ok(newer)
         })?;
         printed = 0;
     }
-    confirm(id, state.source_cluster_id)?;
+    check_cluster_id(id, state.source_cluster_id)?;
     wait(settings, state, printed)
 }
 
 /// Checks and saves the source, and begins an attempt.
 fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<TakeOverState, Fault> {
-    let plan = plan(settings, pb::CheckTakeOverRequest { is_thorough: false })?;
-    confirm(id, plan.source_cluster_id)?;
+    let plan = fetch_plan(settings, pb::CheckTakeOverRequest { is_thorough: false })?;
+    check_cluster_id(id, plan.source_cluster_id)?;
     refuse_obstacles(&plan)?;
     if directory.is_none() && !plan.is_metastore {
         return Err(Fault::setting(
@@ -107,22 +116,24 @@ fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<Take
     }
     plan.warnings.iter().for_each(|it| print_line(&format!("warning about the source: {it}")));
     print_findings(&plan);
-    // The attempt that has fenced the source has saved it.
+    // If an earlier attempt has fenced the source, that attempt has also saved it.
     if !plan.is_fenced
         && let Some(directory) = directory
     {
         let saved = save::save(settings, &plan, directory);
-        print_line(&saved.map_err(|it| naming_the_option(it, "--save-to"))?);
+        print_line(&saved.map_err(|it| replace_data_dir_variable(it, "--save-to"))?);
     }
     print_line("comparing the standby with its source");
     let request = pb::BeginTakeOverRequest { source_cluster_id: plan.source_cluster_id };
     call(settings, async |mut client| client.begin(request).await)
 }
 
+/// Polls core until the attempt ends, and prints each new note. The first `printed` notes are
+/// skipped.
 fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Result<(), Fault> {
     let until = Instant::now() + FENCING_TIMEOUT;
     let unfinished = |why: &str| {
-        complain(NAME, why);
+        print_error(NAME, why);
         Fault::unavailable(
             "the take-over has not finished; the standby continues it as soon as it has a leader, so \
              run the command again; until then, the source may refuse writes",
@@ -137,7 +148,7 @@ fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Re
                 return Err(Fault::unavailable("this cluster has handed over again"));
             }
             Phase::Undone => {
-                complain(NAME, &format!("the take-over was undone: {}", state.cause));
+                print_error(NAME, &format!("the take-over was undone: {}", state.cause));
                 return Err(Fault::unavailable(text::undone(&state)));
             }
             Phase::Fencing if Instant::now() > until => {
@@ -145,7 +156,7 @@ fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Re
             }
             _ => std::thread::sleep(POLL_INTERVAL),
         }
-        state = self::state(settings).map_err(|fault| unfinished(&fault.to_string()))?;
+        state = fetch_state(settings).map_err(|fault| unfinished(&fault.to_string()))?;
     }
     print_line(&text::finished(&state));
     Ok(())
@@ -171,8 +182,9 @@ fn print_notes(state: &TakeOverState, printed: usize) {
     state.notes.iter().skip(printed).for_each(|note| print_line(&harmless(note)));
 }
 
-/// etcdctl prints a cluster id in decimal, and etcd's log in hexadecimal.
-fn confirm(given: &str, id: u64) -> Result<(), Fault> {
+/// Checks that the operator has given the source's cluster id. Both notations are accepted, because
+/// etcdctl prints the id in decimal, and etcd's log prints it in hexadecimal.
+fn check_cluster_id(given: &str, id: u64) -> Result<(), Fault> {
     let hexadecimal = u64::from_str_radix(given.trim_start_matches("0x"), 16);
     if hexadecimal == Ok(id) || given.parse() == Ok(id) {
         return Ok(());
@@ -184,16 +196,19 @@ fn confirm(given: &str, id: u64) -> Result<(), Fault> {
 }
 
 fn refuse_obstacles(plan: &pb::TakeOverPlan) -> Result<(), Fault> {
-    plan.obstacles.iter().for_each(|obstacle| complain(NAME, obstacle));
+    plan.obstacles.iter().for_each(|obstacle| print_error(NAME, obstacle));
     let refusal = || Fault::unavailable("the take-over cannot begin, and nothing was changed");
     if plan.obstacles.is_empty() { Ok(()) } else { Err(refusal()) }
 }
 
-fn state(settings: &Settings) -> Result<TakeOverState, Fault> {
+fn fetch_state(settings: &Settings) -> Result<TakeOverState, Fault> {
     call(settings, async |mut client| client.state(pb::TakeOverStateRequest {}).await)
 }
 
-fn plan(settings: &Settings, request: pb::CheckTakeOverRequest) -> Result<pb::TakeOverPlan, Fault> {
+fn fetch_plan(
+    settings: &Settings,
+    request: pb::CheckTakeOverRequest,
+) -> Result<pb::TakeOverPlan, Fault> {
     call(settings, async |mut client| client.check(request).await)
 }
 

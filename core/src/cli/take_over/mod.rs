@@ -1,5 +1,6 @@
-//! `metastore-core take-over`. The running core carries it out; the command saves the source's
-//! snapshot and members first, and reports the progress.
+//! `metastore-core take-over`: makes a running standby, which is a live copy of another cluster
+//! (its source), writable in place of that source. The running core carries out the take-over. The
+//! command saves the source's snapshot and members first, and reports the progress.
 
 mod command;
 mod save;

@@ -1,4 +1,5 @@
-//! Saves what is required to rebuild the source: its snapshot and its members.
+//! Before a take-over, saves what is required to rebuild the source, which is the cluster that the
+//! standby replaces: its snapshot and its member list.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -16,10 +17,11 @@ use metastore_messages::words;
 use metastore_settings::Settings;
 use serde_json::json;
 
-use crate::cli::progress::shown;
+use crate::cli::progress::with_progress;
 
-/// Both files are durable on return. Their names contain the time, because a second attempt may
-/// find fewer members. Returns a sentence that names them.
+/// Writes the snapshot and the member list to two files in `directory`, and returns a sentence that
+/// names them. Both files are durable on return. Their names contain the time, so that a second
+/// attempt, which may find fewer members, does not overwrite them.
 pub(super) fn save(
     settings: &Settings,
     plan: &TakeOverPlan,
@@ -35,8 +37,8 @@ pub(super) fn save(
     let snapshot = directory.join(format!("{stem}.db"));
     let members = directory.join(format!("{stem}.json"));
 
-    let bytes = write(&snapshot, |file, path| download(settings, plan, file, path))?;
-    write(&members, |mut file, path| {
+    let bytes = write_atomically(&snapshot, |file, path| download(settings, plan, file, path))?;
+    write_atomically(&members, |mut file, path| {
         writeln!(file, "{:#}", document(plan)).map_err(|it| io_fault(path, "write", &it))
     })?;
     let synced = File::open(directory).and_then(|it| it.sync_all());
@@ -48,8 +50,12 @@ pub(super) fn save(
     Ok(format!("saved the source's snapshot in {snapshot} ({size}), and its members in {members}"))
 }
 
-/// The file gets its name only when it is complete.
-fn write<T>(path: &Path, fill: impl FnOnce(&File, &Path) -> Result<T, Fault>) -> Result<T, Fault> {
+/// Lets `fill` write a temporary file, syncs that file, and renames it to `path`. After a failure,
+/// the temporary file is removed.
+fn write_atomically<T>(
+    path: &Path,
+    fill: impl FnOnce(&File, &Path) -> Result<T, Fault>,
+) -> Result<T, Fault> {
     let partial = path.with_extension("part");
     let file = File::options().read(true).write(true).create_new(true).open(&partial);
     let file = file.map_err(|it| io_fault(&partial, "create", &it))?;
@@ -60,6 +66,8 @@ fn write<T>(path: &Path, fill: impl FnOnce(&File, &Path) -> Result<T, Fault>) ->
     written.inspect_err(|_fault| drop(fs::remove_file(&partial)))
 }
 
+/// Downloads the snapshot from the member that the take-over keeps, and verifies its hash. Returns
+/// its size.
 fn download(
     settings: &Settings,
     plan: &TakeOverPlan,
@@ -69,7 +77,7 @@ fn download(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|it| Fault::system(format!("cannot wait for the network: {it}")))?;
-    let bytes = shown(|show| {
+    let bytes = with_progress(|show| {
         runtime.block_on(async {
             let source = SourceClient::connect(&plan.kept_url, &Access::of(settings)).await?;
             if source.cluster_id != plan.source_cluster_id {
@@ -90,8 +98,8 @@ fn download(
     Ok(bytes)
 }
 
-/// The members have the keys of `etcdctl member list -w json`. Ids are hexadecimal, as `etcdctl
-/// member remove` takes them.
+/// The member list as JSON, with the same keys as `etcdctl member list -w json`. Ids are
+/// hexadecimal, which is what `etcdctl member remove` expects.
 fn document(plan: &TakeOverPlan) -> serde_json::Value {
     let member = |member: &SourceMember| {
         json!({

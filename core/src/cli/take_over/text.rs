@@ -1,22 +1,26 @@
-//! What the command prints.
+//! The texts that `take-over` prints. In a take-over, a standby replaces the cluster that it
+//! copies, its source, which is either etcd or metastore. A source is *fenced* once it accepts no
+//! more writes.
 
 use metastore_messages::admin::{SourceMember, TakeOverPlan, TakeOverState};
 use metastore_settings::harmless;
 
-const FORWARD: &str =
+const FORWARDING_ADVICE: &str =
     "To move the clients first, set METASTORE_FOLLOW_FORWARD=true at the standby.";
 
+/// Describes the state after an attempt was undone.
 pub(super) fn undone(state: &TakeOverState) -> String {
-    let of_etcd = "; members that were removed from etcd stay removed";
-    let more = if state.is_metastore { "" } else { of_etcd };
+    let etcd_note = "; members that were removed from etcd stay removed";
+    let more = if state.is_metastore { "" } else { etcd_note };
     format!("this cluster remains a standby, and no write was lost{more}")
 }
 
+/// Describes what a take-over would do to the source.
 pub(super) fn plan(plan: &TakeOverPlan) -> String {
-    if plan.is_metastore { of_metastore(plan) } else { of_etcd(plan) }
+    if plan.is_metastore { plan_for_metastore(plan) } else { plan_for_etcd(plan) }
 }
 
-fn of_metastore(plan: &TakeOverPlan) -> String {
+fn plan_for_metastore(plan: &TakeOverPlan) -> String {
     let &TakeOverPlan { source_cluster_id: id, revision, .. } = plan;
     let first = format!("The source is the metastore cluster {id:x}, at revision {revision}.");
     let mut lines = vec![first.as_str()];
@@ -27,12 +31,12 @@ fn of_metastore(plan: &TakeOverPlan) -> String {
     });
     lines.extend(plan.warnings.iter().map(String::as_str));
     if !plan.forwards {
-        lines.push(FORWARD);
+        lines.push(FORWARDING_ADVICE);
     }
     lines.join("\n")
 }
 
-fn of_etcd(plan: &TakeOverPlan) -> String {
+fn plan_for_etcd(plan: &TakeOverPlan) -> String {
     let &TakeOverPlan { source_cluster_id: id, revision, .. } = plan;
     let mut lines = vec![format!("The source is the etcd cluster {id:x}, at revision {revision}.")];
     if !plan.source_version.is_empty() {
@@ -60,11 +64,12 @@ fn of_etcd(plan: &TakeOverPlan) -> String {
         "etcd then has no quorum, its clients get errors, and this cluster accepts writes.".into(),
     );
     if !plan.forwards {
-        lines.push(FORWARD.into());
+        lines.push(FORWARDING_ADVICE.into());
     }
     lines.join("\n")
 }
 
+/// The end of a successful `--check`, with the command that begins the take-over.
 pub(super) fn invitation(plan: &TakeOverPlan) -> String {
     let command = format!("metastore-core take-over --cluster-id {:x}", plan.source_cluster_id);
     let summary = match plan.warnings.len() + plan.other_warnings.len() {

@@ -1,4 +1,6 @@
-//! The arguments of `undo`. Their doc comments are the text of `--help`.
+//! The arguments of `undo`, which returns the keys with a prefix to an earlier state. This file
+//! also validates them, and rebuilds the command line for the commands that the output suggests.
+//! The doc comments of the arguments are the text of `--help`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -85,6 +87,7 @@ pub(crate) struct Undo {
 }
 
 impl Undo {
+    /// Validates the arguments, and returns the keys that they select.
     pub(super) fn scope(&self) -> Result<Scope, Fault> {
         let segment = self.segment.as_deref().unwrap_or_default();
         let prefix = unescaped_key(self.prefix.as_bytes());
@@ -108,7 +111,8 @@ impl Undo {
         Ok(Scope { prefix: prefix.into(), segment: segment.into() })
     }
 
-    /// Whether the earlier state is that of another source than the running store's history.
+    /// Whether the earlier state comes from backups, a snapshot or another copy, rather than from
+    /// the running store's history.
     pub(super) fn is_from_copy(&self) -> bool {
         self.from.is_some() || self.to_time.is_some() || self.since.is_some()
     }
@@ -133,8 +137,10 @@ impl Undo {
         command_line(words.iter().chain(&rest))
     }
 
-    /// The words of this command before and after a source, its revision and its identity.
+    /// Rebuilds the words of this command, as two lists: those that precede the options `--from`,
+    /// `--to-revision` and `--identity`, and those that follow them.
     pub(super) fn words(&self) -> (Vec<String>, Vec<String>) {
+        // A leading hyphen is escaped, so that the word is not taken for an option.
         let word = |typed: &[u8]| {
             let text = escaped(&unescaped_key(typed));
             match text.strip_prefix('-') {
@@ -151,6 +157,7 @@ impl Undo {
         if let Some(scratch) = &self.scratch {
             after.extend(option("--scratch", scratch.display()));
         }
+        // etcd's flags are repeated, because the suggested command needs the same settings.
         let flags = environment::flags().into_iter().map(|it| it.to_string_lossy().into_owned());
         after.extend(flags.filter(|flag| flag != "--"));
         let switches = [

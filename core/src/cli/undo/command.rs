@@ -1,4 +1,6 @@
-//! The steps of `undo`.
+//! Runs `undo`: compares the keys with a prefix in an earlier state (`then`) with the present keys
+//! (`now`), and with `--apply` writes the difference to the running core. The earlier state comes
+//! from the store's own history, or from a *copy*, such as a backup or a snapshot.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -20,11 +22,11 @@ use super::listing::Listing;
 use super::plan::Plan;
 use super::report::Report;
 use super::running::{Running, State};
-use super::source::{naming_the_chart, own_backups};
+use super::source::{own_backups, with_chart_advice};
 use super::write::{Puts, write};
 use crate::cli::admin_call;
 use crate::cli::output::print_result;
-use crate::cli::progress::shown;
+use crate::cli::progress::with_progress;
 use crate::cli::restore::{run_command, warn};
 
 const UNCONFIRMED: &str = "the running core is of an earlier release, and cannot check that the keys \
@@ -35,12 +37,12 @@ impl Undo {
         run_command(NAME, || {
             let scope = &self.scope()?;
             if self.list {
-                let listing = shown(|progress| self.list(scope, progress))?;
+                let listing = with_progress(|progress| self.list(scope, progress))?;
                 return print_result(&listing, self.json, Listing::text);
             }
             let settings = admin_call::required_settings()?;
             let core = Running { socket: &settings.admin.socket, scope };
-            let report = shown(|progress| self.run(&settings, &core, progress))?;
+            let report = with_progress(|progress| self.run(&settings, &core, progress))?;
             print_result(&report, self.json, Report::text)?;
             match report.failure() {
                 Some(failure) => Err(Fault::unavailable(failure)),
@@ -55,7 +57,8 @@ impl Undo {
         core: &Running<'_>,
         progress: &dyn Fn(Progress),
     ) -> Result<Report, Fault> {
-        // A core that does not respond fails the command before a long download.
+        // Core is asked first, so that the command fails before a long download if core does not
+        // respond.
         let state = core.state()?;
         if self.apply && state.is_standby {
             return Err(Fault::unavailable(
@@ -71,7 +74,7 @@ impl Undo {
             _ => self.copy_directory()?,
         };
         let plan = if self.is_from_copy() {
-            let copy = self.copy(settings, state, progress)?;
+            let copy = self.open_copy(settings, state, progress)?;
             report.to_revision = copy.revision;
             let then = |from| copy.page(core.scope, from);
             self.compare(core, &then, &directory, &mut report, progress)?
@@ -80,7 +83,7 @@ impl Undo {
             report.to_revision = revision;
             let then = |from| match core.page(from, revision)? {
                 (Some(page), _) => Ok(page),
-                (None, state) => Err(self.unreadable(revision, settings, state)),
+                (None, state) => Err(self.unreadable_revision_error(revision, settings, state)),
             };
             self.compare(core, &then, &directory, &mut report, progress)?
         };
@@ -93,7 +96,8 @@ impl Undo {
                  the right one",
             ));
         }
-        // The deletes would succeed, and the keys that replace them would not.
+        // During an alarm, the deletes would succeed, but the puts that replace those keys would
+        // fail.
         if state.has_alarm && report.has_puts() {
             return Err(Fault::unavailable(
                 "an alarm refuses puts, so nothing was written; see `etcdctl alarm list`",
@@ -157,7 +161,8 @@ impl Undo {
             page
         };
         let then = |from| then(from).map(counted);
-        // Each write is guarded, so these pages need not show one moment.
+        // Revision 0 reads the newest state. The pages need not show the same revision, because
+        // each write later checks that its key has not changed since.
         let now = |from| match core.page(from, 0)? {
             (Some(page), _) => Ok(counted(page)),
             (None, _) => Err(Fault::unavailable(
@@ -165,7 +170,7 @@ impl Undo {
             )),
         };
 
-        pair(&core.scope.prefix, &then, &now, |then, now| {
+        visit_pairs(&core.scope.prefix, &then, &now, |then, now| {
             if let Some(then) = &then {
                 report.add_object(then, now.as_ref());
             }
@@ -187,7 +192,9 @@ impl Undo {
         Ok(plan)
     }
 
-    fn copy(
+    /// Opens the backup or snapshot with the earlier state, and warns if it may belong to another
+    /// cluster.
+    fn open_copy(
         &self,
         settings: &Settings,
         state: State,
@@ -195,7 +202,7 @@ impl Undo {
     ) -> Result<PastCopy, Fault> {
         let (source, temporary) = self.source(own_backups(settings, state.cluster_id))?;
         let mut past = PastCopy::of(&source, temporary, progress)
-            .map_err(|fault| self.naming_other_backups(fault))?;
+            .map_err(|fault| self.with_advice_to_use_from(fault))?;
         let copy = &mut past.copy;
         let own = state.cluster_id;
         match copy.origin.cluster_id {
@@ -212,7 +219,9 @@ impl Undo {
         Ok(past)
     }
 
-    fn unreadable(&self, revision: i64, settings: &Settings, state: State) -> Fault {
+    /// Builds the error for a revision that the running store cannot read, because it is either in
+    /// the future or compacted.
+    fn unreadable_revision_error(&self, revision: i64, settings: &Settings, state: State) -> Fault {
         if revision >= state.compacted {
             let newest = state.revision;
             return Fault::setting(format!(
@@ -220,7 +229,7 @@ impl Undo {
             ));
         }
         let backups = own_backups(settings, state.cluster_id);
-        naming_the_chart(Fault::setting(format!(
+        with_chart_advice(Fault::setting(format!(
             "revision {revision} is compacted, and the history begins at {}; use the backups: `{}`",
             state.compacted,
             self.line(Some(backups.as_deref().unwrap_or("BACKUP_URL")), Some(revision)),
@@ -238,7 +247,8 @@ struct Cursor<'p> {
 }
 
 impl Cursor<'_> {
-    fn key(&mut self) -> Result<Option<&Bytes>, Fault> {
+    /// Returns the next key without removing it, and reads another page if necessary.
+    fn peek_key(&mut self) -> Result<Option<&Bytes>, Fault> {
         while self.keys.is_empty()
             && let Some(from) = self.next.take()
         {
@@ -250,9 +260,10 @@ impl Cursor<'_> {
     }
 }
 
-/// Visits each key from `first` on that is in either of two states, as it is in both. One page of
-/// each state is in memory.
-fn pair(
+/// Merges two states in key order, starting at `first`. For each key, `visit` gets the earlier and
+/// the present version, or `None` where the key does not exist. Only one page of each state is in
+/// memory.
+fn visit_pairs(
     first: &Bytes,
     earlier: Pages<'_>,
     present: Pages<'_>,
@@ -261,7 +272,7 @@ fn pair(
     let mut then = Cursor { pages: earlier, keys: VecDeque::new(), next: Some(first.clone()) };
     let mut now = Cursor { pages: present, keys: VecDeque::new(), next: Some(first.clone()) };
     loop {
-        let order = match (then.key()?, now.key()?) {
+        let order = match (then.peek_key()?, now.peek_key()?) {
             (None, None) => return Ok(()),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,

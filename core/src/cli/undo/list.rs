@@ -1,4 +1,6 @@
-//! The steps of `undo --list`.
+//! Runs `undo --list`, which finds the deletions under a prefix in the running store's history or
+//! in a copy, such as its backups. The deletions are grouped into *bursts*: series of deletes
+//! without a long pause.
 
 use metastore_core::restore::{self, Covered, Progress, Stage};
 use metastore_domain::Fault;
@@ -19,7 +21,7 @@ impl Undo {
         scope: &Scope,
         progress: &dyn Fn(Progress),
     ) -> Result<Listing, Fault> {
-        // A source that is named requires no running core.
+        // With `--from`, the command needs no running core.
         if self.from.is_some() {
             return self.list_copy(scope, None, progress);
         }
@@ -44,7 +46,7 @@ impl Undo {
         let mut bursts = Bursts::new(self.limit as usize, self.include_leased, 0);
         let covered =
             restore::list_deletions(&source, self.since, scope, &mut bursts, temporary, progress)
-                .map_err(|fault| self.naming_other_backups(fault))?;
+                .map_err(|fault| self.with_advice_to_use_from(fault))?;
         warn(NAME, &covered.warnings);
         let command = |revision| self.undo_line(Some(&source.location), revision);
         Ok(Listing::new(&scope.prefix, &covered, &bursts, Clock::TimeOfDay, &command))
@@ -55,11 +57,13 @@ impl Undo {
         core: &Running<'_>,
         progress: &dyn Fn(Progress),
     ) -> Result<Listing, Fault> {
+        // The history has no exact times. The store only marks its newest revision at this
+        // interval, so a deletion's time can be wrong by that much.
         let time_error_ms = marks::INTERVAL_MS.unsigned_abs();
         let mut bursts = Bursts::new(self.limit as usize, self.include_leased, time_error_ms);
         let mut page = core.deletions(None)?;
         let mut first = page.compacted_revision.max(1);
-        // A fixed end, because clients may write faster than the command reads.
+        // The last revision is fixed now, because clients may write faster than the command reads.
         let last = self.to_revision.map_or(page.revision, |last| last.min(page.revision));
         let mut done = 0;
         let mut warnings = Vec::new();
@@ -72,7 +76,8 @@ impl Undo {
             let Some(next) = page.next.filter(|next| next.revision <= last) else { break };
             page = core.deletions(Some(next))?;
             if page.compacted_revision >= next.revision {
-                // A compaction has overtaken the command, and has removed all that it has read.
+                // A compaction has overtaken the command. The deletions that were found so far can
+                // no longer be undone from the history, so they are discarded.
                 bursts.clear();
                 first = page.compacted_revision;
                 warnings =
@@ -93,7 +98,7 @@ impl Undo {
         Ok(Listing::new(&core.scope.prefix, &covered, &bursts, clock, &command))
     }
 
-    /// The dry run that goes back to `revision`.
+    /// The command line of a dry run that goes back to `revision`.
     fn undo_line(&self, source: Option<&str>, revision: i64) -> String {
         Self { list: false, json: false, ..self.clone() }.line(source, Some(revision))
     }

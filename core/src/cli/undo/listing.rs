@@ -1,4 +1,5 @@
-//! The result of `undo --list`, as JSON and as text. Keys are escaped in both.
+//! The result of `undo --list`, as JSON and as text. It lists *bursts*, which are series of deletes
+//! without a long pause, each with the command that undoes it. Keys are escaped in both formats.
 
 use metastore_backups::shown_time;
 use metastore_core::restore::Covered;
@@ -14,11 +15,11 @@ const ABOUT_COMMANDS: &str = "Each command is a dry run, and also covers the key
 /// What the times of the deletions mean.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Clock {
+    /// The times are wall-clock times, as in backups.
     TimeOfDay,
-    /// The running store's steady time, which gives only an age.
-    Steady {
-        now_ms: i64,
-    },
+    /// The times come from the running store's own clock, which is independent of the wall clock.
+    /// So only their distance from `now_ms` can be shown.
+    Steady { now_ms: i64 },
 }
 
 #[derive(Debug, Serialize)]
@@ -28,14 +29,16 @@ pub(super) struct Listing {
     #[serde(flatten)]
     covered: Span,
     /// Oldest first.
-    bursts: Vec<Listed>,
-    /// The bursts before those.
+    bursts: Vec<ListedBurst>,
+    /// The number of older bursts that are not listed because of `--limit`.
     omitted: u64,
-    /// The deleted keys that were skipped because they had a lease.
+    /// The number of deleted keys that were skipped because they had a lease.
     leased: u64,
-    /// About parts of the source that were not read. The text has them on standard error.
+    /// Warnings about parts of the source that were not read. The text format omits them, because
+    /// they are also printed on standard error.
     warnings: Vec<String>,
-    /// The same command for this cluster's backups, if the history was read.
+    /// The command that lists the deletions in this cluster's backups. It is set only if the
+    /// running store's history was read.
     #[serde(skip)]
     pub backups_command: Option<String>,
 }
@@ -49,13 +52,14 @@ struct Span {
 }
 
 #[derive(Debug, Serialize)]
-struct Listed {
+struct ListedBurst {
     #[serde(flatten)]
     span: Span,
-    /// About how long ago it began, if the running store knows that.
+    /// Approximately how long ago the burst began, if the running store knows that.
     age_ms: Option<u64>,
+    /// The number of deleted keys.
     count: u64,
-    /// The first ones.
+    /// The first few of the deleted keys.
     keys: Vec<String>,
     to_revision: i64,
     command: String,
@@ -70,7 +74,7 @@ impl Listing {
         clock: Clock,
         command: &dyn Fn(i64) -> String,
     ) -> Self {
-        let listed = |burst: &Burst| Listed {
+        let listed = |burst: &Burst| ListedBurst {
             span: Span::new(burst.first, burst.last, clock),
             age_ms: clock.age_ms(burst.first),
             count: burst.count,
@@ -97,7 +101,7 @@ impl Listing {
             let bursts = counted(self.omitted, "earlier burst", "earlier bursts");
             paragraphs.push(format!("({bursts} not listed; see --limit)"));
         }
-        paragraphs.extend(self.bursts.iter().map(Listed::text));
+        paragraphs.extend(self.bursts.iter().map(ListedBurst::text));
         let mut notes = Vec::new();
         if !self.bursts.is_empty() {
             notes.push(ABOUT_COMMANDS.to_owned());
@@ -155,7 +159,7 @@ impl Span {
     }
 }
 
-impl Listed {
+impl ListedBurst {
     fn text(&self) -> String {
         let age = self.age_ms.map(|age_ms| format!(", about {} ago", milliseconds(age_ms)));
         let keys = counted(self.count, "key", "keys");

@@ -1,11 +1,12 @@
-//! `metastore-core undo`: puts a prefix of a running store back to an earlier state.
+//! `metastore-core undo`: returns the keys with a prefix in a running store to an earlier state.
 //!
-//! `command.rs` merges the keys of that state with the present ones. The writes wait in a file
-//! (`plan.rs`), because the history may be compacted before `write.rs` has sent the last of them.
-//! `write.rs` then checks that they stay. `running.rs` has the calls to core, `source.rs` opens
-//! other sources, and `report.rs` has the output.
+//! `command.rs` compares the keys of the earlier state with the present keys. The resulting writes
+//! are kept in a file (`plan.rs`), because the history may be compacted before the last write is
+//! sent. `write.rs` sends them, and then checks that the restored keys are not deleted again.
+//! `running.rs` contains the calls to core, `source.rs` opens backups and snapshots, and
+//! `report.rs` formats the output.
 //!
-//! With `--list`, `list.rs` finds the deletions instead, and `listing.rs` has the output.
+//! With `--list`, `list.rs` finds the deletions instead, and `listing.rs` formats the output.
 
 mod arguments;
 mod command;

@@ -1,4 +1,8 @@
-//! The writes of an undo, sorted in a file that disappears however the command ends.
+//! The writes that `undo --apply` will send. They may not fit into memory, so they are sorted in a
+//! temporary file, which disappears however the command ends.
+//!
+//! A plan is filled with [`Plan::add`], sorted by [`Plan::finish`], and then read with
+//! [`Plan::take`].
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -10,15 +14,19 @@ use metastore_domain::{Fault, Revision};
 use metastore_messages::admin::UndoWrite;
 use prost::Message;
 
-/// The memory of a run, and that of the buffers of the merge.
+/// The memory for one sorted run of the external sort, and also for the buffers that merge the
+/// runs.
 const MEMORY_BYTES: usize = 2 << 20;
 
 #[derive(Default)]
 pub(super) struct Plan {
     directory: PathBuf,
-    /// The key of a write is its order, and then the bytes of the writes that were added before it.
+    /// The sorter's keys have the type `Revision`, but are no revisions here. `main` is the write's
+    /// `order`. `sub` is the total size of the writes that were added earlier, so that writes with
+    /// the same order keep their sequence.
     sorter: Sorter,
     merge: Merge,
+    /// The sort key of the next write, or `None` if no write remains.
     next: Option<Revision>,
     bytes: u64,
     taken_bytes: u64,
@@ -32,6 +40,7 @@ impl Plan {
         Ok(Self { directory: directory.to_owned(), sorter, ..Self::default() })
     }
 
+    /// Adds a write. Writes are taken in ascending `order`, which is negative for deletes.
     pub(super) fn add(&mut self, order: i64, write: Write) -> Result<(), Fault> {
         let Write { key, value, modified } = write;
         let record = UndoWrite { key, value, mod_revision: modified }.encode_to_vec();
@@ -56,7 +65,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The next write in the order.
+    /// Removes and returns the next write.
     pub(super) fn take(&mut self) -> Result<Option<UndoWrite>, Fault> {
         if self.next.is_none() {
             return Ok(None);
@@ -73,12 +82,13 @@ impl Plan {
         self.next.is_some_and(|key| key.main < 0)
     }
 
-    /// The bytes that are taken, and all bytes.
+    /// The bytes of the writes that have been taken, and the bytes of all writes.
     pub(super) fn progress(&self) -> (u64, u64) {
         (self.taken_bytes, self.bytes)
     }
 }
 
+/// Builds the error for a failure of a temporary file in `directory`.
 pub(super) fn failed(directory: &Path, error: &io::Error) -> Fault {
     Fault::unusable(format!(
         "{}: cannot keep the difference in a file there: {error}; name another directory with \

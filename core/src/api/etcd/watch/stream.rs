@@ -402,7 +402,7 @@ impl StreamReader {
     }
 
     fn header(&self, revision: i64) -> pb::ResponseHeader {
-        header::at(&self.worker.context, self.outbox.header_revision(revision))
+        header::at(&self.worker.context, self.outbox.advance_revision(revision))
     }
 
     /// Tells the client that its watcher was not created.

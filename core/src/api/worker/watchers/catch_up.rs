@@ -1,4 +1,10 @@
-//! The task that reads events from the store, for lagging watchers and for long revisions.
+//! The task that reads events from the store for lagging watchers, which cannot get them from
+//! memory.
+//!
+//! The task works in *passes*. In each pass, the hub (the index of the worker's watchers) reads the
+//! next part of its scan of the event log. A *long revision* has too many events for memory: it is
+//! first measured, and then read again while it is sent (`long.rs`). *Gathered* events are held
+//! back so that a watcher gets them in one response (`owner.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +34,9 @@ impl Watching {
     /// Catches up lagging watchers, and never returns. Requests are served between two passes.
     pub async fn catch_up(&self) {
         loop {
-            let until = self.inner.lock().pacing.until();
+            let until = self.inner.lock().pacing.pause_end();
             match until {
+                // The end of the pause starts a pass too, so the timeout is no error.
                 Some(until) => timeout_at(until, self.lagging.notified()).await.unwrap_or_default(),
                 None => self.lagging.notified().await,
             }
@@ -50,9 +57,10 @@ impl Watching {
     /// Pauses the scan while there is no memory for its events. It then continues at the same
     /// revision, so each lagging watcher gets its turn.
     async fn wait_for_memory(&self) {
-        let missing = self.inner.lock().missing_memory();
+        let missing = self.inner.lock().prepare_wait_for_memory();
         if let Some(memory) = missing {
-            // The pass charges what it encodes. After a timeout it encodes nothing.
+            // One free byte is enough, because the pass itself reserves the memory for what it
+            // encodes. If this wait times out, the pass encodes nothing.
             memory.wait_for(1, Turn::Begins).await;
         }
     }
@@ -84,12 +92,14 @@ impl Watching {
 }
 
 impl Inner {
-    /// A share to wait with, if a lagging watcher needs only memory to continue.
-    fn missing_memory(&mut self) -> Option<Share> {
+    /// If the memory for events is exhausted, sends all gathered events. Then returns an empty
+    /// share of that memory to wait with, if a lagging watcher lacks nothing but memory to
+    /// continue.
+    fn prepare_wait_for_memory(&mut self) -> Option<Share> {
         if self.memory.supply() > Supply::Exhausted {
             return None;
         }
-        // Gathered events would otherwise keep the memory that they wait for.
+        // Gathered events would otherwise hold the memory that their own watcher is waiting for.
         for id in self.gathering.clone() {
             if let Some(reached) = self.hub.reached(id)
                 && let Some((owner, now)) = self.owner(id)
@@ -110,7 +120,8 @@ impl Inner {
         }
     }
 
-    /// Calls `then` with the hub, and with the test whether a stream takes part in the next pass.
+    /// Prepares the hub and the pacing for the next pass. Then calls `then` with the hub, and with
+    /// a predicate that says whether a stream takes part in that pass.
     fn with_ready<T>(
         &mut self,
         then: impl FnOnce(&mut WatchHub, &dyn Fn(StreamId) -> bool) -> T,
@@ -138,7 +149,8 @@ impl Inner {
         let skipping = began.elapsed().mul_f64(caught.skipping_share());
         self.pacing.after_pass(skipping, self.hub.is_scanning(), Instant::now());
         for (id, compacted) in &caught.compacted {
-            // Gathered events are dropped: their header would be beyond the compacted ones.
+            // The watcher's gathered events are dropped. The header of their response would have a
+            // revision after the compacted events, so a client that resumed there would miss those.
             let Some(owner) = self.remove(*id) else { continue };
             let header = header::now(&self.context);
             owner.outbox.push(encode::compacted(header, owner.watch_id, *compacted));
@@ -157,7 +169,9 @@ impl Inner {
         Ok(caught.again)
     }
 
-    /// Queues a long revision whose lengths are known.
+    /// Queues the responses for a long revision that has been measured. A watcher gets the events
+    /// from memory if they were kept, and otherwise from the store: in fragments if it accepts
+    /// them, or else in one message.
     fn send_measured(&mut self, measuring: &mut Measuring) {
         let revision = measuring.revision();
         let context = Arc::clone(&self.context);
@@ -214,8 +228,8 @@ impl Inner {
         }
     }
 
-    /// Lets the watchers continue that have all their fragments, and removes those whose revision
-    /// was compacted meanwhile.
+    /// Resumes the watchers whose last fragment of a long revision has been sent, and removes the
+    /// watchers whose revision was compacted meanwhile.
     fn continue_after_fragments(&mut self) {
         for (id, mut sending) in std::mem::take(&mut self.in_fragments) {
             match sending.outcome.try_recv() {
@@ -234,8 +248,8 @@ impl Inner {
         }
     }
 
-    /// Stops sending a long revision that cannot be read. If it was compacted, the next pass tells
-    /// the client. Returns `false` after a fault.
+    /// Stops measuring the long revision `next`, which cannot be read. If it was compacted, the
+    /// next pass tells the clients. After a fault, this ends all streams and returns `false`.
     fn give_up(&mut self, ids: &[WatcherId], next: i64, error: Unreadable) -> bool {
         ids.iter().for_each(|id| self.hub.failed(*id, next));
         let Unreadable::Fault(fault) = error else { return true };
@@ -253,7 +267,7 @@ impl Inner {
         if self.gathering.contains(&id)
             && let Some(reached) = self.hub.reached(id)
             && let Some((owner, now)) = self.owner(id)
-            && (owner.gathered.is_none() || owner.is_gathered_due(now, reached))
+            && (owner.gathered.is_none() || owner.check_gathered_due(now, reached))
         {
             owner.send_gathered(now, reached);
             self.gathering.remove(&id);

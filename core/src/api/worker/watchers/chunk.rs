@@ -1,4 +1,5 @@
-//! Encoded events that the responses of several watchers share.
+//! A [`Chunk`] is a sequence of encoded watch events. The responses of several watchers share its
+//! bytes, and each response can take a different part of it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,7 +52,7 @@ impl ChunkBuilder {
         self.bytes.extend_from_slice(&chunk.bytes());
     }
 
-    /// The events are charged to `memory` until the last stream has sent them.
+    /// Builds the chunk. Its size is charged to `memory` until the last stream has sent the events.
     pub(super) fn finish(self, mut memory: Share) -> Chunk {
         let boundaries_bytes = size_of_val(self.boundaries.as_slice());
         memory.resize(CHUNK_BYTES + self.bytes.capacity() + boundaries_bytes);
@@ -63,6 +64,7 @@ impl ChunkBuilder {
 #[derive(Debug, Clone)]
 pub(super) struct Chunk {
     encoded: Arc<Encoded>,
+    /// The indexes of this chunk's events in `encoded`.
     events: Range<usize>,
 }
 
@@ -112,19 +114,21 @@ impl Chunk {
         Some((revision, self.take(count)))
     }
 
-    /// Removes the whole revisions that fit into `bytes`. Returns `None` if the first does not fit.
+    /// Removes and returns as many whole revisions from the front as fit into `bytes`. Returns
+    /// `None` if the first revision does not fit.
     pub(super) fn take_revisions(&mut self, bytes: usize) -> Option<Self> {
         let boundaries = self.boundaries();
-        let count = match boundaries.get(self.fitting(bytes)) {
+        let count = match boundaries.get(self.count_fitting(bytes)) {
             Some(cut) => boundaries.partition_point(|it| it.revision < cut.revision),
             None => boundaries.len(),
         };
         (count > 0).then(|| self.take(count))
     }
 
-    /// Removes the events that fit into `bytes`, but at least `least`.
+    /// Removes and returns as many events from the front as fit into `bytes`, but at least `least`
+    /// events. Returns `None` if it takes no event.
     pub(super) fn take_events(&mut self, bytes: usize, least: usize) -> Option<Self> {
-        let taken = self.take(self.fitting(bytes).max(least));
+        let taken = self.take(self.count_fitting(bytes).max(least));
         if taken.count() > 0 { Some(taken) } else { None }
     }
 
@@ -135,7 +139,7 @@ impl Chunk {
     }
 
     /// The number of events, from the first on, that fit into `bytes`.
-    fn fitting(&self, bytes: usize) -> usize {
+    fn count_fitting(&self, bytes: usize) -> usize {
         let start = self.offset(self.events.start);
         self.boundaries().partition_point(|it| it.end - start <= bytes)
     }
@@ -144,7 +148,7 @@ impl Chunk {
         self.encoded.boundaries.get(self.events.clone()).unwrap_or_default()
     }
 
-    /// Where the event with this index in the shared bytes begins.
+    /// The position in the shared bytes at which the event with this index in `encoded` begins.
     fn offset(&self, index: usize) -> usize {
         let before = index.checked_sub(1).and_then(|it| self.encoded.boundaries.get(it));
         before.map_or(0, |it| it.end)

@@ -1,5 +1,5 @@
-//! Encodes watch responses: the events once for all watchers that get them, the other fields for
-//! each watcher.
+//! Encodes watch responses as protobuf. The events are encoded by hand, once for all watchers that
+//! get them. The other fields of a response are encoded for each watcher.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use metastore_domain::kv::version::{put_varint, varint_len};
@@ -11,13 +11,15 @@ use super::chunk::{Chunk, ChunkBuilder};
 use crate::api::limits::Share;
 use crate::api::wire::response::EncodedResponse;
 
+// A protobuf tag is the field number shifted left by 3, plus the wire type: 0 for a varint, and 2
+// for a length-delimited field. These are fields of `WatchResponse`, `Event` and `KeyValue`.
 const EVENTS_TAG: u8 = (11 << 3) | 2;
 const EVENT_TYPE_TAG: u8 = 1 << 3;
 const EVENT_KV_TAG: u8 = (2 << 3) | 2;
 const EVENT_PREV_TAG: u8 = (3 << 3) | 2;
 const KEY_TAG: u8 = (1 << 3) | 2;
 const MODIFIED_TAG: u8 = 3 << 3;
-/// The type of a delete event. That of a put is 0, which is not encoded.
+/// The type of a delete event. The type of a put is 0, which protobuf omits.
 const DELETE_TYPE: u8 = 1;
 
 /// Encodes events, so that responses can take any part of them.
@@ -49,6 +51,7 @@ pub(crate) fn len(event: &Event, with_previous: bool) -> usize {
     message_len(event_len(event, with_previous))
 }
 
+/// The length of an `Event` message, without its own tag and length.
 fn event_len(event: &Event, with_previous: bool) -> usize {
     let previous = if with_previous { event.previous.as_ref() } else { None };
     let kind_len = if event.is_delete() { 2 } else { 0 };
@@ -97,11 +100,13 @@ fn put_key(out: &mut BytesMut, key: &[u8]) {
     out.put_slice(key);
 }
 
+/// Writes the tag and the length that precede the content of a length-delimited field.
 fn put_head(out: &mut BytesMut, tag: u8, len: usize) {
     out.put_u8(tag);
     put_varint(out, len as u64);
 }
 
+/// The length of a length-delimited field whose content has `len` bytes.
 fn message_len(len: usize) -> usize {
     1 + varint_len(len as u64) + len
 }
@@ -110,7 +115,7 @@ fn message_kv_len(key: &[u8], version: &Version) -> usize {
     message_len(key.len()) + version.fields.len()
 }
 
-/// The event of a delete has the key and the revision.
+/// The length of the `KeyValue` of a delete event, which contains only the key and the revision.
 fn tombstone_len(event: &Event) -> usize {
     message_len(event.key.len()) + 1 + varint_len(event.at.main.cast_unsigned())
 }
@@ -131,8 +136,9 @@ pub(crate) fn response(
     EncodedResponse::new(rest.encode_to_vec().into(), events)
 }
 
-/// Tells a client that its watcher has ended, because the next event is compacted. As in etcd the
-/// header has no revision: a client that resumed after one would miss the compacted events.
+/// Builds the response that ends a watcher because its next event is compacted. As in etcd, the
+/// header has no revision: a client that resumed after that revision would miss the compacted
+/// events.
 pub(super) fn compacted(
     header: pb::ResponseHeader,
     watch_id: i64,

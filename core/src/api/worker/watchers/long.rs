@@ -1,11 +1,15 @@
-//! Sends a revision that has too many events to be kept in memory.
+//! Sends a *long revision*, which has too many events to be kept in memory.
 //!
-//! A delete of all keys is one revision, a watcher gets a revision in one message, and gRPC sends
-//! the length of a message first. So the events are read once to find the watchers that get any of
-//! them and the length of each message, and again for each of these watchers while its client takes
-//! the message. The second read goes only from the watcher's first event to its last. A watcher
-//! that takes fragments gets a message for each slice. A watcher that gets only a few of the events
-//! needs no second read, and they can be joined with its other revisions.
+//! For example, a delete of all keys is one revision. A watcher gets a revision in one message, and
+//! gRPC sends the length of a message first. So the events are read twice, in slices:
+//!
+//! * [`Measuring`] reads them once for all watchers, to find the length of each watcher's message.
+//! * They are read again for each watcher while its client receives the message, but only from the
+//!   watcher's first event to its last. A watcher that accepts fragments gets a message for each
+//!   slice ([`Fragments`]), and any other watcher gets one message ([`whole`]).
+//!
+//! If a watcher gets only a few of the events, the first read keeps them in memory. They need no
+//! second read, and can share a response with the watcher's other revisions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,14 +42,16 @@ pub(super) struct Measuring {
     pub watchers: Vec<WatcherId>,
     registry: Registry,
     found: HashMap<GroupId, Found>,
-    /// The bytes that the groups may still keep in memory.
+    /// The bytes that are still available for keeping events in memory. All groups share them.
     space: usize,
     events: LongEvents,
 }
 
-/// What has been read for one group of watchers.
+/// The events that have been found so far for one group of watchers with the same range and
+/// filters.
 #[derive(Debug)]
 struct Found {
+    /// The encoded length of all events, and of the longest event.
     len: usize,
     longest: usize,
     count: u64,
@@ -68,6 +74,8 @@ impl Found {
         }
     }
 
+    /// Counts an event, and keeps it if it fits into `space`. If it does not fit, the group drops
+    /// all events that it has kept, and returns their bytes to `space`.
     fn add(&mut self, event: &Event, prev_kv: bool, space: &mut usize) {
         let len = encode::len(event, prev_kv);
         if len > *space && self.kept.is_some() {
@@ -136,7 +144,7 @@ impl Measuring {
         Ok(events.has_more())
     }
 
-    /// The messages to send, after the last slice.
+    /// Returns the result for each group of watchers. Call this after the last slice.
     pub(super) fn finish(&mut self, memory: &Share) -> Vec<Measured> {
         let mut measured = Vec::new();
         for (id, Found { len, longest, count, first, last, kept }) in self.found.drain() {
@@ -195,10 +203,11 @@ pub(super) struct Fragments {
     /// Bytes that have not been sent yet.
     pub left: usize,
     pub longest: usize,
-    /// An empty share of the kind `Responses`.
+    /// An empty share of the memory for responses, from which each fragment's memory is reserved.
     pub memory: Share,
     pub context: Arc<Context>,
-    /// Gets a message after the last fragment. It is dropped if the watcher has ended instead.
+    /// Signals that the last fragment was produced. It is dropped without a signal if the watcher
+    /// has ended earlier.
     pub completed: oneshot::Sender<()>,
 }
 

@@ -1,4 +1,8 @@
-//! The responses that wait to be sent on one stream, bounded in bytes.
+//! The *outbox* of a watch stream: the queue of responses that wait to be sent, bounded in bytes.
+//!
+//! The bound depends on the [`Supply`], which says how much of the member's memory for events is
+//! free. If the outbox is full, the stream's watchers lag, and later read their events from the
+//! store.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -22,20 +26,23 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::ResponseStream;
 use crate::replica::read::watch_hub::PASS;
 
-/// An outbox with this many bytes takes no more events. An outbox with fewer takes as many again in
-/// one round, and the rest of a revision of any length.
+/// An outbox that contains this many bytes accepts no more events. This is not a hard limit: an
+/// outbox with fewer bytes accepts this many more in one delivery, plus the rest of the last
+/// revision, however long that is.
 pub(super) fn bytes_max() -> usize {
     Limit::WatchBufferBytes.or(PASS.bytes)
 }
 
-/// The same as [`bytes_max`] with this supply of memory for events.
+/// The limit that replaces [`bytes_max`] at this supply of memory. It falls with the supply.
 pub(super) fn bytes_for(supply: Supply) -> usize {
     bytes_max().min(if supply == Supply::Exhausted { EXHAUSTED_BYTES } else { supply.part_bytes() })
 }
 
-/// Without memory, a stream still takes a few events that are short, or that others have too.
+/// The limit when memory is exhausted. A stream then still accepts a few events that are short, or
+/// that are already encoded for other streams.
 const EXHAUSTED_BYTES: usize = 4 << 10;
-/// The queue is charged in steps of this length. The first is part of the stream's own memory.
+/// The memory of the queue is charged to the budget in multiples of this size, rounded down. The
+/// remainder is covered by the memory that is reserved for the stream itself.
 const CHARGE_STEP: usize = 2 << 10;
 /// An empty queue keeps memory for this many entries.
 const IDLE_CAPACITY: usize = 16;
@@ -58,10 +65,12 @@ pub(crate) struct Outbox {
 struct Inner {
     queue: VecDeque<Queued>,
     bytes: usize,
-    /// The length of the response that is being sent, up to one short part. So while memory is
-    /// scarce, a stream does not queue one part behind another.
+    /// The length of the response that is being sent, capped at the size of a part when memory is
+    /// scarce. It counts towards the limit, so that a stream does not queue one part behind another
+    /// while memory is scarce.
     sending: usize,
-    /// A watcher or the reader of requests waits until there are fewer bytes than this.
+    /// When the unsent bytes fall below this number, the lagging watchers and the reader of the
+    /// stream's requests are woken. It is 0 if nothing waits for space.
     wake_below: usize,
     /// The memory of the entries besides the queue's slots and the shared events.
     own_bytes: usize,
@@ -76,8 +85,9 @@ struct Inner {
 enum Queued {
     /// A response, and the number of its events.
     Response(Box<EncodedResponse>, usize),
-    /// A response for each revision. They are made while the client takes them: in advance they
-    /// would take memory for each watcher and revision, whereas watchers share the events.
+    /// Events that are sent as one response for each revision. Each response is built only when the
+    /// client is ready for it. Built in advance, the responses would take memory for each watcher
+    /// and revision, whereas watchers share the events.
     Revisions { header: pb::ResponseHeader, watch_id: i64, events: Chunk },
     /// The fragments of a long revision, and the number of their events. They are one entry,
     /// because etcd's Go client loses events if another response comes between them.
@@ -192,9 +202,9 @@ impl Outbox {
         self.revision.load(Ordering::Relaxed)
     }
 
-    /// The revision for the header of the next response: `revision`, unless an earlier header had a
-    /// higher one.
-    pub(crate) fn header_revision(&self, revision: i64) -> i64 {
+    /// Raises the stream's highest revision to at least `revision`, and returns the result for the
+    /// header of the next response. The headers of a stream thus never decrease.
+    pub(crate) fn advance_revision(&self, revision: i64) -> i64 {
         let revision = revision.max(self.revision());
         self.revision.store(revision, Ordering::Relaxed);
         revision
@@ -204,7 +214,8 @@ impl Outbox {
         self.id
     }
 
-    /// Whether the outbox takes events with this supply. If not, its [`Drain`] reports space.
+    /// Whether the outbox accepts events at this supply of memory. If it does not, this also
+    /// arranges for [`Drain`] to signal when there is space again.
     pub(super) fn has_space(&self, supply: Supply) -> bool {
         let mut inner = self.inner.lock();
         let limit = bytes_for(supply);
@@ -244,7 +255,8 @@ impl Outbox {
 
     fn enqueue(&self, queued: Queued) {
         let mut inner = self.inner.lock();
-        // Other watchers would keep a stream from ever reaching its end.
+        // Nothing is added after the end. Otherwise the events of the stream's other watchers could
+        // keep the queue from ever becoming empty, and the stream from ending.
         if inner.is_ended {
             return;
         }

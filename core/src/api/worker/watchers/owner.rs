@@ -1,12 +1,14 @@
-//! The client's side of a watcher: its stream, and the responses that carry its events.
+//! Forms the responses that carry the events of one watcher. An [`Owner`] is the client's side of a
+//! watcher: its stream, its options, and the events that are held back for it.
 //!
 //! Programs rely on the shape of etcd's responses: some read only the first event, some resume
 //! after the header, and some ignore a response whose header is not newer than the previous one.
 //! The headers of a stream must also never decrease.
 //!
-//! A watcher that is up to date gets each revision in its own response. A watcher that starts in
-//! the past cannot, because its creation has already reported the newest revision. Its events are
-//! gathered into one response until they have reached the revision of that header.
+//! A watcher that is up to date gets each revision in its own response. That is impossible for a
+//! watcher that starts in the past, because the response to its creation already had the newest
+//! revision in its header. So its events are *gathered*: they are held back until they have reached
+//! the revision of that header, and are then sent in one response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +25,12 @@ use crate::api::wire::response::BATCH_BYTES_MAX;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 
-/// Gathered events are sent early if, for this long, the other watchers of their stream have moved
-/// ahead at least as fast as their own. Otherwise they could wait for ever.
+/// Gathered events are sent early if the stream's newest header has advanced for this long, and
+/// their watcher has come no closer to it. Otherwise the other watchers of the stream could keep
+/// them waiting for ever.
 const OUTRUN_AFTER: Duration = Duration::from_secs(5);
-/// Gathered chunks are copied into one up to this length, because each is sent as its own frame.
+/// Adjacent gathered chunks are copied into one chunk of up to this length, because each chunk is
+/// sent as its own frame.
 const COPIED_MAX: usize = 4 << 10;
 
 /// The stream of a watcher, and what the client has asked for.
@@ -35,6 +39,7 @@ pub(super) struct Owner {
     pub outbox: Arc<Outbox>,
     pub holder: Arc<Holder>,
     pub watch_id: i64,
+    /// Whether the client accepts a long response in several fragments.
     pub fragments: bool,
     pub progress_notify: bool,
     /// The watcher got events since the last progress notification was due.
@@ -51,9 +56,10 @@ pub(super) struct Owner {
 pub(crate) struct Holder {
     pub actor: Actor,
     pub client: Arc<Client>,
-    /// etcd's Go client hides the reason why a running watcher was cancelled.
+    /// Whether this is etcd's Go client, which hides the reason why a running watcher was
+    /// cancelled.
     pub is_go_client: bool,
-    /// An empty share of the kind `Responses`, for long revisions.
+    /// An empty share of the memory for responses, from which long revisions reserve theirs.
     pub memory: Share,
 }
 
@@ -61,16 +67,16 @@ pub(crate) struct Holder {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Moment<'c> {
     pub context: &'c Context,
-    /// An empty share of the kind `Events`.
+    /// An empty share of the memory for events, from which new chunks reserve theirs.
     pub memory: &'c Share,
-    /// The revision of the hub.
+    /// The newest revision whose events the worker has passed to its watchers.
     pub newest: i64,
 }
 
 /// Encoded events that wait to be sent in one response.
 #[derive(Debug)]
 pub(super) struct Gathered {
-    /// Other watchers share them.
+    /// Other watchers may share these chunks.
     chunks: Vec<Chunk>,
     bytes: usize,
     memory: Share,
@@ -106,7 +112,8 @@ impl Gathered {
         self.memory.resize(size_of::<Self>() + self.chunks.capacity() * size_of::<Chunk>());
     }
 
-    /// Whether there is memory to wait for more events.
+    /// Whether enough memory is free to gather more events. Less is required if the watcher is
+    /// alone on its stream and its events would still fit into the outbox.
     fn may_grow(&self, is_alone: bool) -> bool {
         let fits_outbox = is_alone && self.bytes < outbox::bytes_max();
         let required = if fits_outbox { Supply::Moderate } else { Supply::Ample };
@@ -121,9 +128,10 @@ impl Owner {
         self.outbox.revision().max(now.newest.min(self.revision + 1))
     }
 
-    /// The header of the next response, with which the watcher has everything up to `reached`.
+    /// Chooses and records the header of the next response. With that response, the watcher has all
+    /// events up to `reached`.
     pub(super) fn next_header(&mut self, now: Moment<'_>, reached: i64) -> pb::ResponseHeader {
-        self.revision = self.outbox.header_revision(reached.max(self.lowest_header(now)));
+        self.revision = self.outbox.advance_revision(reached.max(self.lowest_header(now)));
         header::at(now.context, self.revision)
     }
 
@@ -139,8 +147,9 @@ impl Owner {
         }
     }
 
-    /// Sends the revisions in as few responses as possible, or gathers them. With them the watcher
-    /// has everything up to `reached`. `is_alone` says that the stream has no other watcher.
+    /// Sends the revisions of `chunk` in as few responses as possible, or gathers them. With
+    /// `chunk`, the watcher has all events up to `reached`. `is_alone` says that the stream has no
+    /// other watcher.
     pub(super) fn send_joined(
         &mut self,
         now: Moment<'_>,
@@ -159,22 +168,24 @@ impl Owner {
                 continue;
             };
             let until = chunk.first_revision().map_or(reached, |next| next - 1);
-            let waits = until < self.lowest_header(now) && chunk.count() == 0;
-            if !waits && self.gathered.is_none() {
+            let is_last_part = chunk.count() == 0;
+            let should_wait = is_last_part && until < self.lowest_header(now);
+            if !should_wait && self.gathered.is_none() {
                 self.send(now, until, [part]);
                 continue;
             }
-            let gathered = self.gathered(now, until);
+            let gathered = self.ensure_gathered(now, until);
             gathered.add(part);
-            if !(waits && gathered.may_grow(is_alone)) {
+            if !(should_wait && gathered.may_grow(is_alone)) {
                 self.send_gathered(now, until);
             }
         }
     }
 
-    /// Whether the gathered events should be sent, now that the watcher has everything up to
-    /// `reached`.
-    pub(super) fn is_gathered_due(&mut self, now: Moment<'_>, reached: i64) -> bool {
+    /// Returns whether the gathered events should be sent, now that the watcher has all events up
+    /// to `reached`. They are due if the watcher has caught up with the stream's headers, or if it
+    /// is being outrun. To detect the latter, this takes a new sample every [`OUTRUN_AFTER`].
+    pub(super) fn check_gathered_due(&mut self, now: Moment<'_>, reached: i64) -> bool {
         if reached >= self.lowest_header(now).min(now.newest) {
             return true;
         }
@@ -228,7 +239,7 @@ impl Owner {
         }
     }
 
-    fn gathered(&mut self, now: Moment<'_>, reached: i64) -> &mut Gathered {
+    fn ensure_gathered(&mut self, now: Moment<'_>, reached: i64) -> &mut Gathered {
         self.gathered.get_or_insert_with(|| {
             Box::new(Gathered {
                 chunks: Vec::new(),

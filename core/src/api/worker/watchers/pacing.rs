@@ -1,9 +1,11 @@
 //! Lets watchers that resume one after the other share a scan of the event log.
 //!
-//! etcd's Go client resumes a watch when the one before it was created. Without a pause, a worker
-//! would read the same events again and again for as long as that goes on, each time for a few
-//! watchers. So a pause follows each scan, and watchers that resume meanwhile wait for its end.
-//! Other lagging watchers do not wait, unless they share a stream with such a watcher.
+//! A watcher *resumes* if it starts at an old revision, as after a reconnection. Its events are
+//! then read by a scan, which consists of many short passes. etcd's Go client resumes each watch
+//! only after the previous watch was created. Without a pause, a worker would read the same events
+//! again and again, each time for a few watchers. So a pause follows each scan, and watchers that
+//! resume during the scan or the pause wait for the end of the pause. Other lagging watchers do not
+//! wait, unless they share a stream with a waiting watcher.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -27,14 +29,14 @@ pub(super) struct Pacing {
     late: HashSet<StreamId>,
     /// The time that the scan has taken for events that no watcher needed.
     skipping: Duration,
-    /// The end of the pause.
-    until: Option<Instant>,
+    /// The end of the current pause, or `None` if there is no pause.
+    pause_end: Option<Instant>,
 }
 
 impl Pacing {
-    /// A watcher has started at an old revision.
-    pub(super) fn resumed(&mut self, stream: StreamId, is_scanning: bool) {
-        if is_scanning || self.until.is_some() {
+    /// Records that a watcher of the stream has started at an old revision.
+    pub(super) fn note_resumed(&mut self, stream: StreamId, is_scanning: bool) {
+        if is_scanning || self.pause_end.is_some() {
             self.late.insert(stream);
         }
     }
@@ -45,40 +47,43 @@ impl Pacing {
 
     /// Whether the lagging watchers of the stream wait for the end of the pause.
     pub(super) fn holds(&self, stream: StreamId) -> bool {
-        self.until.is_some() && self.late.contains(&stream)
+        self.pause_end.is_some() && self.late.contains(&stream)
     }
 
-    pub(super) fn until(&self) -> Option<Instant> {
-        self.until
+    pub(super) fn pause_end(&self) -> Option<Instant> {
+        self.pause_end
     }
 
+    /// Ends the pause if its time is over.
     pub(super) fn before_pass(&mut self, now: Instant) {
-        if self.until.take_if(|until| *until <= now).is_some() {
+        if self.pause_end.take_if(|until| *until <= now).is_some() {
             self.late.clear();
         }
     }
 
+    /// Records that a pass has spent the time `skipping` on events that no watcher needed. If the
+    /// scan is complete, this begins a pause, unless one is already running.
     pub(super) fn after_pass(&mut self, skipping: Duration, is_scanning: bool, now: Instant) {
         self.skipping += skipping;
         if is_scanning {
             return;
         }
         let pause = PAUSE_FACTOR * std::mem::take(&mut self.skipping);
-        if self.until.is_some() {
+        if self.pause_end.is_some() {
             return;
         }
         let longest = if self.late.is_empty() { QUIET_PAUSE_MAX } else { PAUSE_MAX };
         if pause < PAUSE_MIN {
             self.late.clear();
         } else {
-            self.until = Some(now + pause.min(longest));
+            self.pause_end = Some(now + pause.min(longest));
         }
     }
 }
 
-/// Runs a pass, and then lets the other tasks of the thread run for as long, or until they have no
-/// work. A pass takes milliseconds, and a connection reads little in one turn. So with only one
-/// turn between passes, requests would pile up in their sockets.
+/// Runs a pass, and then yields to the other tasks of the thread for as long as the pass took, or
+/// until they have no work. A pass takes milliseconds, and a connection reads little each time that
+/// it is polled. So with only one yield between passes, requests would pile up in their sockets.
 pub(super) async fn in_turn<T>(pass: impl FnOnce() -> T) -> T {
     let since = Instant::now();
     let result = pass();
@@ -123,16 +128,16 @@ mod tests {
         let now = Instant::now();
         let ms = Duration::from_millis;
         let held = |pacing: &Pacing| [0, 1, 2].map(|stream| pacing.holds(StreamId(stream)));
-        pacing.resumed(StreamId(0), false);
+        pacing.note_resumed(StreamId(0), false);
         pacing.after_pass(ms(500), false, now);
-        assert_eq!((pacing.until(), held(&pacing)), (Some(now + QUIET_PAUSE_MAX), [false; 3]));
+        assert_eq!((pacing.pause_end(), held(&pacing)), (Some(now + QUIET_PAUSE_MAX), [false; 3]));
         pacing.before_pass(now + QUIET_PAUSE_MAX);
 
         pacing.after_pass(ms(10), true, now);
-        pacing.resumed(StreamId(1), true);
+        pacing.note_resumed(StreamId(1), true);
         assert_eq!(held(&pacing), [false; 3]);
         pacing.after_pass(ms(10), false, now);
-        pacing.resumed(StreamId(2), false);
+        pacing.note_resumed(StreamId(2), false);
         pacing.before_pass(now + ms(159));
         assert_eq!(held(&pacing), [false, true, true]);
         pacing.before_pass(now + ms(160));

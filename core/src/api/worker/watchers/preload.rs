@@ -4,8 +4,9 @@
 //! and discards them. The worker then finds them in the page cache. A preload therefore decides
 //! nothing: if a watcher starts or ends meanwhile, the worker at worst reads from the disk itself.
 //!
-//! New events wait in order for the preload of their previous values, and the hub's revision stays
-//! behind them. Progress responses, creations and cancellations wait for that revision.
+//! New events wait in a queue until their previous values (`prev_kv`) are preloaded. The hub, which
+//! is the index of the worker's watchers, advances its revision only when they are delivered. The
+//! responses to progress requests, creations and cancellations wait for the hub's revision.
 
 use metastore_domain::Version;
 use tokio::task::yield_now;
@@ -13,14 +14,16 @@ use tokio::task::yield_now;
 use super::watching::Watching;
 use crate::api::worker::mailbox;
 
-/// A preload ends after the batch with which its events reach this size. They are delivered at
-/// once, and a watcher would lag if they did not fit into its stream.
+/// A preload covers a group of batches, which ends with the batch that reaches this size. A group
+/// is delivered at once, and a watcher would lag if the group did not fit into its stream.
 const GROUP_BYTES: usize = 256 << 10;
-/// The most that is preloaded for one batch. Streams take less of it, and their watchers then lag.
+/// The most bytes that are preloaded for one batch. More would be useless, because a stream accepts
+/// less than this at once, and its watchers then lag.
 const BYTES_MAX: usize = 16 << 20;
 
 impl Watching {
-    /// Waits until there are waiting events, preloads for the oldest ones, and delivers those.
+    /// Waits until the queue contains events, preloads the values for the oldest group of them, and
+    /// delivers that group.
     pub async fn deliver_waiting(&self) {
         let (versions, revision) = loop {
             match self.next_preload() {
@@ -47,11 +50,12 @@ impl Watching {
         let is_behind = inner.hub.revision() < revision;
         drop(inner);
         if is_behind && let Some(newest) = newest {
-            self.gap(newest);
+            self.note_gap(newest);
         }
     }
 
-    /// The versions whose values the oldest waiting events need, and the revision of the last one.
+    /// Selects the oldest group of waiting events. Returns the versions whose values must be
+    /// preloaded and the group's last revision, or `None` if no events wait.
     fn next_preload(&self) -> Option<(Vec<Version>, i64)> {
         let inner = &mut *self.inner.lock();
         let mut versions = Vec::new();
@@ -73,8 +77,9 @@ impl Watching {
         Some((versions, revision?))
     }
 
-    /// Preloads what the next pass for lagging watchers reads. Only the worker can tell which
-    /// events they want, so this takes two reads: one of the keys, and one of the values.
+    /// Preloads what the next pass of `catch_up.rs` reads for the lagging watchers. Only the worker
+    /// can tell which events they want, so this takes two reads: one of the keys, and one of the
+    /// values. Returns `None` if it ends early, which the caller may ignore.
     pub(super) async fn preload_pass(&self) -> Option<()> {
         let plan = self.inner.lock().plan_pass()?;
         let reader = self.context.replica.reader.clone();

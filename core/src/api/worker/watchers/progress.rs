@@ -1,4 +1,8 @@
-//! Progress requests and progress notifications, which tell clients how far their watchers are.
+//! Tells clients up to which revision their watchers have received all events.
+//!
+//! A client can ask with a *progress request*, whose response covers all watchers of its stream. A
+//! single watcher can also ask for periodic *progress notifications*. Both report the revision of
+//! the hub, which is the newest revision whose events the worker has passed to its watchers.
 
 use std::sync::Arc;
 
@@ -12,7 +16,8 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 
-/// Progress requests of one stream that wait for events. Further ones share the last response.
+/// The most progress requests of one stream that may wait. A further request is merged with the
+/// last waiting request, and they share one response.
 const PROGRESS_REQUESTS_MAX: usize = 64;
 /// The watch id of a response that concerns all watchers of its stream.
 const ALL_WATCHERS: i64 = -1;
@@ -30,7 +35,7 @@ impl Watching {
             Some(last) => last.target = target,
             None => requests.push(ProgressRequest { outbox: Arc::clone(outbox), target }),
         }
-        self.mailbox.expect(target);
+        self.mailbox.expedite_until(target);
         inner.answer_progress();
     }
 
@@ -51,38 +56,49 @@ impl Watching {
 }
 
 impl Inner {
-    /// Sends the progress notifications that are due. One waits while the hub is behind a header
-    /// that its stream has sent.
+    /// Answers the progress requests, and sends the progress notifications, that are due.
+    ///
+    /// Both are deferred until the hub reaches the highest revision that was already sent on their
+    /// stream, and a request also until the hub reaches its target. They are then removed from
+    /// their list. Nothing is sent for them if the outbox is full, or if a watcher that they cover
+    /// lags.
     pub(super) fn answer_progress(&mut self) {
         let Self { context, hub, owners, streams, progress_requests, notifications, .. } = self;
         let revision = hub.revision();
         progress_requests.retain(|ProgressRequest { outbox, target }| {
-            let waits = revision < outbox.revision().max(*target);
-            let count = streams.get(&outbox.id()).map(|stream| stream.watchers);
-            if !waits
-                && outbox.has_space(Supply::Ample)
-                && count == Some(hub.live_count(outbox.id()))
-            {
+            let is_deferred = revision < outbox.revision().max(*target);
+            if is_deferred {
+                return true;
+            }
+            let watchers = streams.get(&outbox.id()).map(|stream| stream.watchers);
+            let all_are_live = || watchers == Some(hub.live_count(outbox.id()));
+            if outbox.has_space(Supply::Ample) && all_are_live() {
                 send_progress(context, outbox, ALL_WATCHERS, revision);
             }
-            waits
+            // The request is removed, even if it got no response.
+            false
         });
         notifications.retain(|id| {
             let Some(Owner { outbox, watch_id, .. }) = owners.get(id) else { return false };
-            let waits = revision < outbox.revision();
-            if !waits && outbox.has_space(Supply::Ample) && hub.is_live(*id) {
+            let is_deferred = revision < outbox.revision();
+            if is_deferred {
+                return true;
+            }
+            if outbox.has_space(Supply::Ample) && hub.is_live(*id) {
                 send_progress(context, outbox, *watch_id, revision);
             }
-            waits
+            // The notification is removed, even if it was not sent.
+            false
         });
     }
 }
 
-/// Sends a progress notification. Clients resume after its revision, so that is never raised: the
-/// caller has checked that no earlier header has a higher one.
+/// Sends a progress response. Clients resume after its revision, so the header must not contain a
+/// higher revision than `revision`. The caller has therefore checked that no earlier header of the
+/// stream was higher.
 fn send_progress(context: &Context, outbox: &Outbox, watch_id: i64, revision: i64) {
     outbox.push(EncodedResponse::of(&pb::WatchResponse {
-        header: Some(header::at(context, outbox.header_revision(revision))),
+        header: Some(header::at(context, outbox.advance_revision(revision))),
         watch_id,
         ..pb::WatchResponse::default()
     }));

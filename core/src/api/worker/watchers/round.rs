@@ -1,8 +1,14 @@
-//! Puts the events of one batch of writes, or of one pass, into the outboxes of their streams.
+//! A *round* puts a set of events into the outboxes of their watchers' streams. The events come
+//! from one batch of writes, or from one *pass* that has read them from the store for lagging
+//! watchers.
 //!
 //! A stream takes events in the order of their revisions until it is full, and its watchers lag
 //! from there. Only the events that a stream takes are encoded, and only while there is memory for
 //! them.
+//!
+//! A watcher normally gets each revision in a separate response. Its revisions are *joined* into
+//! fewer responses if it has a large backlog, or if its stream has already sent a newer header
+//! (`owner.rs`).
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,13 +62,15 @@ pub(super) struct Round<'r> {
     pub reserve: &'r Share,
 }
 
-/// A delivery, and as many of its first events encoded as a stream has taken so far.
+/// The events that a group of watchers with the same range and filters can take in this round.
 struct Offer<'e> {
     delivery: Delivery<'e>,
+    /// The first events in encoded form: as many as any stream has taken so far.
     encoded: RefCell<Option<Chunk>>,
-    /// The space of the last stream that had only this offer. Others can take as much for free.
+    /// The largest space of any stream that had only this offer. Other such streams may take as
+    /// much, because those events are already encoded and need no more memory.
     shared_space: Cell<usize>,
-    /// The events that all its watchers have taken.
+    /// The number of events that were taken, summed over all watchers of the offer.
     taken: Cell<usize>,
 }
 
@@ -107,8 +115,11 @@ impl Round<'_> {
             let supply = memory.supply();
             let uses_reserve = supply == Supply::Exhausted && self.origin == Origin::Live;
             self.now.memory = if uses_reserve { self.reserve } else { memory };
-            let mut space =
-                if self.takes_events(stream, supply) { self.space(of_stream, supply) } else { 0 };
+            let mut space = if self.check_takes_events(stream, supply) {
+                self.space(of_stream, supply)
+            } else {
+                0
+            };
             // Joined revisions come last, because their header is the newest of the round.
             self.send_each(separate, &mut space);
             joined.iter().for_each(|recipient| self.send_joined(recipient, &mut space));
@@ -135,7 +146,9 @@ impl Round<'_> {
         offer.shared_space.get()
     }
 
-    /// Watchers that are up to date get short events although lagging ones hold all memory.
+    /// Whether all events for these watchers fit into the memory that is reserved for small
+    /// messages. Watchers that are up to date thus get short events even if lagging watchers hold
+    /// all other memory.
     fn fit_reserve(&self, recipients: &[Recipient<'_>]) -> bool {
         let mut left = SMALL_MESSAGE_BYTES;
         for recipient in recipients {
@@ -144,10 +157,14 @@ impl Round<'_> {
         left > 0 && self.reserve.can_grow(SMALL_MESSAGE_BYTES - left)
     }
 
-    fn takes_events(&mut self, id: StreamId, supply: Supply) -> bool {
+    /// Returns whether the stream accepts events in this round. It does not if its outbox is full,
+    /// or if the events would overtake a watcher that lags because of an overflow. This clears
+    /// `has_overflowed` once no such watcher remains.
+    fn check_takes_events(&mut self, id: StreamId, supply: Supply) -> bool {
         let Some(stream) = self.streams.get_mut(&id) else { return false };
         if stream.has_overflowed {
-            // The watchers that take part in a pass are beyond it by now.
+            // The watchers that took part in a pass have already advanced beyond `until`, so they
+            // do not count as lagging here.
             let until = match self.origin {
                 Origin::Live => self.now.newest,
                 Origin::Pass { until } => until,
@@ -160,6 +177,8 @@ impl Round<'_> {
         stream.outbox.has_space(supply)
     }
 
+    /// Sends each revision in its own response to these watchers of one stream, in the order of the
+    /// revisions, until `space` is used up.
     fn send_each(&mut self, recipients: &[Recipient<'_>], space: &mut usize) {
         // The usual case requires no allocation.
         if let [only] = recipients {
@@ -193,10 +212,11 @@ impl Round<'_> {
             && let Some(owner) = self.owners.get_mut(&recipient.id)
         {
             owner.got_events = true;
-            owner.send_each(self.now, recipient.offer.first(self.now, count).slice(events));
+            owner.send_each(self.now, recipient.offer.encode_first(self.now, count).slice(events));
         }
     }
 
+    /// Calls [`Self::finish`], and marks the stream as overflowed if the watcher now lags.
     fn finish_each(&mut self, recipient: &Recipient<'_>, count: usize) {
         if self.finish(recipient, count).is_some()
             && let Some(stream) = self.streams.get_mut(&recipient.stream)
@@ -219,8 +239,8 @@ impl Round<'_> {
         let Some(owner) = self.owners.get_mut(&id) else { return };
         let is_alone = self.streams.get(&stream).is_some_and(|it| it.watchers == 1);
         owner.got_events = true;
-        owner.send_joined(now, offer.first(now, count), reached, is_alone);
-        if owner.is_gathered_due(now, reached) {
+        owner.send_joined(now, offer.encode_first(now, count), reached, is_alone);
+        if owner.check_gathered_due(now, reached) {
             owner.send_gathered(now, reached);
         } else if owner.gathered.is_some() {
             self.gathering.insert(id);
@@ -256,20 +276,23 @@ impl Offer<'_> {
         revisions.nth(SEPARATE_REVISIONS_MAX).is_some()
     }
 
-    /// The first `count` events, encoded.
-    fn first(&self, now: Moment<'_>, count: usize) -> Chunk {
+    /// Returns the first `count` events in encoded form. An earlier encoding is reused if it is
+    /// long enough.
+    fn encode_first(&self, now: Moment<'_>, count: usize) -> Chunk {
         let mut encoded = self.encoded.borrow_mut();
         encoded.take_if(|chunk| chunk.count() < count);
         let events = self.delivery.events.get(..count).unwrap_or_default();
         let prev_kv = self.delivery.spec.prev_kv;
         encoded
-            .get_or_insert_with(|| with_values(now.context, events, prev_kv, now.memory.another()))
+            .get_or_insert_with(|| {
+                encode_with_values(now.context, events, prev_kv, now.memory.another())
+            })
             .slice(0..count)
     }
 }
 
 /// Encodes events. Previous values that the store keeps apart from their rows are read first.
-fn with_values(context: &Context, events: &[&Event], prev_kv: bool, memory: Share) -> Chunk {
+fn encode_with_values(context: &Context, events: &[&Event], prev_kv: bool, memory: Share) -> Chunk {
     let lies_apart = |event: &&Event| {
         event.previous.as_ref().is_some_and(|version| version.fields().apart.is_some())
     };

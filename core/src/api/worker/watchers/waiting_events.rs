@@ -1,4 +1,5 @@
-//! The queue of a worker's new events that wait for their previous values (`preload.rs`).
+//! The queue of a worker's new events that cannot be delivered yet, because the previous values of
+//! their keys are still being read into the page cache (`preload.rs`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ impl WaitingEvents {
         self.batches.iter()
     }
 
-    /// Returns `false` if the events exceed the bound of a mailbox. The caller then drops them all.
+    /// Appends a batch. Returns `false` if the queue now exceeds the memory limit, which is the
+    /// same as for a worker's mailbox. The caller must then drop all waiting events.
     pub(super) fn push(&mut self, batch: &Arc<EventBatch>) -> bool {
         self.bytes += mailbox::memory_of(batch);
         self.batches.push_back(Arc::clone(batch));

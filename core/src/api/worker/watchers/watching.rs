@@ -1,4 +1,9 @@
 //! The watchers of one worker, and the streams to which they belong.
+//!
+//! The *hub* is the index that finds the watchers for an event. Each watcher also has an [`Owner`],
+//! which forms its responses, and each stream has an [`Outbox`], in which responses wait to be
+//! sent. A *live* watcher gets its events from memory. A *lagging* watcher reads them from the
+//! store (`catch_up.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -44,8 +49,9 @@ pub struct Watching {
 #[derive(Debug)]
 pub(super) struct Inner {
     pub(super) context: Arc<Context>,
-    /// Empty shares of the kind `Events`: for any events, and for short ones.
+    /// An empty share of the memory for events, from which chunks and outboxes reserve theirs.
     pub(super) memory: Share,
+    /// Like `memory`, but it may also use the memory that is reserved for small messages.
     reserve: Share,
     pub(super) hub: WatchHub,
     pub(super) waiting: WaitingEvents,
@@ -54,18 +60,19 @@ pub(super) struct Inner {
     pub(super) pacing: Pacing,
     /// All open streams, also those without watchers. They are ended when the member stops.
     outboxes: Vec<Weak<Outbox>>,
-    /// Streams are served in the order of their ids. In the order of their creation, their memory
-    /// is read almost sequentially.
+    /// The id of the newest stream. Streams are served in the order of their ids. The ids follow
+    /// the order of creation, so that the streams' memory is read almost sequentially.
     last_stream: StreamId,
     /// Revisions with too many events for memory, whose lengths are being added up.
     pub(super) measuring: VecDeque<Measuring>,
-    /// Watchers whose streams are sending them such a revision in fragments.
+    /// The watchers that are receiving a revision with too many events for memory, in fragments.
     pub(super) in_fragments: BTreeMap<WatcherId, InFragments>,
     pub(super) progress_requests: Vec<ProgressRequest>,
     /// Watchers whose periodic progress notification is due.
     pub(super) notifications: Vec<WatcherId>,
-    /// Watchers that may have gathered events (`owner.rs`), and when they were last checked.
+    /// The watchers that may have events which are held back for a joint response (`owner.rs`).
     pub(super) gathering: BTreeSet<WatcherId>,
+    /// When all watchers in `gathering` were last checked for events that are due.
     pub(super) gathering_checked: Instant,
     pending_events: Arc<AtomicI64>,
 }
@@ -74,7 +81,8 @@ pub(super) struct Inner {
 #[derive(Debug)]
 pub(super) struct InFragments {
     pub revision: i64,
-    /// It gets a message after the last fragment, and is closed if the watcher has ended instead.
+    /// Receives a message after the last fragment. The channel is closed without a message if the
+    /// watcher has ended earlier.
     pub outcome: oneshot::Receiver<()>,
 }
 
@@ -134,7 +142,7 @@ impl Watching {
         &self.context.admission.read_pools
     }
 
-    /// The outbox for a new stream.
+    /// Registers a new stream, and returns its outbox.
     pub(crate) fn open(&self) -> Arc<Outbox> {
         let Inner { outboxes, last_stream, pending_events, memory, .. } = &mut *self.inner.lock();
         last_stream.0 += 1;
@@ -162,8 +170,9 @@ impl Watching {
         self.inner.lock().hub.revision()
     }
 
-    /// Waits for the watchers that lag only because their stream was full. After a newer header,
-    /// they could no longer get each revision in its own response.
+    /// Waits until the stream's watchers that lag only because the outbox was full have caught up.
+    /// If a newer header were sent first, they could no longer get each revision in its own
+    /// response.
     pub(crate) async fn wait_for_overflowed(&self, outbox: &Outbox) {
         let has_overflowed = || {
             let Inner { hub, streams, .. } = &*self.inner.lock();
@@ -191,7 +200,7 @@ impl Watching {
         };
         streams.entry(outbox.id()).or_insert_with(new).watchers += 1;
         if request.start <= hub.revision() {
-            pacing.resumed(outbox.id(), hub.is_scanning());
+            pacing.note_resumed(outbox.id(), hub.is_scanning());
         }
         let owner = Owner {
             outbox: Arc::clone(outbox),
@@ -221,7 +230,8 @@ impl Watching {
         }
     }
 
-    /// Visits the first key of each watcher's range. Events wait for a thousand watchers at most.
+    /// Visits the first key of each watcher's range. The lock is released after every 1,000
+    /// watchers, so that the delivery of events is not delayed for long.
     pub fn visit_starts(&self, mut visit: impl FnMut(&[u8])) {
         let mut after = WatcherId(0);
         loop {
@@ -246,7 +256,8 @@ impl Watching {
     }
 
     /// Whether a watcher may be waiting for these events. The consensus thread calls this, so it
-    /// never blocks. A worker that holds the lock is awake, and waking it costs little.
+    /// must not block, and returns `true` if the lock is taken. The worker is then awake, and
+    /// waking it costs little.
     pub(crate) fn may_want(&self, batches: &[Arc<EventBatch>]) -> bool {
         let Some(mut inner) = self.inner.try_lock() else { return true };
         batches.iter().any(|batch| inner.hub.may_want(batch))
@@ -263,7 +274,7 @@ impl Watching {
             self.has_waiting.notify_one();
         } else {
             drop(inner);
-            self.gap(batch.revision);
+            self.note_gap(batch.revision);
         }
     }
 
@@ -276,12 +287,12 @@ impl Watching {
         }
     }
 
-    /// Tells the clients of watchers that have lost their rights.
+    /// Cancels the watchers whose callers have lost their rights, and tells the clients.
     ///
-    /// A stream without other watchers ends with the error, because some clients ignore a
-    /// cancellation. Go's client gets Unavailable in place of both: it then opens a new stream with
-    /// a new token, resumes the watchers that it still may have, and reports the refusal of the
-    /// others.
+    /// If the stream has no other watcher, it also ends with the error, because some clients ignore
+    /// a cancellation. For etcd's Go client, the stream always ends with `Unavailable` instead.
+    /// That client then opens a new stream with a new token, resumes the watchers that are still
+    /// permitted, and reports the refusal of the others.
     pub fn end_revoked(&self) {
         let mut inner = self.inner.lock();
         for (id, error) in inner.hub.take_revoked() {
@@ -298,8 +309,9 @@ impl Watching {
         }
     }
 
-    /// Events up to `revision` were dropped: all watchers lag, and read them from the store.
-    pub fn gap(&self, revision: i64) {
+    /// Records that the events up to `revision` were dropped. All watchers then lag, and read these
+    /// events from the store.
+    pub fn note_gap(&self, revision: i64) {
         let mut inner = self.inner.lock();
         if let Some(oldest) = std::mem::take(&mut inner.waiting).batches().next() {
             inner.hub.hold_live(&oldest.hold);
@@ -355,7 +367,7 @@ fn revoked_notice(
     error: AuthError,
 ) -> EncodedResponse {
     EncodedResponse::of(&pb::WatchResponse {
-        header: Some(header::at(now.context, outbox.header_revision(now.newest))),
+        header: Some(header::at(now.context, outbox.advance_revision(now.newest))),
         watch_id,
         canceled: true,
         cancel_reason: status::cancel_reason(status::auth(error)),

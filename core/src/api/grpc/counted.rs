@@ -41,7 +41,7 @@ impl Counted {
     pub(crate) fn start(call: &Call) -> Self {
         let worker = Arc::clone(&call.worker);
         let record = Arc::clone(&call.record);
-        let since = record.rpc.started(&call.metadata.headers);
+        let since = record.rpc.record_start(&call.metadata.headers);
         record.connection.call_started();
         if record.rpc.rpc.is_finite() {
             worker.finite_calls.fetch_add(1, Ordering::Relaxed);
@@ -99,12 +99,12 @@ impl Drop for Counted {
             _ if record.rpc.rpc.kind != Kind::Unary => record.pass(Stage::Answered),
             _ => {}
         }
-        record.rpc.handled(code, self.since);
+        record.rpc.record_end(code, self.since);
         traces::log(record, code);
         record.connection.call_ended();
         if record.rpc.rpc.is_finite() {
             worker.finite_calls.fetch_sub(1, Ordering::Relaxed);
-            worker.context.ended(record, code);
+            worker.context.record_call_end(record, code);
         } else {
             worker.context.telemetry.traces.long_call_ended(record, code);
         }

@@ -1,4 +1,5 @@
-//! A copy of a source in a temporary directory, which `inspect` and `undo` read.
+//! Copies a source (a snapshot, a backup or a data directory) into a temporary store, which the
+//! commands `inspect` and `undo` read. This file also answers the questions of `inspect`.
 
 use std::path::Path;
 
@@ -21,7 +22,7 @@ pub struct SourceCopy {
     pub warnings: Vec<String>,
     pub(super) store: Store,
     location: String,
-    /// After `store`, which must be closed before its directory is removed.
+    /// Declared after `store`, so that the store is closed before its directory is removed.
     temporary: Temporary,
 }
 
@@ -38,7 +39,8 @@ pub fn temporary_for(source: &RestoreSource, parent: &Path) -> Result<Temporary,
     Temporary::new(parent, "metastore-inspect-")
 }
 
-/// Writes only to `temporary`, which is removed with the copy. Blocks.
+/// Loads `source` into a store in `temporary`, and writes nowhere else. The directory is removed
+/// when the copy is dropped. This function blocks.
 pub(super) fn copy(
     source: &RestoreSource,
     temporary: Temporary,
@@ -46,7 +48,7 @@ pub(super) fn copy(
 ) -> Result<SourceCopy, Fault> {
     let path = temporary.path.as_path();
     let location = source.location.clone();
-    let explain = |fault| explained(fault, path, &location);
+    let explain = |fault| explain_for_source(fault, path, &location);
     let Loaded { store, origin, warnings } =
         sources::load(source, Purpose::Inspection, Scratch { path, progress }).map_err(explain)?;
     let machine = store.recover().map_err(explain)?.machine;
@@ -54,15 +56,17 @@ pub(super) fn copy(
 }
 
 impl SourceCopy {
+    /// Rewords a fault from reading the copy so that it refers to the source.
     pub(super) fn blame_source(&self, fault: Fault) -> Fault {
-        explained(fault, &self.temporary.path, &self.location)
+        explain_for_source(fault, &self.temporary.path, &self.location)
     }
 }
 
-pub(super) fn explained(mut fault: Fault, copy: &Path, source: &str) -> Fault {
+/// Rewords a fault for an operator who knows only `source`, and not the temporary path `copy`.
+pub(super) fn explain_for_source(mut fault: Fault, copy: &Path, source: &str) -> Fault {
     match fault.kind {
         FaultKind::NoBackup => fault.detail += ", and is not a data directory of etcd or metastore",
-        // The damaged file is the source's.
+        // The damage comes from the source, so the message names the source instead of the copy.
         FaultKind::Corrupt | FaultKind::DamagedRows => {
             fault.detail = fault.detail.replace(&*copy.to_string_lossy(), source);
         }
@@ -75,10 +79,10 @@ pub(super) fn explained(mut fault: Fault, copy: &Path, source: &str) -> Fault {
     fault
 }
 
-/// The values of a key's history that are in memory together.
+/// A request for a key's history is refused if its values need more memory than this.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
-/// What to read beside the summary.
+/// What `inspect` reads in addition to the summary of the store.
 #[derive(Debug, Clone)]
 pub enum Question {
     Usage,
@@ -93,7 +97,8 @@ pub enum Question {
 #[derive(Debug)]
 pub enum Answer {
     Usage(Scanned),
-    /// Newest first. `has_more`: there are older changes that are not compacted.
+    /// The changes of a key, newest first. `has_more` is set if older changes exist and are not
+    /// compacted.
     History {
         key: Vec<u8>,
         changes: Vec<KeyChange>,

@@ -1,4 +1,4 @@
-//! Writes a snapshot file that etcd restores.
+//! Exports the data of any source as a snapshot file in etcd's format, which etcd can restore.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -17,19 +17,21 @@ use crate::store::directory::sync;
 use crate::store::etcd::layout::{MAGIC, PAGE_HEADER_LEN};
 use crate::store::etcd::write::{self, Exported};
 
-/// The file has all keys, and the hashes of all passwords.
+/// Only the owner may read the file, because it contains all keys and all password hashes.
 const MODE: u32 = 0o600;
 
-/// Writes `file`, which appears only when it is complete and durable. Until then there are
-/// `FILE.part`, and `FILE.metastore-scratch` with the store; the next export replaces what a crash
-/// leaves of them. Returns what was written, and warnings about data that may be missing. Blocks.
+/// Writes the snapshot `file`, which appears only when it is complete and durable. Returns a
+/// summary of the snapshot, and warnings about data that may be missing. This function blocks.
+///
+/// The snapshot is first written to `FILE.part`, from a temporary store in
+/// `FILE.metastore-scratch`. If a crash leaves these behind, the next export replaces them.
 pub fn export(
     source: &RestoreSource,
     file: &Path,
     progress: &dyn Fn(Progress),
 ) -> Result<(Exported, Vec<String>), Fault> {
-    let part = beside(file, ".part");
-    let scratch = beside(file, ".metastore-scratch");
+    let part = with_suffix(file, ".part");
+    let scratch = with_suffix(file, ".metastore-scratch");
     sources::refuse_inside(source, file)?;
     sources::refuse_inside(source, &part)?;
     check_target(file)?;
@@ -40,7 +42,7 @@ pub fn export(
         let parent = file.parent().filter(|it| !it.as_os_str().is_empty());
         sync(parent.unwrap_or(Path::new("."))).map(|()| written)
     });
-    // The next export removes what stays.
+    // If this fails, the next export removes the directory.
     drop(remove_if_exists(&scratch));
     renamed.inspect_err(|_fault| drop(fs::remove_file(&part)))
 }
@@ -55,10 +57,10 @@ fn check_target(file: &Path) -> Result<(), Fault> {
     }
     match file.symlink_metadata() {
         // The rename would replace a device, or a link such as /dev/stdout.
-        Ok(about) if !about.is_file() => {
+        Ok(metadata) if !metadata.is_file() => {
             Err(Fault::setting(format!("{name}: it is not a regular file; name a new file")))
         }
-        Ok(about) if about.len() > 0 && !is_snapshot(file) => Err(Fault::in_use(format!(
+        Ok(metadata) if metadata.len() > 0 && !is_snapshot(file) => Err(Fault::in_use(format!(
             "{name}: it exists, and is not a snapshot; remove it, or name a new file"
         ))),
         _ => Ok(()),
@@ -71,6 +73,7 @@ fn is_snapshot(file: &Path) -> bool {
     read.is_ok() && u32::from_le_bytes(magic) == MAGIC
 }
 
+/// Loads the source into `scratch`, and writes the snapshot to the open `file`, which is at `path`.
 fn write_part(
     source: &RestoreSource,
     file: &File,
@@ -81,19 +84,20 @@ fn write_part(
     let created = fs::DirBuilder::new().mode(0o700).create(scratch.path);
     created.map_err(|error| unwritable(scratch.path, &error))?;
     let Loaded { store, warnings, .. } = sources::load(source, Purpose::History, scratch)?;
-    let mut out = BufWriter::with_capacity(1 << 20, Reported { file, scratch, bytes: 0 });
+    let mut out = BufWriter::with_capacity(1 << 20, ProgressWriter { file, scratch, bytes: 0 });
     scratch.report(Stage::Exporting, 0, 0);
     let exported = write::export(&store, scratch.path, &mut out)?;
     out.flush().and_then(|()| file.sync_all()).map_err(|error| unwritable(path, &error))?;
     Ok((exported, warnings))
 }
 
-fn beside(file: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(suffix);
     name.into()
 }
 
+/// Creates or empties the file at `path`, and locks it against other exports.
 fn create_locked(path: &Path) -> Result<File, Fault> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).mode(MODE).custom_flags(libc::O_NOFOLLOW);
@@ -111,14 +115,14 @@ fn unwritable(path: &Path, error: &io::Error) -> Fault {
     Fault::unusable(format!("{}: cannot write: {error}; choose another place", path.display()))
 }
 
-/// Reports the bytes that are written.
-struct Reported<'r> {
+/// Writes to `file`, and reports the number of written bytes as progress.
+struct ProgressWriter<'r> {
     file: &'r File,
     scratch: Scratch<'r>,
     bytes: u64,
 }
 
-impl Write for Reported<'_> {
+impl Write for ProgressWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.bytes += written as u64;

@@ -1,4 +1,6 @@
-//! Reads a source for `undo`: its keys at a revision, and the deletions in its history.
+//! Reads a source (a snapshot, a backup or a data directory) for the command `undo`, which puts
+//! deleted keys back. It finds the keys as they were at a revision, and the deletions in the
+//! source's history.
 
 use bytes::Bytes;
 use metastore_backups::{BackupName, Entry};
@@ -6,7 +8,7 @@ use metastore_domain::undo::{Bursts, Moment, Page, Scope};
 use metastore_domain::{At, Fault, Revision};
 
 use super::backup::{self, BackupSource, Mode, Observer, Until};
-use super::copy::{SourceCopy, copy, explained};
+use super::copy::{SourceCopy, copy, explain_for_source};
 use super::progress::{Progress, Stage};
 use super::request::RestoreSource;
 use super::scratch::{Scratch, Temporary};
@@ -32,7 +34,8 @@ pub struct Covered {
 }
 
 impl PastCopy {
-    /// Backups are restored up to the requested moment. Any other source is read in its history.
+    /// Copies `source` into `temporary`. Backups are restored only up to the requested moment. Any
+    /// other source is copied completely, and its history must contain the requested revision.
     pub fn of(
         source: &RestoreSource,
         temporary: Temporary,
@@ -58,15 +61,18 @@ impl PastCopy {
         Ok(Self { copy, revision })
     }
 
-    /// The keys of the scope, from the key `from` on.
+    /// Returns the next page of the keys in `scope`, starting at the key `from`.
     pub fn page(&self, scope: &Scope, from: Bytes) -> Result<Page, Fault> {
         let page = undo::keys(&self.copy.store.newest(), scope, from, At::after(self.revision));
         page.map_err(|fault| self.copy.blame_source(fault))
     }
 }
 
-/// Adds the deletions of a source to `bursts`. Of backups, the log is read from the newest backup
-/// up to `since_ms`, or from the oldest one. Writes only to `temporary`, and removes it.
+/// Adds the deletions in the history of `source` to `bursts`, which groups them into series without
+/// a long pause.
+///
+/// If the source is a set of backups, the log is read from the newest backup made up to `since_ms`,
+/// or else from the oldest backup. This function writes only to `temporary`, and removes it.
 pub fn list_deletions(
     source: &RestoreSource,
     since_ms: Option<i64>,
@@ -102,11 +108,12 @@ pub fn list_deletions(
     Ok(Covered { first: untimed(oldest), last: untimed(revision), warnings: copy.warnings })
 }
 
-/// Finds the deletions of each log segment after it is applied.
+/// Collects the deletions while the log of a backup is replayed, after each segment.
 struct LogDeletions<'l> {
     since_ms: i64,
     scope: &'l Scope,
     bursts: &'l mut Bursts,
+    /// The deletions up to this revision have been collected.
     read_revision: i64,
 }
 
@@ -118,7 +125,7 @@ impl LogDeletions<'_> {
         let mode = Mode::ReadOnly(Some(self));
         let fetched =
             backup::fetch(&backups, *until, command, mode, &scratch.state(), scratch.progress)
-                .map_err(|fault| explained(fault, scratch.path, location))?;
+                .map_err(|fault| explain_for_source(fault, scratch.path, location))?;
         Ok(Covered {
             first: Moment {
                 revision: fetched.backup.revision,
@@ -146,7 +153,8 @@ impl Observer for LogDeletions<'_> {
         while let Some(from) = next {
             let page = undo::deletions(rows, self.scope, from)?;
             for deletion in &page.deletions {
-                // The first entry that leads to a revision has made it.
+                // The time of a deletion is the time of the first entry that reached its revision.
+                // Later entries with that revision changed no key. A time of 0 is unknown.
                 while entries.next_if(|entry| entry.revision < deletion.revision).is_some() {}
                 let entry = entries.peek().filter(|entry| entry.revision == deletion.revision);
                 let time_ms = entry.map(|entry| entry.unix_ms).filter(|unix_ms| *unix_ms != 0);

@@ -1,10 +1,16 @@
-//! Makes a data directory, or a snapshot file, of a snapshot, a backup, or the directory of a
-//! stopped etcd or metastore.
+//! Builds a data directory (a restore) or a snapshot file (an export) from one of these sources: a
+//! snapshot file, a backup, the data directory of a stopped etcd or metastore, or a running
+//! cluster.
 //!
-//! `sources/` turns any source into a store in a scratch directory. For a restore, `renew.rs`
-//! makes it that of a new cluster, and `run.rs` installs it. The first start then names the
-//! members (`server/cluster/restored.rs`). For an export, `store/etcd/write/` writes it out.
-//! `inspect` and `undo` only read a copy of it (`copy.rs`, `history.rs`).
+//! First, `sources/` loads the source into a store in a scratch directory. The next step depends on
+//! the command:
+//!
+//! * For a restore, `renew.rs` gives the store a new cluster identity, and `run.rs` moves it into
+//!   the data directory. The first start then sets the member list (`server/cluster/restored.rs`).
+//!
+//! * For an export, `export.rs` writes the store in etcd's format, using `store/etcd/write/`.
+//!
+//! * The commands `inspect` and `undo` only read the store (`copy.rs`, `history.rs`).
 
 pub mod backup;
 mod copy;

@@ -1,17 +1,18 @@
-//! How far a restore has come.
+//! The progress reports of the commands that read a source: restore, export, verify, inspect and
+//! undo.
 
 use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stage {
-    /// Reads the listing, and finds the moment.
+    /// Lists the backups, and finds those for the requested time or revision.
     Listing,
-    /// For an object store that does not respond, with the reason.
+    /// Waits for an object store that does not respond. The string is the reason.
     Waiting(String),
     Downloading,
     Unpacking,
     Checking,
-    /// The stored log.
+    /// Replays the log entries that were uploaded after the backup.
     Applying,
     Importing,
     Copying,
@@ -19,7 +20,7 @@ pub enum Stage {
     Scanning,
     Comparing,
     Writing,
-    /// An undo waits this long before it checks that its keys have stayed.
+    /// An undo waits this long, and then checks that the keys that it has put back still exist.
     Confirming(Duration),
 }
 

@@ -1,4 +1,5 @@
-//! Makes the rows of any source those of a new cluster with one member.
+//! Gives a restored store a new cluster identity: it replaces the member list with one new member,
+//! drops the state that belongs to the old cluster, and raises (*bumps*) the revision.
 
 use metastore_domain::alarm::Alarms;
 use metastore_domain::cluster::member::Member;
@@ -13,24 +14,27 @@ use crate::store::etcd::read::REVISION_MAX;
 use crate::store::snapshot::entry_revisions;
 use crate::store::{Batch, Column, Store, Thoroughness};
 
-/// 2026-01-01
+/// 2026-01-01 in Unix milliseconds, the time from which [`first_unused_revision`] counts.
 pub(super) const EPOCH_MS: i64 = 1_767_225_600_000;
 
-/// A revision that no client has seen, of the source or of an earlier restore of it.
+/// Returns a revision that no client has seen, either from the source or from an earlier restore of
+/// the same source.
 ///
-/// An earlier restore may have left no trace, so the revision follows the time of day, faster
-/// than a cluster makes revisions. It stays below 10^14 until 2057: some clients keep revisions in
-/// floating-point numbers.
+/// An earlier restore may have left no trace, so the revision is derived from the wall clock, and
+/// grows faster than a cluster can create revisions. It stays below 10^14 until 2057, because some
+/// clients keep revisions in floating-point numbers.
 pub(super) fn first_unused_revision(highest_known: i64, now_ms: i64) -> i64 {
     const REVISIONS_PER_MS: i64 = 100;
     let by_time = now_ms.saturating_sub(EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
-    // Otherwise a clock is or was wrong, or an operator has chosen a large bump.
+    // The clock yields too low a revision if it is wrong now, if it was wrong at an earlier
+    // restore, or if an operator has chosen a large bump. A fixed bump is then used instead.
     let is_plausible = by_time > highest_known.max(BUMP_REVISION);
     if is_plausible { by_time } else { highest_known.saturating_add(BUMP_REVISION) }
 }
 
-/// Drops members, alarms and tokens, sets the role, and adds `bump` to the revision. Durable on
-/// return. Returns the new state.
+/// Makes `member` the only member, drops alarms and auth tokens, and adds `bump` to the revision. A
+/// bump also compacts all history. If `standby` is set, the new cluster is a read-only copy of
+/// another cluster. The changes are durable on return, and the result is the new state.
 pub(super) fn renew(
     store: &Store,
     member: u64,
@@ -50,10 +54,12 @@ pub(super) fn renew(
         Mutation::SetLevel(machine.level()),
     ];
     if standby.is_some() {
-        // A standby does not learn of renewals, so a checkpoint could end a lease too early.
+        // Resets each lease to its full TTL. A standby does not learn of renewals, so a checkpoint
+        // of the remaining TTL could end a lease too early.
         mutations.extend(machine.leases.iter().map(|(id, ttl)| Mutation::SetLease { id, ttl }));
     }
-    // The old cluster may have ended a token since. Clients log in again by themselves.
+    // The old cluster may have revoked a token after this data was saved, so all tokens are
+    // removed. Clients log in again by themselves.
     let ended = machine.auth.tokens.removals(|_token| true);
     mutations.extend(ended.into_iter().map(|row| Mutation::Auth(Box::new(row))));
 
@@ -67,14 +73,16 @@ pub(super) fn renew(
         machine.totals.forget(machine.totals.dead);
         machine.marks.forget(machine.compacted, &mut mutations);
     }
-    // Without a mark, the sidecar would not compact this history before the next write.
+    // The sidecar finds the history to compact through time marks, which map a time to a revision.
+    // Without a mark, it would not compact this history before the next write.
     if machine.marks.points().is_empty() {
         machine.marks.note(now_ms, machine.revision, &mut mutations);
     }
 
     let mut batch = Batch::default();
     mutations.iter().for_each(|mutation| batch.add(mutation));
-    // The new log uses the same indexes and terms for other entries.
+    // The new log reuses the indexes and terms of the old log for other entries, so the records
+    // that describe the old log are removed.
     batch.delete(Column::Meta, &[META_LINEAGE]);
     entry_revisions::clear(&mut batch);
     replace_members(&mut batch, &machine, vec![Member { id: member, ..Member::default() }]);
@@ -88,7 +96,8 @@ pub(super) fn renew(
     Ok(machine)
 }
 
-/// Adds the writes after which `members` are all that the cluster of `machine` has ever had.
+/// Adds writes to `batch` that replace the member list with `members`, and that also erase the
+/// record of removed members.
 pub(crate) fn replace_members(batch: &mut Batch, machine: &Machine, members: Vec<Member>) {
     for id in machine.membership.members.keys().chain(&machine.membership.removed) {
         batch.delete(Column::Members, &[&id.to_be_bytes()]);

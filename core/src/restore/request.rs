@@ -1,4 +1,4 @@
-//! What a restore is asked to do, and what it has made.
+//! The parameters of a restore, and the summary of its result.
 
 use std::path::PathBuf;
 
@@ -7,8 +7,8 @@ use metastore_domain::role::Standby;
 use super::backup::{Command, Until};
 use crate::source::Access;
 
-/// What a restore adds to the revision by default, if the clock is of no use: more than a week of
-/// 1,500 writes a second.
+/// The default bump, which is the amount that a restore adds to the revision, if no revision can be
+/// derived from the clock. It covers more than a week of 1,500 writes a second.
 pub const BUMP_REVISION: i64 = 1_000_000_000;
 
 /// Where the data comes from.
@@ -17,7 +17,7 @@ pub struct RestoreSource {
     /// A path or a URL: a snapshot file, also a `.gz` or `.zip`; the data directory of a stopped
     /// etcd or metastore; backups; or the client URLs of a running etcd or metastore.
     pub location: String,
-    /// The moment to restore. Only backups have more than one.
+    /// The time or revision to restore. Only backups offer a choice.
     pub until: Until,
     /// The file with the private keys for encrypted backups.
     pub identity_file: Option<PathBuf>,
@@ -25,13 +25,14 @@ pub struct RestoreSource {
     pub skip_hash_check: bool,
     /// The directory with the log of a stopped etcd, if that is not in its data directory.
     pub wal_dir: Option<PathBuf>,
-    /// How the operator restores a revision of a source, if `until` may mean several.
+    /// The command to suggest to the operator if `until` matches several states.
     pub command: Command,
     /// The credentials for a running source.
     pub access: Access,
 }
 
 impl RestoreSource {
+    /// Whether `location` consists of the client URLs of a running cluster.
     pub fn is_running(location: &str) -> bool {
         let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
         ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it))
@@ -41,14 +42,16 @@ impl RestoreSource {
 #[derive(Debug, Clone)]
 pub struct Request {
     pub source: RestoreSource,
-    /// Added to the revision; all history then counts as compacted. 0 keeps both as they are.
-    /// `None`: as much as is needed to be above the revisions of earlier restores.
+    /// The amount to add to the revision, after which all history counts as compacted. 0 keeps the
+    /// revision and the history. `None` chooses an amount that exceeds the revisions of earlier
+    /// restores.
     pub bump_revision: Option<i64>,
-    /// The new cluster is a standby of the running source. It keeps the revision and the history.
+    /// The new cluster becomes a standby, which is a live read-only copy of the running source. It
+    /// keeps the revision and the history.
     pub follows: bool,
 }
 
-/// What the new data directory has.
+/// A summary of the new data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     pub cluster_id: u64,
@@ -61,7 +64,8 @@ pub struct Restored {
     pub keys: i64,
     pub leases: usize,
     pub users: usize,
-    /// The role of the source, if that was a standby. The new cluster accepts writes.
+    /// Set if the source was a standby. The restore has promoted it, so the new cluster accepts
+    /// writes.
     pub promoted: Option<Standby>,
     /// The number of members, if the data comes from the data directory of etcd; otherwise 1.
     pub etcd_members: usize,
@@ -78,6 +82,7 @@ impl Restored {
             (i64::from(u32::MAX), "32 bits"),
             (1 << f64::MANTISSA_DIGITS, "32 bits or a floating-point number"),
         ];
+        // The warning names the highest limit that the bump has crossed.
         let bumped = self.source_revision..self.revision;
         let (_, what) = limits.into_iter().rfind(|(limit, _)| bumped.contains(limit))?;
         Some(format!(

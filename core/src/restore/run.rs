@@ -1,4 +1,5 @@
-//! A restore, from the check of the target to its identity.
+//! Runs a restore: checks the target directory, loads the source into it, and gives it the identity
+//! of a new cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,8 +23,9 @@ use crate::store::directory::{
     Directory, Identity, Name, Record, Stage, identity_of_any_format, sync,
 };
 
-/// Makes `data_dir` the directory of the only member of a new cluster. Its first start gives that
-/// member its name and its URLs. If the source is refused, `data_dir` is as it was. Blocks.
+/// Restores the source into `data_dir`, as the only member of a new cluster. The member gets its
+/// name and its URLs at its first start. If the source is refused, `data_dir` is left unchanged.
+/// This function blocks.
 pub fn run(
     request: &Request,
     data_dir: &Path,
@@ -46,7 +48,8 @@ pub fn run(
     let had_lock = lock.exists();
     let directory = Directory::take(data_dir)?;
     run_in(request, &directory, progress).inspect_err(|_fault| {
-        // If these stay, they do no harm.
+        // Removes what `Directory::take` has created. Errors are ignored, because leftovers are
+        // harmless.
         if !had_lock {
             drop(std::fs::remove_file(&lock));
         }
@@ -56,7 +59,7 @@ pub fn run(
     })
 }
 
-/// As [`run`], for a caller that holds the directory.
+/// Like [`run`], but for a caller that has already locked the directory.
 pub fn run_in(
     request: &Request,
     directory: &Directory,
@@ -76,7 +79,8 @@ pub fn run_in(
     }
 }
 
-/// Leaves a closed store in `scratch`.
+/// Loads the source into `scratch`, bumps the revision, and replaces the member list. The store is
+/// closed on return.
 fn write_rows(
     request: &Request,
     identity: &Identity,
@@ -96,7 +100,8 @@ fn write_rows(
         _ if request.follows => 0,
         Some(bump) => bump,
         None => {
-            // Only backups have a time, and other clusters beside them.
+            // Only a backup has a time. The backups of earlier restores may lie beside it, and the
+            // new revision must exceed their revisions too.
             let is_backup = unix_ms.is_some();
             let stored = if is_backup {
                 highest_stored_revision(request, scratch, &mut warnings)
@@ -156,16 +161,17 @@ fn highest_stored_revision(
     })
 }
 
-/// The directory that a restore fills, and what a crash leaves of it.
+/// The data directory that a restore fills. The table shows what a crash after each step leads to.
 ///
 /// | step | after a crash that follows it |
 /// |---|---|
 /// | `restoring/` is made, and the rows are written to `restoring/state` | core refuses to start, and the same restore begins again |
-/// | they move to `state/`, and an empty log is made | the same |
+/// | the rows move to `state/`, and an empty log is made | the same |
 /// | `IDENTITY` is written | the restore is complete; the first start removes `restoring/` |
 pub(super) struct Target<'d> {
     directory: &'d Directory,
     stage: Stage,
+    /// `restoring/` existed already, because an earlier restore did not finish.
     was_unfinished: bool,
 }
 
@@ -190,8 +196,8 @@ impl<'d> Target<'d> {
         Ok(target)
     }
 
-    /// For the rows, and for files that are downloaded or unpacked. Each needs its name in
-    /// [`Name::staged`].
+    /// The directory for the rows, and for files that are downloaded or unpacked. The name of each
+    /// such file must be listed in [`Name::staged`], so that `clear` removes it.
     pub(super) fn scratch(&self) -> PathBuf {
         self.stage.path().to_owned()
     }
@@ -201,8 +207,8 @@ impl<'d> Target<'d> {
         self.stage.discard(&Name::Restoring.staged())
     }
 
-    /// Leaves the directory as [`Self::begin`] has found it, as far as the disk allows. The fault
-    /// that has ended the restore is the one to report.
+    /// Undoes [`Self::begin`] after a failed restore. Errors are ignored, because the caller
+    /// reports the fault that ended the restore.
     fn abandon(self) {
         drop(if self.was_unfinished { self.clear() } else { self.stage.remove() });
     }
@@ -213,7 +219,7 @@ impl<'d> Target<'d> {
         let path = self.directory.path();
         Record::of(&self.stage.path().join(Name::State), Name::Restored)
             .write_number(u32::try_from(etcd_members).unwrap_or(u32::MAX))?;
-        // What this directory has agreed on, or has learnt, was about another cluster.
+        // Any records of an earlier bootstrap or join in this directory concern another cluster.
         directory.record(Name::Volume).remove()?;
         directory.record(Name::Joining).remove()?;
         directory.begin()?;

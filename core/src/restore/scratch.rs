@@ -1,4 +1,4 @@
-//! The directory in which a source becomes a store, and the temporary one that holds such a copy.
+//! The working directories of a restore, and helpers for reading the files of its source.
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -15,9 +15,10 @@ use crate::store::engine::rocks::{OpenMode, RocksEngine};
 
 const CACHE_BYTES: usize = 64 << 20;
 
+/// The directory in which a source is converted into a store, and the callback for progress.
 #[derive(Clone, Copy)]
 pub(super) struct Scratch<'s> {
-    /// It exists, and is empty at first.
+    /// The directory exists, and is empty at first.
     pub path: &'s Path,
     pub progress: &'s dyn Fn(Progress),
 }
@@ -40,7 +41,8 @@ impl Scratch<'_> {
     }
 }
 
-/// A file of the source cannot be read. `io_fault` would advise on the data directory.
+/// Builds the fault for a file of the source that cannot be read. `io_fault` is unsuitable here,
+/// because its advice is about the data directory.
 pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> Fault {
     let what = format!("{}: cannot read: {error}", path.display());
     match error.kind() {
@@ -52,7 +54,8 @@ pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> Fault {
     }
 }
 
-/// Opens a file that its program locks while it runs, and holds a lock that keeps it from starting.
+/// Opens a file that `program` locks while it runs, and fails if the program is running. The
+/// returned file holds a shared lock, which keeps the program from starting.
 pub(super) fn open_stopped(path: &Path, program: &str) -> Result<File, Fault> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockShared) {
@@ -73,7 +76,9 @@ pub struct Temporary {
 }
 
 impl Temporary {
-    /// Also removes the decrypted data that a killed run of this user has left.
+    /// Creates a directory in `parent` whose name is `prefix` and a random number. It first removes
+    /// such directories that killed runs of this user have left, because they may contain decrypted
+    /// data.
     pub(super) fn new(parent: &Path, prefix: &str) -> Result<Self, Fault> {
         let lock = |path: &Path| -> std::io::Result<File> {
             let directory = File::open(path)?;
@@ -83,10 +88,11 @@ impl Temporary {
         for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let id = name.to_str().and_then(|name| name.strip_prefix(prefix));
-            let is_own = |about: std::fs::Metadata| {
-                about.is_dir() && about.uid() == rustix::process::geteuid().as_raw()
+            let is_own = |metadata: std::fs::Metadata| {
+                metadata.is_dir() && metadata.uid() == rustix::process::geteuid().as_raw()
             };
-            // A run that has not locked its directory yet has nothing in it.
+            // A directory is abandoned if it is not empty and nobody holds its lock. An empty
+            // directory may belong to a run that has not locked it yet.
             if id.is_some_and(|id| u64::from_str_radix(id, 16).is_ok())
                 && entry.metadata().is_ok_and(is_own)
                 && entry.path().read_dir().is_ok_and(|mut it| it.next().is_some())
@@ -104,7 +110,8 @@ impl Temporary {
                 parent.display()
             ))
         })?;
-        // Where directories cannot be locked, no other run removes this one either.
+        // A failure is harmless. If the file system cannot lock directories, another run cannot get
+        // the lock either, and so does not remove this directory.
         drop(locked.try_lock());
         Ok(Self { path, _lock: locked })
     }

@@ -1,4 +1,4 @@
-//! Opens a connection to another host, and tells what the end of one proves.
+//! Opens TCP connections to other hosts, and classifies the transport errors of gRPC calls.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -15,25 +15,30 @@ use tonic::{ConnectError, Status};
 use super::names::{self, DialError};
 use crate::tls::Socket;
 
-/// The error for a host that answers, and has no process at the port.
+/// The error text for a host that is reachable, but has no process listening at the port.
 pub(crate) const REFUSED: &str = "connection refused";
-/// The timeout for each address of a name. TCP repeats a lost first packet after 1 s and after 3 s.
+/// The timeout for each address of a name. It allows two retransmissions, because TCP repeats a
+/// lost SYN after 1 s and after 3 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 
-/// The endpoint of a connection that the calls of all clients share. h2 keeps two accounts of the
-/// frames that arrive for cancelled calls, both over the whole life of a connection, and closes it
-/// when one is used up. Any client could then end the calls of all others. The first account is
-/// lifted, and the second is charged only for streams that h2 remembers.
+/// Builds the endpoint for a connection that carries the calls of all clients.
+///
+/// The crate h2 has two limits on the frames that arrive for cancelled calls. Both count over the
+/// whole life of a connection, and h2 closes the connection when either is reached. One client that
+/// cancels many calls could thus end the calls of all others. The first limit is disabled here. The
+/// second counts only the reset streams that h2 remembers, so h2 is told to remember none.
 pub(crate) fn shared_endpoint(authority: &str) -> Result<Endpoint, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
     Ok(endpoint.http2_max_local_error_reset_streams(None).http2_max_concurrent_reset_streams(0))
 }
 
+/// Returns `url` without its scheme.
 pub(crate) fn authority(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_scheme, authority)| authority)
 }
 
-/// Whether the connection or the stream has failed. An error from the server has no source.
+/// Whether the connection or the stream has failed, as opposed to the server returning an error.
+/// Only a transport failure has an [`Error::source`].
 pub fn is_of_transport(status: &Status) -> bool {
     status.source().is_some()
 }
@@ -44,6 +49,8 @@ pub fn was_never_sent(status: &Status) -> bool {
     successors(status.source(), |error| (*error).source()).any(<dyn Error>::is::<ConnectError>)
 }
 
+/// Connects to the host and port of `uri`, and tries each of the host's addresses in turn. If
+/// `address` is given, it is used instead of the host name.
 pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, DialError> {
     let host = uri.host().unwrap_or_default();
     let port = uri.port_u16().unwrap_or(80);

@@ -1,8 +1,8 @@
-//! Looks up the addresses of other members.
+//! Resolves the host names of other members, and caches their addresses.
 //!
 //! A look-up blocks its thread and cannot be cancelled, and a name server may take many seconds. So
-//! each look-up has a thread of its own, callers share the one that is under way for a name, and
-//! the last known addresses serve while the name server is slow or fails.
+//! each look-up runs on its own thread, and concurrent callers for one name share one look-up.
+//! While the name server is slow or fails, the last known addresses are used.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -14,14 +14,17 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Status;
 
-/// A dead name server costs 5 s for each search domain, and a pod has several.
+/// How long a caller waits for a name without known addresses. A dead name server costs 5 s for
+/// each search domain, and a pod has several search domains.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// After this time the last known addresses are used. The look-up goes on, for the next caller.
+/// How long a caller waits before it uses the last known addresses. The look-up continues, and the
+/// next caller gets its result.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
-/// Names that are kept, and so look-ups at the same time. With more, the idle ones are forgotten.
+/// The maximum number of cached names, and therefore of concurrent look-ups. When the cache is
+/// full, all names without a pending look-up are evicted.
 const NAMES_MAX: usize = 64;
 
-/// The resolver of the system is one for the process, and so is this list. The key is `host:port`.
+/// The cache, by `host:port`. Like the system's resolver, it is shared by the whole process.
 static NAMES: LazyLock<Mutex<HashMap<String, watch::Sender<Name>>>> = LazyLock::new(Mutex::default);
 
 /// Why a connection cannot be made. The text does not name the URL.
@@ -57,6 +60,7 @@ impl From<DialError> for Status {
     }
 }
 
+/// What is known about one `host:port`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Name {
     /// The result of the last look-up that has succeeded.
@@ -71,7 +75,7 @@ pub(crate) async fn resolve(authority: &str) -> Result<Name, DialError> {
     if let Ok(address) = authority.parse() {
         return Ok(Name { addresses: vec![address], ..Name::default() });
     }
-    let mut updates = look_up(authority)?;
+    let mut updates = start_look_up(authority)?;
     let is_new = updates.borrow().addresses.is_empty();
     let limit = if is_new { LOOKUP_TIMEOUT } else { REFRESH_TIMEOUT };
     let is_late = timeout(limit, updates.wait_for(|name| !name.is_pending)).await.is_err();
@@ -81,12 +85,14 @@ pub(crate) async fn resolve(authority: &str) -> Result<Name, DialError> {
     }
     match name.error {
         Some(error) if !is_late => Err(error),
-        _ => Err(unresolved(&format!("timeout after {LOOKUP_TIMEOUT:?}; check the name servers"))),
+        _ => Err(resolution_error(&format!(
+            "timeout after {LOOKUP_TIMEOUT:?}; check the name servers"
+        ))),
     }
 }
 
-/// Records where the member with this `host:port` has answered. The address serves every caller
-/// until a look-up succeeds.
+/// Records the address at which the member with this `host:port` has answered. All callers use that
+/// address until the next successful look-up.
 pub(crate) fn learn(authority: &str, address: SocketAddr) {
     if let Some(name) = NAMES.lock().get(authority) {
         name.send_modify(|name| name.addresses = vec![address]);
@@ -102,20 +108,21 @@ pub async fn is_local(url: &str) -> bool {
 
 /// Whether two peer URLs resolve to a common address and port.
 pub async fn have_same_address(one: &str, other: &str) -> bool {
-    let Some((one, other)) = comparable(one, other) else { return false };
+    let Some((one, other)) = authorities_with_same_port(one, other) else { return false };
     let (Ok(one), Ok(other)) = tokio::join!(resolve(one), resolve(other)) else { return false };
     one.addresses.iter().any(|address| other.addresses.contains(address))
 }
 
-/// [`have_same_address`] by the last look-ups, without waiting. `None`: a first one is under way.
+/// Like [`have_same_address`], but uses the cached addresses and does not wait. It starts a look-up
+/// for a name that is not cached, and returns `None` until both names have a result.
 pub fn had_same_address(one: &str, other: &str) -> Option<bool> {
-    let Some((one, other)) = comparable(one, other) else { return Some(false) };
+    let Some((one, other)) = authorities_with_same_port(one, other) else { return Some(false) };
     let known = |authority: &str| {
         if let Ok(address) = authority.parse::<SocketAddr>() {
             return Some(vec![address]);
         }
-        let kept = NAMES.lock().get(authority).map(watch::Sender::subscribe);
-        let name = kept.or_else(|| look_up(authority).ok())?.borrow().clone();
+        let cached = NAMES.lock().get(authority).map(watch::Sender::subscribe);
+        let name = cached.or_else(|| start_look_up(authority).ok())?.borrow().clone();
         let has_result = !name.addresses.is_empty() || name.error.is_some();
         has_result.then_some(name.addresses)
     };
@@ -125,7 +132,7 @@ pub fn had_same_address(one: &str, other: &str) -> Option<bool> {
 }
 
 /// The `host:port` of two TCP URLs that have the same port.
-fn comparable<'u>(one: &'u str, other: &'u str) -> Option<(&'u str, &'u str)> {
+fn authorities_with_same_port<'u>(one: &'u str, other: &'u str) -> Option<(&'u str, &'u str)> {
     let authority = |url: &'u str| url.strip_prefix("http://").or(url.strip_prefix("https://"));
     let port = |authority: &'u str| authority.rsplit(':').next();
     let one = authority(one)?;
@@ -133,9 +140,10 @@ fn comparable<'u>(one: &'u str, other: &'u str) -> Option<(&'u str, &'u str)> {
     (port(one) == port(other)).then_some((one, other))
 }
 
-/// The standard library has only the text of `getaddrinfo`'s error. These are glibc's and musl's
-/// for a name that does not exist.
-fn unresolved(cause: &str) -> DialError {
+/// Builds the error for a failed look-up. The standard library exposes only the text of
+/// `getaddrinfo`'s error, so a name that does not exist is recognized by the texts of glibc and
+/// musl.
+fn resolution_error(cause: &str) -> DialError {
     let unknown =
         ["Name or service not known", "No address associated with", "Name does not resolve"];
     let is_unknown = unknown.iter().any(|text| cause.contains(text));
@@ -143,8 +151,8 @@ fn unresolved(cause: &str) -> DialError {
     DialError { failure, text: format!("the name does not resolve: {cause}") }
 }
 
-/// Begins a look-up, unless one is under way.
-fn look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
+/// Starts a look-up, unless one is under way. Returns a receiver for its result.
+fn start_look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
     let mut names = NAMES.lock();
     if names.len() >= NAMES_MAX && !names.contains_key(authority) {
         names.retain(|_, name| name.borrow().is_pending);
@@ -161,23 +169,29 @@ fn look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
         let result = name.clone();
         let work = move || {
             let hosts = || std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-            finish(&result, absolute(&authority, hosts).to_socket_addrs().map(Iterator::collect));
+            record_result(
+                &result,
+                absolute(&authority, hosts).to_socket_addrs().map(Iterator::collect),
+            );
         };
         if let Err(error) = std::thread::Builder::new().name("lookup".to_owned()).spawn(work) {
-            finish(name, Err(error));
+            record_result(name, Err(error));
         }
     }
     Ok(name.subscribe())
 }
 
-/// Whether the text contains the full name of a pod or a Service.
+/// Whether `text` contains the fully qualified name of a Kubernetes pod or Service.
 pub(crate) fn is_of_kubernetes(text: &str) -> bool {
     text.contains(".svc.")
 }
 
-/// Adds the final dot to the full name of a pod or a Service. Without it the resolver tries the
-/// node's search domains, where a wildcard record answers for pods that do not exist. A name with
-/// that dot matches no line of `/etc/hosts`, so the names in that file stay as they are.
+/// Adds the final dot to the fully qualified name of a pod or a Service, and returns any other name
+/// unchanged.
+///
+/// Without the dot, the resolver tries the node's search domains, where a wildcard record may
+/// answer for pods that do not exist. A name with the dot matches no line of `/etc/hosts`, so names
+/// in that file, which `hosts` reads, get no dot.
 fn absolute(authority: &str, hosts: impl FnOnce() -> String) -> String {
     match authority.rsplit_once(':') {
         Some((host, port))
@@ -191,7 +205,7 @@ fn absolute(authority: &str, hosts: impl FnOnce() -> String) -> String {
     }
 }
 
-fn finish(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
+fn record_result(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
     name.send_modify(|name| {
         name.is_pending = false;
         match found {
@@ -199,7 +213,7 @@ fn finish(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
                 name.addresses = addresses;
                 name.error = None;
             }
-            Err(error) => name.error = Some(unresolved(&error.to_string())),
+            Err(error) => name.error = Some(resolution_error(&error.to_string())),
         }
     });
 }

@@ -26,7 +26,7 @@ pub const LEASE_PROVIDED: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: lease is provided");
 pub const TOO_MANY_OPERATIONS: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: too many operations in txn request");
-/// etcd has no such bound: there all writes wait while such a transaction is decided.
+/// etcd has no such limit, so in etcd all writes wait while such a transaction is evaluated.
 pub const TOO_MUCH_COMPARED: StaticStatus = fixed(
     Code::InvalidArgument,
     "metastore: the compares in txn request look at more than 2,000,000 keys; compare fewer keys",
@@ -39,7 +39,8 @@ pub const REQUEST_TOO_LARGE: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: request is too large");
 pub const COMPACTED: StaticStatus =
     fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
-/// This is not a refusal, so it has the code of an unknown outcome.
+/// The request was applied, so the code must not suggest a refusal. Clients treat Unavailable as an
+/// unknown outcome.
 pub const RESPONSE_COMPACTED: StaticStatus = fixed(
     Code::Unavailable,
     "metastore: the request was applied, but the keys of its response were compacted before they were sent",
@@ -68,7 +69,8 @@ pub const LEADER_FAILED: StaticStatus = fixed(
 );
 pub const CONNECTION_LOST: StaticStatus =
     fixed(Code::Unavailable, "etcdserver: request timed out, possibly due to connection lost");
-/// etcd's server sends this text with the code Unknown. Retry policies need ResourceExhausted.
+/// etcd's server sends this text with the code Unknown. The code differs here, because retry
+/// policies need ResourceExhausted.
 pub const TOO_MANY_REQUESTS: StaticStatus =
     fixed(Code::ResourceExhausted, "etcdserver: too many requests");
 /// The client has cancelled the call.
@@ -106,7 +108,7 @@ pub const RESPONSE_WITHOUT_MEMORY: StaticStatus = fixed(
 );
 pub const PERMISSION_NOT_GIVEN: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: permission not given");
-/// etcd has no such bound.
+/// etcd has no such limit.
 pub const NAME_TOO_LONG: StaticStatus = fixed(
     Code::InvalidArgument,
     "metastore: the user name has more than 1,024 bytes; choose a shorter one",
@@ -150,7 +152,7 @@ pub const LEARNER_NOT_READY: StaticStatus = fixed(
 );
 pub const TOO_MANY_LEARNERS: StaticStatus =
     fixed(Code::FailedPrecondition, "etcdserver: too many learner members in cluster");
-/// etcd has no such bound.
+/// etcd has no such limit.
 pub const TOO_MANY_VOTERS: StaticStatus = fixed(
     Code::FailedPrecondition,
     "metastore: the cluster has seven voting members already; remove one first",
@@ -163,6 +165,8 @@ pub const BAD_TRANSFEREE: StaticStatus =
 pub const TRANSFER_TOO_LONG: StaticStatus =
     fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
 
+/// This error and the following ones concern a *standby*, which is a live read-only copy of another
+/// cluster, its *source*. In a *take-over*, the standby replaces its source.
 pub const STANDBY_WRITE: StaticStatus = fixed(
     Code::FailedPrecondition,
     "metastore: this cluster is a read-only standby; send writes to its source",
@@ -181,7 +185,8 @@ pub const NOT_FOLLOWING: StaticStatus = fixed(
     "metastore: this standby has stopped or paused following, so it forwards no requests; send them \
      to its source",
 );
-/// This is not a refusal, so it has the code of an unknown outcome.
+/// The request was applied, so the code must not suggest a refusal. Clients treat Unavailable as an
+/// unknown outcome.
 pub const RESPONSE_LOST: StaticStatus = fixed(
     Code::Unavailable,
     "metastore: the source has applied the request, but this standby has no space for its response",
@@ -195,7 +200,8 @@ pub const OUT_OF_ORDER: StaticStatus =
     fixed(Code::Aborted, "metastore: the change of the source does not follow the standby's state");
 
 impl StaticStatus {
-    /// Whether another process has sent this error. Errors of this process have types instead.
+    /// Whether `status`, which another process has sent, is this error. Errors that arise in this
+    /// process are matched by their types instead.
     pub fn is(self, status: &Status) -> bool {
         self.code == status.code() && self.text == status.message()
     }
@@ -207,7 +213,7 @@ impl From<StaticStatus> for Status {
     }
 }
 
-/// The error for a command that its rule refuses.
+/// Returns the error for a command that the state machine has rejected.
 pub fn rejected(rejection: Rejection) -> Status {
     let known = match rejection {
         Rejection::Compacted { .. } => COMPACTED,
@@ -232,7 +238,8 @@ pub fn rejected(rejection: Rejection) -> Status {
     known.into()
 }
 
-/// The error for a caller without a right, or for a change of users or roles that is refused.
+/// Returns the error for a caller that lacks a permission, or for a refused change of users or
+/// roles.
 pub fn auth(error: AuthError) -> StaticStatus {
     let invalid = |text| fixed(Code::InvalidArgument, text);
     let failed = |text| fixed(Code::FailedPrecondition, text);
@@ -273,14 +280,14 @@ pub fn cancel_reason(StaticStatus { code, text }: StaticStatus) -> String {
     format!("rpc error: code = {code:?} desc = {text}")
 }
 
-/// The error for a call that another member should serve. etcd's Go client repeats it there, unless
-/// it writes.
+/// Builds the error for a call that this member cannot serve now, but another member can. etcd's Go
+/// client retries the call at another member, unless the call is a write.
 pub fn unfit(why: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("metastore: {why}; ask another member"))
 }
 
-/// The error of [`unfit`] for a write, which has had no effect. etcd's Go client repeats a write
-/// only after exactly this text, so the reason is in the metadata.
+/// Like [`unfit`], but for a write that has had no effect. etcd's Go client retries a write only
+/// after exactly this text, so the reason is sent in the metadata.
 pub fn unfit_to_write(why: impl std::fmt::Display) -> Status {
     let mut metadata = MetadataMap::new();
     if let Ok(reason) = why.to_string().parse() {

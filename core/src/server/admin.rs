@@ -1,5 +1,5 @@
-//! The admin socket. It has a thread of its own, so that it answers while the store is opened,
-//! replayed or hangs.
+//! Serves the admin API on a Unix socket, through which the sidecar talks to core. The API has its
+//! own thread, so that it responds even while the store is opening, replaying its log, or hanging.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixListener as StdListener;
@@ -29,16 +29,17 @@ const MODE: u32 = 0o660;
 /// Accepted connections that may wait for the thread. Others wait in the kernel.
 const QUEUE: usize = 16;
 
-/// The service, and the channel through which its thread gets its worker.
+/// A handle to the admin thread. The thread starts before the store is open, so it receives its
+/// [`Worker`], through which it submits proposals, later through a channel.
 pub(super) struct AdminThread {
     pub service: AdminService,
     worker: oneshot::Sender<Arc<Worker>>,
 }
 
 impl AdminThread {
-    /// The store is open: `worker` takes the proposals of the admin service.
+    /// Gives the thread its worker, once the store is open.
     pub(super) fn connect(self, worker: Arc<Worker>) {
-        // The thread lives as long as the process.
+        // The send cannot fail, because the thread lives as long as the process.
         drop(self.worker.send(worker));
     }
 }
@@ -49,16 +50,16 @@ pub(super) fn start(settings: &Settings, status: Arc<MemberStatus>) -> Result<Ad
     let listener = bind(&settings.admin.socket)?;
     let group = std::fs::metadata(&settings.admin.socket).ok().map(|it| it.gid());
     let service = AdminService::new(status, settings.member.name.clone());
-    let (worker, connected) = oneshot::channel();
+    let (worker, worker_receiver) = oneshot::channel();
     let served = service.clone();
     spawn_serving("admin".to_owned(), 1, move |runtime| {
-        runtime.block_on(serve(served, listener, group, connected));
+        runtime.block_on(serve(served, listener, group, worker_receiver));
     })?;
     Ok(AdminThread { service, worker })
 }
 
 fn bind(path: &Path) -> Result<StdListener, Fault> {
-    let cannot = |verb: &str, error: &std::io::Error| {
+    let fault_for = |verb: &str, error: &std::io::Error| {
         if error.kind() == std::io::ErrorKind::StorageFull {
             return Fault::in_use(
                 with_scarce_resource(io_fault(path, verb, error), path).message(),
@@ -72,7 +73,7 @@ fn bind(path: &Path) -> Result<StdListener, Fault> {
     };
     match std::fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => {
-            std::fs::remove_file(path).map_err(|error| cannot("replace", &error))?;
+            std::fs::remove_file(path).map_err(|error| fault_for("replace", &error))?;
         }
         Ok(_) => {
             return Err(Fault::in_use(format!(
@@ -84,10 +85,10 @@ fn bind(path: &Path) -> Result<StdListener, Fault> {
         Err(_missing) => {}
     }
     let listener = ShortPath::of(path).and_then(|short| StdListener::bind(short.path()));
-    let listener = listener.map_err(|error| cannot("bind", &error))?;
+    let listener = listener.map_err(|error| fault_for("bind", &error))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(MODE))
         .and_then(|()| listener.set_nonblocking(true))
-        .map_err(|error| cannot("prepare", &error))?;
+        .map_err(|error| fault_for("prepare", &error))?;
     Ok(listener)
 }
 
@@ -95,11 +96,11 @@ async fn serve(
     service: AdminService,
     listener: StdListener,
     group: Option<u32>,
-    connected: oneshot::Receiver<Arc<Worker>>,
+    worker_receiver: oneshot::Receiver<Arc<Worker>>,
 ) {
     let shared = service.clone();
     tokio::spawn(async move {
-        if let Ok(worker) = connected.await {
+        if let Ok(worker) = worker_receiver.await {
             shared.connect(Arc::clone(&worker));
             worker.dispatch_mail().await;
         }
@@ -118,7 +119,8 @@ async fn serve(
         .add_service(BackupsServer::new(BackupsService::new(service.clone())))
         .add_service(UsageServer::new(service.clone()))
         .add_service(TakeOverServer::new(service.clone()))
-        // A write is as large as its value, which the service checks.
+        // An undo request is as large as the value that it puts back. The service checks that size
+        // itself.
         .add_service(UndoServer::new(service.clone()).max_decoding_message_size(usize::MAX))
         .add_service(AdminServer::new(service))
         .serve_with_incoming(ReceiverStream::new(accepted));
@@ -129,6 +131,7 @@ async fn serve(
 
 type Accepted = Result<UnixStream, std::io::Error>;
 
+/// Accepts connections, and passes those from permitted processes to the gRPC server.
 async fn accept(listener: UnixListener, group: Option<u32>, sender: mpsc::Sender<Accepted>) {
     loop {
         match listener.accept().await {

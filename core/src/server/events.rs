@@ -10,31 +10,33 @@ use crate::api::Context;
 use crate::api::admin::wrong_peer_url;
 use crate::replica::MemberStatus;
 
-/// A leadership transfer leaves a member without a leader for a moment, which is not logged.
+/// The loss of a leader is logged only after this time, because a leadership transfer also leaves a
+/// member without a leader for a moment.
 const LEADERLESS_MIN: Duration = Duration::from_secs(1);
 
-/// What the log has reported so far.
+/// The state of the cluster that was last logged.
 #[derive(Debug, Default)]
 pub(super) struct EventLog {
-    /// `None` until the first call of [`Self::follow`].
+    /// `None` until the first call of [`Self::log_changes`].
     members: Option<Arc<Vec<Member>>>,
     leadership: Leadership,
 }
 
 impl EventLog {
-    /// To be called after each iteration, once the log is replayed: a start does not repeat old
-    /// changes.
-    pub(super) fn follow(&mut self, context: &Context) {
-        self.follow_members(context);
-        self.follow_leader(&context.replica.status);
+    /// Logs what has changed since the previous call. The consensus loop calls this after each
+    /// iteration, but not during the replay, so that a start does not log old changes again.
+    pub(super) fn log_changes(&mut self, context: &Context) {
+        self.log_member_changes(context);
+        self.log_leader_change(&context.replica.status);
     }
 
-    fn follow_members(&mut self, context: &Context) {
+    fn log_member_changes(&mut self, context: &Context) {
         let members = context.replica.status.members();
         match &self.members {
             Some(known) if Arc::ptr_eq(known, &members) => {}
             Some(known) => changes(known, &members).into_iter().for_each(log_change),
-            // With other members, this one corrects its URL itself (`cluster/publishing.rs`).
+            // The first call only warns about a wrong peer URL. A member of a larger cluster needs
+            // no warning, because it corrects its URL itself (`cluster/publishing.rs`).
             None if members.len() > 1 => {}
             None => {
                 if let Some(warning) = wrong_peer_url(context) {
@@ -45,9 +47,9 @@ impl EventLog {
         self.members = Some(members);
     }
 
-    fn follow_leader(&mut self, status: &MemberStatus) {
+    fn log_leader_change(&mut self, status: &MemberStatus) {
         let term = status.term();
-        match self.leadership.follow(status.leader(), term, Instant::now) {
+        match self.leadership.observe(status.leader(), term, Instant::now) {
             Some(LeaderEvent::Elected(id)) => {
                 let name = status.name_of(id);
                 let member = format!("{id:x}");
@@ -63,7 +65,7 @@ impl EventLog {
     }
 }
 
-/// Holds the id of the leader.
+/// A change to log, with the id of the new or lost leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LeaderEvent {
     Elected(u64),
@@ -78,14 +80,21 @@ struct Elected {
 
 #[derive(Debug, Default)]
 struct Leadership {
-    /// The leader and the term of the last line; `None` if that line reported a loss.
+    /// The leader and the term that were last logged. `None` if no leader was logged yet, or if its
+    /// loss was logged.
     logged: Option<Elected>,
     leaderless_since: Option<Instant>,
 }
 
 impl Leadership {
-    /// `leader` is 0 if there is none. Reads the clock only then.
-    fn follow(&mut self, leader: u64, term: u64, now: impl Fn() -> Instant) -> Option<LeaderEvent> {
+    /// Records the current leader, which is 0 if there is none, and returns the event to log. `now`
+    /// is called only while there is no leader.
+    fn observe(
+        &mut self,
+        leader: u64,
+        term: u64,
+        now: impl Fn() -> Instant,
+    ) -> Option<LeaderEvent> {
         if leader != 0 {
             self.leaderless_since = None;
             let elected = Some(Elected { leader, term });
@@ -102,7 +111,7 @@ impl Leadership {
     }
 }
 
-/// The message of each change between two lists, with its member.
+/// Compares two member lists, and returns a log message and the affected member for each change.
 fn changes<'a>(old: &'a [Member], new: &'a [Member]) -> Vec<(&'static str, &'a Member)> {
     let mut found = Vec::new();
     for member in new {
@@ -126,7 +135,7 @@ fn changes<'a>(old: &'a [Member], new: &'a [Member]) -> Vec<(&'static str, &'a M
     found
 }
 
-/// The name is empty until the member has started.
+/// Logs one change. The member's name is empty until the member has started.
 fn log_change((message, member): (&str, &Member)) {
     let name = member.name.as_str();
     let urls = member.peer_urls.join(",");
@@ -156,7 +165,7 @@ mod tests {
             (9001, 8, 4, Some(Elected(8))),
         ] {
             let now = || start + Duration::from_millis(at_ms);
-            assert_eq!(leadership.follow(leader, term, now), expected, "at {at_ms} ms");
+            assert_eq!(leadership.observe(leader, term, now), expected, "at {at_ms} ms");
         }
     }
 

@@ -1,7 +1,8 @@
 //! Makes the allocators return freed memory at once while core is near its memory limit.
 //!
-//! They keep it for reuse, which saves page faults. Under a crowd, that is a hundred megabytes
-//! which no budget sees.
+//! Core has two allocators: mimalloc for Rust, and the C library's malloc for RocksDB. Both keep
+//! freed memory for reuse, which saves page faults. With many clients, that can be a hundred
+//! megabytes that no memory budget accounts for.
 #![expect(unsafe_code, reason = "there are no safe calls that tune the allocators")]
 
 use std::ffi::{c_int, c_long};
@@ -20,7 +21,8 @@ use crate::api::limits::Budget;
 /// `mi_option_purge_delay`: the milliseconds for which mimalloc keeps freed pages.
 const PURGE_DELAY: c_int = 15;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Trimming locks RocksDB's heap, so the pause after it is this many times as long.
+/// The pause after a trim is this many times as long as the trim, because trimming locks RocksDB's
+/// heap.
 const TRIM_PAUSE_FACTOR: u32 = 20;
 const TRIM_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -32,18 +34,20 @@ unsafe extern "C" {
     safe fn malloc_trim(pad: usize) -> c_int;
 }
 
-/// Returns the memory that RocksDB has freed.
+/// Returns the memory that RocksDB has freed to the operating system.
 pub(super) fn trim() {
     malloc_trim(0);
 }
 
-/// Starts the thread `trim`. It returns freed memory while more than half of `limit_bytes` is
-/// resident or charged to `clients`. That budget exists only once the data is open.
+/// Starts the thread `trim`. The thread returns freed memory to the operating system while the
+/// resident memory and the memory charged to `clients` together reach half of `limit_bytes`.
 ///
-/// The charges stand for the clients' sockets, which count towards the limit but are not resident.
+/// The charges approximate the clients' socket buffers, which count towards the limit but are not
+/// resident. `clients` is set only once the data is open.
 pub(super) fn start(limit_bytes: u64, clients: Arc<OnceLock<Arc<Budget>>>) -> Result<(), Fault> {
     let usual_delay = mi_option_get(PURGE_DELAY);
-    // A restore or a migration occupies the only blocking thread of the main runtime.
+    // This needs its own thread, because a restore or a migration occupies the only blocking thread
+    // of the main runtime.
     spawn("trim".to_owned(), move || {
         loop {
             let charged_bytes = clients.get().map_or(0, |budget| budget.total_used() as u64);
@@ -52,7 +56,8 @@ pub(super) fn start(limit_bytes: u64, clients: Arc<OnceLock<Arc<Budget>>>) -> Re
                 sleep(CHECK_INTERVAL);
                 continue;
             }
-            // Without a delay, mimalloc no longer looks for pages that were freed earlier.
+            // With a delay of 0, mimalloc no longer looks for pages that were freed earlier, so
+            // those pages are collected first.
             mi_collect(true);
             mi_option_set(PURGE_DELAY, 0);
             let began = Instant::now();

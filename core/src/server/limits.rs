@@ -1,5 +1,6 @@
-//! The limits of this process, and whether they are enough: open files, memory, CPU. Each container
-//! of a pod has its own, so core reads them itself.
+//! Reads this process's limits on open files, memory and CPU, divides them between the store and
+//! the clients, and warns if they are too low. Each container of a pod has its own limits, so core
+//! reads them itself rather than leaving that to the sidecar.
 
 use std::time::Duration;
 
@@ -12,9 +13,11 @@ use crate::cgroup::{self, ONE_CPU};
 use crate::replica::MemberStatus;
 use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_TABLES_MAX, OPEN_TABLES_MIN};
 
-/// Below this limit of open files there is a warning: each client needs one.
-const OPEN_FILES_MIN: u64 = 8192;
-/// Table files may take a sixteenth of the limit of open files, and an eighth of a low limit.
+/// Core warns if the limit of open files is lower than this, because each client needs an open
+/// file.
+const OPEN_FILES_RECOMMENDED: u64 = 8192;
+/// RocksDB's table files may use a sixteenth of the limit of open files, or up to an eighth if the
+/// limit is low.
 const TABLE_FILES_SHARE: u64 = 16;
 const TABLE_FILES_MIN: u64 = 128;
 /// Open files of the log and of the store, besides its table files.
@@ -29,17 +32,19 @@ const MORE_FILES: &str =
     "raise it to 65536 (LimitNOFILE= of systemd, ulimits of the container runtime)";
 /// Without a memory limit, core sizes itself as if it had a quarter of the machine.
 const MACHINE_SHARE: u64 = 4;
-/// The program, the Raft log's buffers and the allocators' spare memory take a fifth of what
-/// RocksDB leaves, and at least 80 MiB.
+/// A fifth of the memory that RocksDB leaves, and at least 80 MiB, is set aside for the program,
+/// the Raft log's buffers and the allocators' spare memory.
 const OWN_SHARE: u64 = 5;
 const OWN_BYTES_MIN: u64 = 80 << 20;
-/// The least budget for clients with a memory limit that is too low, and without any limit.
+/// The minimum memory budget for clients if there is a memory limit, however low that limit is.
 const CLIENT_BYTES_MIN: u64 = 64 << 20;
+/// The minimum memory budget for clients if there is no memory limit.
 const CLIENT_BYTES_UNLIMITED_MIN: u64 = 320 << 20;
-/// If the median of synced writes is longer, the disk is too slow (etcd's advice for its log).
+/// Core warns if the median synced write takes longer than this, which is etcd's advice for its
+/// log.
 const SYNC_SLOW: Duration = Duration::from_millis(10);
 
-/// `None`: there is no limit, or it is not known.
+/// The limits of a process. A field is `None` if there is no limit, or if the limit is not known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Limits {
     open_files: Option<u64>,
@@ -48,13 +53,14 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The limits of this process. Before that it raises its limit of open files as far as it may.
-    pub(super) fn take(settings: &Settings) -> Result<Self, Fault> {
+    /// Raises the limit of open files as far as allowed, and returns the limits of this process.
+    /// Fails if the configured cache is larger than the machine's memory.
+    pub(super) fn raise_and_read(settings: &Settings) -> Result<Self, Fault> {
         check_cache(settings)?;
         if transparent_huge_pages_are_disabled() != Ok(true) {
             tracing::warn!("huge pages stay on, so core may need much more memory");
         }
-        Ok(Self { open_files: raise_open_files(), ..of_own_cgroup() })
+        Ok(Self { open_files: raise_open_files(), ..cgroup_limits() })
     }
 
     /// The memory by which core sizes itself.
@@ -72,7 +78,8 @@ impl Limits {
         Budget::of_process(memory.saturating_sub(cache), processors).with_cache(cache)
     }
 
-    /// The memory that clients may make core hold.
+    /// Returns the memory that core may use on behalf of clients: what remains after the store and
+    /// the program itself.
     fn client_memory(&self, settings: &Settings, machine_bytes: u64) -> u64 {
         let store = self.budget(settings, machine_bytes, 1);
         let store_bytes = store.cache_bytes_max.saturating_add(store.memtable_bytes_max);
@@ -85,7 +92,7 @@ impl Limits {
 
     /// A warning for each limit that is too low.
     pub(super) fn warnings(&self, settings: &Settings) -> Vec<Finding> {
-        let found = [self.few_files(), self.little_memory(settings), self.little_cpu()];
+        let found = [self.open_files_warning(), self.memory_warning(settings), self.cpu_warning()];
         found.into_iter().flatten().collect()
     }
 
@@ -93,8 +100,8 @@ impl Limits {
     /// always get those that it needs. `threads` is the number of serving threads.
     pub(super) fn connections_max(&self, threads: usize) -> Result<usize, Fault> {
         let limit = self.open_files.unwrap_or(u64::MAX);
-        // The main thread, `http`, `admin`, `standby` and `traces` wait for the network, too. The
-        // last has a connection.
+        // Five more threads wait for the network: the main thread, `http`, `admin`, `standby` and
+        // `traces`. One further file is the connection of `traces` to its collector.
         let own = store_files(limit) + PEER_FILES + THREAD_FILES * (threads as u64 + 5) + 1;
         let clients = limit.saturating_sub(own);
         if clients < CLIENTS_MIN {
@@ -107,15 +114,15 @@ impl Limits {
         Ok(usize::try_from(clients).unwrap_or(usize::MAX))
     }
 
-    fn few_files(&self) -> Option<Finding> {
-        let limit = self.open_files.filter(|limit| *limit < OPEN_FILES_MIN)?;
+    fn open_files_warning(&self) -> Option<Finding> {
+        let limit = self.open_files.filter(|limit| *limit < OPEN_FILES_RECOMMENDED)?;
         let store = store_files(limit);
         let reason =
             format!("{limit} open files are few: each client needs one, the store {store}");
         Some(Finding::of_name("RLIMIT_NOFILE", reason, MORE_FILES))
     }
 
-    fn little_memory(&self, settings: &Settings) -> Option<Finding> {
+    fn memory_warning(&self, settings: &Settings) -> Option<Finding> {
         let cache = self.budget(settings, u64::MAX, 1).cache_bytes_max;
         let needed = cache.saturating_add(MEMORY_BESIDES);
         let limit = self.memory_bytes.filter(|limit| *limit < needed)?;
@@ -129,7 +136,7 @@ impl Limits {
         Some(settings.finding("METASTORE_BLOCK_CACHE_BYTES", reason, remedy))
     }
 
-    fn little_cpu(&self) -> Option<Finding> {
+    fn cpu_warning(&self) -> Option<Finding> {
         let limit = self.cpu_thousandths.filter(|limit| *limit < ONE_CPU)?;
         let reason = format!("the CPU limit is {limit}m: core pauses each time it is used up");
         let remedy = "allow the container one processor or more, or set no limit";
@@ -137,15 +144,16 @@ impl Limits {
     }
 }
 
-/// The memory by which the proposal queue is sized: all but a cache of a fixed size.
+/// Returns the memory from which the size of the proposal queue is derived: core's memory, less the
+/// block cache if its size is configured.
 pub(super) fn queue_memory(settings: &Settings) -> u64 {
     let cache = settings.store.block_cache_bytes.unwrap_or(0);
-    of_own_cgroup().memory(machine_bytes()).saturating_sub(cache)
+    cgroup_limits().memory(machine_bytes()).saturating_sub(cache)
 }
 
 /// The memory budget for the clients of this process.
 pub(super) fn client_memory(settings: &Settings) -> usize {
-    usize::try_from(of_own_cgroup().client_memory(settings, machine_bytes())).unwrap_or(usize::MAX)
+    usize::try_from(cgroup_limits().client_memory(settings, machine_bytes())).unwrap_or(usize::MAX)
 }
 
 /// What the store may use in this process.
@@ -153,7 +161,7 @@ pub(super) fn store_budget(settings: &Settings) -> Budget {
     // This count respects the cgroup's CPU quota.
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let budget = of_own_cgroup().budget(settings, machine_bytes(), processors as u64);
+    let budget = cgroup_limits().budget(settings, machine_bytes(), processors as u64);
     budget.with_open_files(table_files(open_files))
 }
 
@@ -195,8 +203,8 @@ pub(super) fn slow_disk(settings: &Settings, median: Duration) -> Option<Finding
     Some(settings.finding("METASTORE_DATA_DIR", reason, remedy))
 }
 
-/// Raises the limit of open files as far as the system allows, and returns it. Processes start with
-/// a low one.
+/// Raises the soft limit of open files, which is usually low, to the hard limit. Returns the
+/// resulting limit.
 fn raise_open_files() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, ..limit };
@@ -206,7 +214,7 @@ fn raise_open_files() -> Option<u64> {
     }
 }
 
-fn of_own_cgroup() -> Limits {
+fn cgroup_limits() -> Limits {
     let cgroup::Limits { memory_bytes, cpu_thousandths } = cgroup::limits();
     Limits { open_files: None, memory_bytes, cpu_thousandths }
 }
@@ -235,7 +243,7 @@ mod tests {
     #[test]
     fn each_limit_that_is_too_low_is_named() {
         let enough = Limits {
-            open_files: Some(OPEN_FILES_MIN),
+            open_files: Some(OPEN_FILES_RECOMMENDED),
             memory_bytes: Some(MEMORY_BESIDES + (64 << 20)),
             cpu_thousandths: Some(ONE_CPU),
         };

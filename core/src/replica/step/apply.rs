@@ -46,7 +46,7 @@ impl Replica {
         if self.next_group.is_some() || self.backlog.len() < entries_min {
             return Ok(None);
         }
-        let group = self.next_group.insert(NextGroup::of(&mut self.backlog)?);
+        let group = self.next_group.insert(NextGroup::peek(&mut self.backlog)?);
         Ok((group.entries >= entries_min).then(|| group.prefetch(&self.store)))
     }
 
@@ -176,8 +176,10 @@ impl Replica {
         if self.is_recovered() {
             self.status.counters.add(entries.iter().map(|entry| (entry.tally, is_own(&entry.id))));
         }
-        let times =
-            WriteTimes { applied: (self.config.clock)(), ..self.written.of(self.applied.index) };
+        let times = WriteTimes {
+            applied: (self.config.clock)(),
+            ..self.written.advance_to(self.applied.index)
+        };
         for mutation in &mutations {
             self.follow_mutation(mutation, outputs);
         }
@@ -193,12 +195,12 @@ impl Replica {
                     if is_synced { &mut outputs.traced } else { &mut self.unsynced_traces };
                 traced.push((trace, times));
                 if self.leads() && !self.is_alone() {
-                    self.replications.watch(self.applied.index, trace, times.appended);
+                    self.replications.track(self.applied.index, trace, times.appended);
                 }
             }
             if is_own(&id) {
                 self.expiry.proposal_ended(id.counter);
-                self.own.applied(id.counter);
+                self.own.remove_applied(id.counter);
                 let outcome = Outcome::Decided { result, revision, times };
                 outputs.outcomes.push(ProposalOutcome { counter: id.counter, outcome });
             }
@@ -206,13 +208,13 @@ impl Replica {
 
         let timeout = self.timeout();
         for ProposalId { counter, .. } in no_ops.into_iter().filter(is_own) {
-            if self.own.replaced(counter, timeout) {
+            if self.own.handle_no_op(counter, timeout) {
                 self.give_up(counter, Unavailable::TimedOut, outputs);
             }
         }
         // This must run after the loops above. A proposal of this member from an earlier term that
         // is still not applied now is lost.
-        for counter in self.own.term_began(self.applied.term, timeout) {
+        for counter in self.own.handle_new_term(self.applied.term, timeout) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
 
@@ -221,7 +223,7 @@ impl Replica {
             let hold = Hold::new(&self.store, &self.status);
             let changes =
                 Arc::new(EventBatch { events, entry_bytes, revision, is_spilled, footprint, hold });
-            self.next_group = self.next_group.take().and_then(|group| group.after(&changes));
+            self.next_group = self.next_group.take().and_then(|group| group.with_changes(&changes));
             outputs.events.push(changes);
         }
     }

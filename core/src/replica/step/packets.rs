@@ -159,7 +159,7 @@ impl Replica {
         outputs: &mut Outputs,
     ) {
         if let Some(matched) = self.driver.matched(from) {
-            self.replications.acknowledged(from, matched, (self.config.clock)());
+            self.replications.record_ack(from, matched, (self.config.clock)());
         }
         let Packet {
             forwarded,

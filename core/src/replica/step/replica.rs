@@ -243,7 +243,7 @@ impl Replica {
             Input::Connected { peer } => {
                 // The next iteration then forwards all unapplied proposals of this term again.
                 self.forwards_to.take_if(|(_, leader)| *leader == peer);
-                self.own_sums.connected(peer);
+                self.own_sums.handle_reconnect(peer);
             }
             Input::Unreachable { peer } => self.driver.unreachable(peer),
             Input::Hashes(hashes) => self.compare_hashes(&hashes, outputs),
@@ -288,14 +288,14 @@ impl Replica {
         self.status.leave();
 
         let Some(iteration) = iteration else { return Ok(false) };
-        self.written.appended(self.driver.last_index(), taken, (self.config.clock)());
+        self.written.record_append(self.driver.last_index(), taken, (self.config.clock)());
         for (number, index) in iteration.reads {
             for (member, read_index) in self.read_index.complete(number, index) {
                 outputs.packet_to(member).read_index = Some(read_index);
             }
         }
         if let Some(last) = iteration.committed.last() {
-            self.written.committed(last.index, (self.config.clock)());
+            self.written.record_commit(last.index, (self.config.clock)());
             let bytes = iteration.committed.iter().map(|entry| entry.payload.len());
             self.status.add_applied_bytes(bytes.sum());
             self.backlog.extend(iteration.committed);
@@ -379,7 +379,7 @@ impl Replica {
         if let Some(took_us) = sync_took_us {
             self.status.set_sync(took_us);
             let synced = (self.config.clock)();
-            self.written.synced(self.driver.durable(), synced);
+            self.written.record_sync(self.driver.durable(), synced);
             for (trace, times) in self.unsynced_traces.drain(..) {
                 outputs.traced.push((trace, WriteTimes { synced, ..times }));
             }
@@ -403,7 +403,7 @@ impl Replica {
         if !self.replications.is_empty() {
             let followers = self.driver.followers();
             let now = (self.config.clock)();
-            self.replications.follow(&followers, now, &mut outputs.replicated);
+            self.replications.collect(&followers, now, &mut outputs.replicated);
         }
         self.publish(&raft_status);
         self.read_index.take_ready(self.applied.index, &mut outputs.reads);

@@ -78,7 +78,7 @@ impl Replica {
     pub(super) fn check_overdue(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
         let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
         if raft_status.leader != 0
-            && let Some(newest) = self.own.overdue(raft_status.term, since_ms)
+            && let Some(newest) = self.own.probe_if_overdue(raft_status.term, since_ms)
         {
             let packet = outputs.packet_to(raft_status.leader);
             packet.boot = self.config.boot;
@@ -146,7 +146,7 @@ impl Replica {
                 // A sole voter never loses an entry to another leader, so it keeps no copy to
                 // resend.
                 Ok(()) if raft_status.is_sole_voter => {}
-                Ok(()) => self.own.given(own, raft_status.term),
+                Ok(()) => self.own.mark_given(own, raft_status.term),
                 // The forwarded proposals wait too, because they must not overtake this member's
                 // revocation of an expired lease.
                 Err(NotAppended) => return self.own.put_back(own),

@@ -1,4 +1,4 @@
-//! Which entries leave the log when the store has flushed their changes.
+//! Removes old entries from the Raft log after the store has flushed their changes to disk.
 
 use metastore_domain::Fault;
 use metastore_domain::cluster::membership::Roles;
@@ -10,18 +10,20 @@ use crate::replica::status::Operation;
 use crate::replica::status::reservations::Level;
 
 impl Replica {
-    /// Truncates the log after a flush. If that has the changes of a job that is still out, the end
-    /// of the job does it.
+    /// Truncates the log if the store has reported a flush.
+    ///
+    /// The flush may contain the changes of a job (a group of entries that is being applied) that
+    /// has not finished yet. The truncation is then deferred until that job has finished.
     pub(super) fn truncate_log(&mut self) -> Result<(), Fault> {
         let applied = self.applied.index;
         let Some(index) = self.flushed.take_if(|index| *index <= applied) else { return Ok(()) };
         Failpoint::BeforeTruncation.reach();
         self.status.enter(Operation::LogTruncate);
-        let not_needed = self.not_needed(index);
-        debug_assert!(not_needed <= index, "I4: the log is truncated beyond the store's flush");
+        let truncate_to = self.truncation_index(index);
+        debug_assert!(truncate_to <= index, "I4: the log is truncated beyond the store's flush");
         stored_log::truncate(
             &mut self.driver,
-            not_needed,
+            truncate_to,
             &self.config,
             &self.status,
             self.now_ms,
@@ -30,12 +32,15 @@ impl Replica {
         Ok(())
     }
 
-    /// Entries up to `index` are durable in the store. Returns the index up to which no member
-    /// needs them any more. A member that was down gets the entries that it lacks from the log of
-    /// the leader, and any member may lead next.
-    fn not_needed(&self, index: u64) -> u64 {
-        // Two voters are a quorum only together, so each keeps every entry that the other one may
-        // lack.
+    /// Returns the index up to which the log may be truncated, given that the entries up to `index`
+    /// are durable in the store.
+    ///
+    /// Every member keeps the entries that another member lacks, because any member may become the
+    /// leader. If the log exceeds its size limit, those entries are removed too, and the lagging
+    /// member will need a snapshot.
+    fn truncation_index(&self, index: u64) -> u64 {
+        // In a cluster of two voters, the size limit does not apply. The two form a quorum only
+        // together, so each keeps every entry that the other may lack.
         let Roles { voters, learners } = self.membership.roles();
         let is_pair = voters.len() == 2 && learners.is_empty();
         let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;
@@ -43,13 +48,16 @@ impl Replica {
             return index;
         }
         // All members have the entries up to this index.
-        let everywhere = self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)));
+        let replicated_to_all =
+            self.keep_from.map_or(0, |first| index.min(first.saturating_sub(1)));
         if !is_too_long {
-            return everywhere;
+            return replicated_to_all;
         }
+        // If disk space is short, everything that is durable in the store is removed. Otherwise the
+        // log keeps the entries that the receiver of a snapshot will need next.
         if self.status.space.level() != Level::Ample {
             return index;
         }
-        self.status.sent_snapshots.not_needed(index, self.now_ms).max(everywhere)
+        self.status.sent_snapshots.not_needed(index, self.now_ms).max(replicated_to_all)
     }
 }

@@ -1,12 +1,12 @@
-//! When a write has passed the stages of this member, and how long each follower took to sync a
-//! traced entry. The leader measures the latter.
+//! Records when a write passes each stage on this member. On the leader, it also measures how long
+//! each follower takes to sync an entry that belongs to a traced request.
 
 use std::collections::VecDeque;
 
 use crate::raft::{Follower, TraceContext};
 
-/// Microseconds of the monotonic clock (`clock::monotonic_us`). All writes of an iteration share
-/// them.
+/// The times at which a write passed each stage, in microseconds of the monotonic clock
+/// (`clock::monotonic_us`). All writes of one iteration of the consensus loop share these times.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WriteTimes {
     /// The thread `consensus` has taken the command from its queue.
@@ -20,7 +20,8 @@ pub struct WriteTimes {
     pub applied: i64,
 }
 
-/// The times of the iterations whose entries are not applied.
+/// The times of the iterations whose entries are not applied yet. A time is 0 until the iteration
+/// has reached that stage.
 #[derive(Debug, Default)]
 pub(crate) struct ReadyTimes {
     /// The last log index of each iteration, and the times of that iteration.
@@ -28,8 +29,9 @@ pub(crate) struct ReadyTimes {
 }
 
 impl ReadyTimes {
-    /// An iteration has appended entries up to `last`, or none.
-    pub(crate) fn appended(&mut self, last: u64, taken: i64, appended: i64) {
+    /// Records the times of an iteration after which the log ends at the index `last`. An iteration
+    /// that has appended no entry is not recorded.
+    pub(crate) fn record_append(&mut self, last: u64, taken: i64, appended: i64) {
         // Another leader may have replaced entries.
         while self.iterations.back().is_some_and(|(newest, _)| *newest > last) {
             self.iterations.pop_back();
@@ -40,8 +42,8 @@ impl ReadyTimes {
         }
     }
 
-    /// The entries up to `index` are durable.
-    pub(crate) fn synced(&mut self, index: u64, at: i64) {
+    /// Records that the entries up to `index` became durable at the time `at`.
+    pub(crate) fn record_sync(&mut self, index: u64, at: i64) {
         let first = self.iterations.partition_point(|(_, times)| times.synced != 0);
         let synced = self.iterations.range_mut(first..).take_while(|(last, _)| *last <= index);
         for (_, times) in synced {
@@ -49,8 +51,8 @@ impl ReadyTimes {
         }
     }
 
-    /// The entries up to `index` are committed.
-    pub(crate) fn committed(&mut self, index: u64, at: i64) {
+    /// Records that the entries up to `index` were committed at the time `at`.
+    pub(crate) fn record_commit(&mut self, index: u64, at: i64) {
         let first = self.iterations.partition_point(|(_, times)| times.committed != 0);
         // The iteration with this entry gets the time even if a part of it was committed before.
         let current = self.iterations.partition_point(|(last, _)| *last < index);
@@ -59,8 +61,9 @@ impl ReadyTimes {
         }
     }
 
-    /// The times of the iteration with this entry. Earlier iterations are forgotten.
-    pub(crate) fn of(&mut self, index: u64) -> WriteTimes {
+    /// Forgets the iterations before the entry `index`, and returns the times of the iteration that
+    /// appended that entry.
+    pub(crate) fn advance_to(&mut self, index: u64) -> WriteTimes {
         while self.iterations.len() > 1
             && self.iterations.front().is_some_and(|(last, _)| *last < index)
         {
@@ -72,13 +75,14 @@ impl ReadyTimes {
 
 /// At most 256 traced entries are tracked at a time. Further entries are not measured.
 const ENTRIES_MAX: usize = 256;
-/// Follower acknowledgements that are kept. If an entry's is evicted, its time is overestimated.
+/// The number of acknowledgements from followers that are kept. If the acknowledgement of an entry
+/// has been evicted, the replication time of that entry is overestimated.
 const ACKS_MAX: usize = 256;
 /// A follower that has not acknowledged an entry after 10 seconds counts as down.
 const TIMEOUT_US: i64 = 10_000_000;
 
-/// From sending an entry until a member has acknowledged that it has synced it, in microseconds of
-/// the monotonic clock.
+/// The interval from sending an entry until `member` acknowledged that it has synced the entry, in
+/// microseconds of the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Replicated {
     pub trace: TraceContext,
@@ -87,12 +91,13 @@ pub struct Replicated {
     pub to: i64,
 }
 
+/// A traced entry that some followers have not acknowledged yet.
 #[derive(Debug)]
 struct Entry {
     index: u64,
     trace: TraceContext,
     sent_at: i64,
-    /// The members that have the entry, and those that took too long.
+    /// The followers whose time has been reported, because they have the entry or have timed out.
     members: Vec<u64>,
 }
 
@@ -104,6 +109,7 @@ struct Acknowledged {
     at: i64,
 }
 
+/// The leader's measurements of how long the followers take to sync traced entries.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationTimes {
     entries: Vec<Entry>,
@@ -113,14 +119,15 @@ pub(crate) struct ReplicationTimes {
 }
 
 impl ReplicationTimes {
-    pub(crate) fn watch(&mut self, index: u64, trace: TraceContext, sent_at: i64) {
+    /// Starts to measure the replication of a traced entry.
+    pub(crate) fn track(&mut self, index: u64, trace: TraceContext, sent_at: i64) {
         if self.entries.len() < ENTRIES_MAX {
             self.entries.push(Entry { index, trace, sent_at, members: Vec::new() });
         }
     }
 
     /// Records that a follower has acknowledged all entries up to `index`.
-    pub(crate) fn acknowledged(&mut self, member: u64, index: u64, at: i64) {
+    pub(crate) fn record_ack(&mut self, member: u64, index: u64, at: i64) {
         let last = self.acks.iter().rev().find(|it| it.member == member);
         if last.is_some_and(|last| last.index == index) {
             return;
@@ -135,21 +142,32 @@ impl ReplicationTimes {
         self.entries.is_empty()
     }
 
-    /// Appends a time to `to` for each follower that has newly acknowledged a tracked entry, or has
-    /// not done so within 10 seconds.
-    pub(crate) fn follow(&mut self, followers: &[Follower], now: i64, to: &mut Vec<Replicated>) {
+    /// Appends an interval to `intervals` for each follower that has newly acknowledged a tracked
+    /// entry, or has not done so within 10 seconds. An entry is no longer tracked once all
+    /// followers have been reported.
+    pub(crate) fn collect(
+        &mut self,
+        followers: &[Follower],
+        now: i64,
+        intervals: &mut Vec<Replicated>,
+    ) {
         let Self { entries, acks } = self;
         entries.retain_mut(|entry| {
             let is_late = now - entry.sent_at > TIMEOUT_US;
             for follower in followers {
-                let has_it = follower.matched >= entry.index || is_late;
-                if has_it && !entry.members.contains(&follower.id) {
+                let is_reportable = follower.matched >= entry.index || is_late;
+                if is_reportable && !entry.members.contains(&follower.id) {
                     entry.members.push(follower.id);
                     let Entry { index, trace, sent_at: from, .. } = *entry;
                     let until = acknowledged_at(acks, follower.id, index).unwrap_or(now);
-                    // Entries that are applied together share the time at which the newest was
-                    // sent.
-                    to.push(Replicated { trace, member: follower.id, from, to: until.max(from) });
+                    // Entries that are applied together share the send time of the newest one, so
+                    // the acknowledgement of an older entry may precede `from`.
+                    intervals.push(Replicated {
+                        trace,
+                        member: follower.id,
+                        from,
+                        to: until.max(from),
+                    });
                 }
             }
             entry.members.len() < followers.len()
@@ -180,13 +198,13 @@ mod tests {
         let mut times = ReplicationTimes::default();
         let mut seen = Vec::new();
         for (member, index, at) in [(2, 6, 900), (3, 6, 950), (2, 7, 1100), (2, 8, 5000)] {
-            times.acknowledged(member, index, at);
+            times.record_ack(member, index, at);
         }
         // The leader applies the entry only now.
-        times.watch(7, TraceContext([0; 25]), 1000);
-        times.follow(&followers([8, 6]), 9000, &mut seen);
-        times.acknowledged(3, 7, 9500);
-        times.follow(&followers([8, 7]), 9600, &mut seen);
+        times.track(7, TraceContext([0; 25]), 1000);
+        times.collect(&followers([8, 6]), 9000, &mut seen);
+        times.record_ack(3, 7, 9500);
+        times.collect(&followers([8, 7]), 9600, &mut seen);
         let seen: Vec<_> = seen.iter().map(|it| (it.member, it.from, it.to)).collect();
         assert_eq!(seen, [(2, 1000, 1100), (3, 1000, 9500)]);
         assert!(times.is_empty());

@@ -1,16 +1,20 @@
-//! The steady time of the store (docs/design/replication.md#time). A change of the time of day does
-//! not move it.
+//! The steady time, which is the store's own clock (docs/design/replication.md#time). A change of
+//! the wall clock does not move it.
 //!
-//! A new store begins with the time of day. From then on its time passes only while the consensus
-//! loop runs: not while the store is down, and not while the process is stopped. So history is
-//! never taken for older than it is.
+//! A new store starts at the wall-clock time. From then on, steady time passes only while the
+//! consensus loop runs, and not while the store is down or the process is suspended. History
+//! therefore never appears older than it is.
+//!
+//! Steady time is stored in *marks*. A mark records which revision was the newest at a given steady
+//! time, and a restart continues from the newest mark:
 //!
 //! ```text
 //! what happens   opened, 10 ms pass   a crash, an hour passes   opened, 20 ms pass
 //! steady time    500 .......... 510   -                         500 .......... 520
 //! ```
 //!
-//! The newest mark is at 500. There is none at 510, so after the crash the time is 500 again.
+//! In this example the newest mark is at 500. No mark was written at 510, so after the crash the
+//! time is 500 again.
 
 /// The clock by which this member stamps proposals.
 #[derive(Debug, Clone, Copy)]
@@ -33,23 +37,26 @@ impl SteadyTime {
         self.now_ms
     }
 
-    /// To be called in each iteration of the consensus loop. No time passes if `is_held`.
-    pub(crate) fn advance(&mut self, monotonic_ms: i64, is_held: bool) {
+    /// Adds the time that has passed since the previous call, unless `is_paused` is set. The
+    /// consensus loop calls this in each iteration.
+    pub(crate) fn advance(&mut self, monotonic_ms: i64, is_paused: bool) {
         let before = self.advanced_at.replace(monotonic_ms).unwrap_or(monotonic_ms);
-        let step_max_ms = if is_held { 0 } else { self.step_max_ms };
+        let step_max_ms = if is_paused { 0 } else { self.step_max_ms };
         let passed = monotonic_ms.saturating_sub(before).clamp(0, step_max_ms);
         self.now_ms = self.now_ms.saturating_add(passed);
     }
 
-    /// Sets the time to that of a mark that was applied. So all members have the same time, and
-    /// agree on the age of history.
+    /// Adopts the time of a mark that was just applied, so that all members agree on the age of
+    /// history.
     pub(crate) fn set_to_mark(&mut self, mark_ms: i64) {
         self.now_ms = mark_ms;
     }
 
-    /// The same on the leader that has stamped the mark: the time goes back by the time that it
-    /// took to apply the mark. It never goes forward. If an earlier mark has set it back since,
-    /// the entries that were stamped in between would look older than they are.
+    /// Replaces [`Self::set_to_mark`] on the leader that stamped the mark. The clock goes back by
+    /// the time that it took to apply the mark.
+    ///
+    /// The clock never jumps forward here. An earlier mark may have set it back since this mark was
+    /// stamped, and a jump would make the entries that were stamped in between look too old.
     pub(crate) fn set_back_to_own_mark(&mut self, mark_ms: i64) {
         self.now_ms = self.now_ms.min(mark_ms);
     }
@@ -76,7 +83,7 @@ mod tests {
         for (newest_mark, unix_ms, expected) in [
             (None, 7_000, 7_000),
             (Some(5_000), 7_000, 5_000),
-            // Set back while the store was down.
+            // The wall clock was set back while the store was down.
             (Some(5_000), 1_000, 5_000),
         ] {
             assert_eq!(opened(newest_mark, unix_ms).now_ms(), expected);

@@ -1,5 +1,6 @@
-//! Divides committed entries into groups, and decides the entries of a group. A running member
-//! (`replica/step/job.rs`) and a restore (`replay.rs`) both do it here.
+//! Divides committed entries into groups, and *decides* the entries of a group: it runs their
+//! commands in the state machine, which yields their outcomes and their changes to the store. A
+//! running member (`replica/step/job.rs`) and a restore (`replay.rs`) both use this code.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -23,15 +24,16 @@ use crate::store::engine::{Pinned, Purpose};
 use crate::store::read::prefetch::KEYS_MAX;
 use crate::store::{Applied, Column, Cursor, Prefetched, Reads, Rows, Store};
 
-/// Entries that are decided and written together.
+/// The maximum number of entries that are decided and written together.
 pub(crate) const GROUP_MAX: usize = 1000;
 /// A group takes no further entry when its entries have this many bytes.
 const GROUP_BYTES: usize = 8 << 20;
-/// A group takes no further entry when it has this much work ([`Command::work`]), so that heavy
-/// requests get their outcomes one after the other.
+/// A group takes no further entry when its estimated work ([`Command::work`]) reaches this limit.
+/// Expensive requests thus get their outcomes one by one, instead of all waiting for the last.
 const GROUP_WORK: usize = 32 * LONG_WORK;
-/// A group is written early when its changes take four times
-/// [`PartSizes::bytes`](crate::replica::PartSizes): small entries may replace many versions.
+/// A group is written early when its changes exceed this multiple of
+/// [`PartSizes::bytes`](crate::replica::PartSizes). The size of the entries does not bound the
+/// changes, because a small entry may replace many versions.
 const GROUP_PARTS: usize = 4;
 
 /// A committed entry that is decoded.
@@ -40,7 +42,7 @@ pub(crate) struct Decoded {
     pub(crate) position: Applied,
     /// `None` in the entry with which a leader begins its term.
     proposal: Option<Proposal>,
-    /// The memory of the entry.
+    /// The bytes of memory that the entry occupies.
     bytes: usize,
     pub(crate) work: usize,
 }
@@ -51,7 +53,7 @@ impl TryFrom<Committed> for Decoded {
     fn try_from(entry: Committed) -> Result<Self, Fault> {
         let position = Applied { index: entry.index, term: entry.term };
         let is_empty = entry.payload.is_empty();
-        let bytes = memory(&entry);
+        let bytes = memory_bytes(&entry);
         let proposal = if is_empty { None } else { Some(payload::decode(entry.payload)?) };
         let work = proposal.as_ref().map_or(0, |proposal| proposal.command.work());
         Ok(Self { position, proposal, bytes, work })
@@ -68,19 +70,21 @@ impl Decoded {
     }
 }
 
-/// What a group has caused, besides its rows.
+/// The results of deciding a group, apart from the rows, which go to the [`StoreWriter`].
 #[derive(Default)]
 pub(crate) struct Decisions {
     pub(crate) entries: Vec<Decided>,
-    /// The ids of no-ops. They are not in `entries`: a no-op may bear the id of a proposal that it
-    /// has replaced.
+    /// The ids of the no-ops. They are kept apart from `entries`, because a no-op that replaces an
+    /// expired proposal has that proposal's id, and must not be taken for its outcome.
     pub(crate) no_ops: Vec<ProposalId>,
     pub(crate) events: Vec<Event>,
-    /// The memory of the entries.
+    /// The bytes of memory that the decided entries occupied.
     pub(crate) entry_bytes: usize,
+    /// The change was too large for memory, so parts of it were written to the store in advance.
     pub(crate) is_spilled: bool,
     pub(crate) footprint: Footprint,
-    /// Without those of keys, which concern only the store.
+    /// The mutations that the replica may have to react to. Mutations of keys are left out, because
+    /// they concern only the store.
     pub(crate) mutations: Vec<Mutation>,
 }
 
@@ -94,7 +98,8 @@ pub(crate) struct Decided {
 }
 
 impl Decisions {
-    /// Frees `effects` at once, so that the next entry finds that memory in the processor's cache.
+    /// Adds the results of one entry. The rest of `effects` is freed at once, so that the next
+    /// entry can reuse that memory while it is in the processor's cache.
     fn add(&mut self, id: ProposalId, trace: Option<TraceContext>, effects: Effects) {
         let Effects { mut outcome, revision, mutations, events, is_spilled, footprint, tally } =
             effects;
@@ -104,7 +109,7 @@ impl Decisions {
         self.entries.push(Decided { id, trace, result: outcome, revision, tally });
         self.events.extend(events);
         if is_spilled {
-            // Such an entry is a group by itself.
+            // An entry that spills is alone in its group, so this overwrites no other footprint.
             self.is_spilled = true;
             self.footprint = footprint;
         }
@@ -112,7 +117,8 @@ impl Decisions {
     }
 }
 
-/// The rows that the group will look up one by one. They are not read yet.
+/// Lists the rows that the group will look up by key, so that they can be read in advance. This
+/// function does not read them.
 pub(crate) fn rows_of(group: &[Decoded]) -> Prefetched {
     let mut keys = Vec::with_capacity(group.len());
     for proposal in group.iter().filter_map(|entry| entry.proposal.as_ref()) {
@@ -131,13 +137,13 @@ pub(crate) struct Backlog {
     /// The oldest entries: those that were decoded for a group, and put back.
     decoded: VecDeque<Decoded>,
     entries: VecDeque<Committed>,
-    /// The memory of both.
+    /// The bytes of memory that `decoded` and `entries` occupy.
     bytes: usize,
 }
 
 impl Backlog {
     pub(crate) fn extend(&mut self, entries: Vec<Committed>) {
-        self.bytes += entries.iter().map(memory).sum::<usize>();
+        self.bytes += entries.iter().map(memory_bytes).sum::<usize>();
         self.entries.extend(entries);
     }
 
@@ -159,13 +165,13 @@ impl Backlog {
         self.len() == 0
     }
 
-    /// Decodes the next group, of `most` entries at most. An entry that must have a write of its
-    /// own is a group by itself.
-    pub(crate) fn next_group(&mut self, most: usize) -> Result<Vec<Decoded>, Fault> {
-        let mut group = Vec::with_capacity(self.len().min(most));
+    /// Removes and decodes the next group, which has at most `entries_max` entries. An entry that
+    /// needs a write batch of its own forms a group by itself.
+    pub(crate) fn next_group(&mut self, entries_max: usize) -> Result<Vec<Decoded>, Fault> {
+        let mut group = Vec::with_capacity(self.len().min(entries_max));
         let mut bytes = 0;
         let mut work = 0;
-        while group.len() < Limit::JobEntries.or(most)
+        while group.len() < Limit::JobEntries.or(entries_max)
             && bytes < GROUP_BYTES
             && work < GROUP_WORK
             && let Some(entry) = self.pop()?
@@ -184,9 +190,10 @@ impl Backlog {
         Ok(group)
     }
 
-    /// Takes back a group, or the end of it that [`decide`] has left.
-    pub(crate) fn put_back(&mut self, left: impl DoubleEndedIterator<Item = Decoded>) {
-        for entry in left.rev() {
+    /// Returns entries to the front of the backlog: a whole group, or the entries of a group that
+    /// [`decide`] has not consumed.
+    pub(crate) fn put_back(&mut self, remaining: impl DoubleEndedIterator<Item = Decoded>) {
+        for entry in remaining.rev() {
             self.bytes += entry.bytes;
             self.decoded.push_front(entry);
         }
@@ -203,7 +210,7 @@ impl Backlog {
     }
 }
 
-fn memory(entry: &Committed) -> usize {
+fn memory_bytes(entry: &Committed) -> usize {
     size_of::<Committed>() + entry.payload.len()
 }
 
@@ -227,22 +234,25 @@ fn assert_effects(effects: &Effects, before: i64) {
     debug_assert!(effects.outcome.is_ok() || added == 0, "I5: a rejected command changes keys");
 }
 
-/// Decides one entry after the other, each on the state that the entries before it leave, and gives
-/// the changes to `writer`. Stops when they are enough for one write.
+/// Runs the commands of the `remaining` entries in order, each on the state that the previous
+/// entries have produced. Passes the changes to `writer`, and advances `applied`.
+///
+/// It stops early when the changes are large enough for one write. The entries that it has not
+/// decided then stay in `remaining`.
 pub(crate) fn decide(
     store: &Store,
     machine: &mut Machine,
     writer: &mut StoreWriter,
     applied: &mut Applied,
-    left: &mut std::vec::IntoIter<Decoded>,
+    remaining: &mut std::vec::IntoIter<Decoded>,
     fetched: &Prefetched,
 ) -> Result<Decisions, Fault> {
-    assert_group(left.as_slice(), *applied);
+    assert_group(remaining.as_slice(), *applied);
     let status = Arc::clone(&writer.status);
     let newest = &Reported { reads: store.engine().newest(), status: &status };
     fetched.complete(newest)?;
     let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(fetched);
-    let needs_own_write = left.as_slice().first().is_some_and(Decoded::needs_own_write);
+    let needs_own_write = remaining.as_slice().first().is_some_and(Decoded::needs_own_write);
     let sizes = writer.sizes;
     let parts = Parts(RefCell::new(writer));
     let mut pending = Overlay::new(&rows).with_values_apart(sizes.apart_bytes);
@@ -250,11 +260,11 @@ pub(crate) fn decide(
         pending = pending.with_spill(&parts);
     }
 
-    let entries = Vec::with_capacity(left.len());
-    let events = Vec::with_capacity(left.len());
+    let entries = Vec::with_capacity(remaining.len());
+    let events = Vec::with_capacity(remaining.len());
     let mut decisions = Decisions { entries, events, ..Decisions::default() };
     let mut bytes = 0;
-    for Decoded { position, proposal, bytes: entry_bytes, .. } in left.by_ref() {
+    for Decoded { position, proposal, bytes: entry_bytes, .. } in remaining.by_ref() {
         decisions.entry_bytes += entry_bytes;
         let revision = machine.revision;
         if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
@@ -279,15 +289,15 @@ pub(crate) fn decide(
 /// This many steps of a cursor count as one disk call.
 const STEPS_PER_CALL: u32 = 64;
 
-/// Reports the reads of a job one by one, so that a job that reads many rows is not taken for a
-/// disk that hangs.
+/// Passes reads on to `reads`, and records the start of each one in the member's status. Otherwise
+/// a job that reads many rows would look like one disk call that hangs.
 pub(super) struct Reported<'r> {
     pub(super) reads: &'r dyn Reads,
     pub(super) status: &'r MemberStatus,
 }
 
 impl Reported<'_> {
-    fn next_call(&self) -> &dyn Reads {
+    fn begin_call(&self) -> &dyn Reads {
         self.status.enter_apply(Operation::StoreRead);
         self.reads
     }
@@ -295,15 +305,15 @@ impl Reported<'_> {
 
 impl Reads for Reported<'_> {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.next_call().get(column, key)
+        self.begin_call().get(column, key)
     }
 
     fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
-        self.next_call().get_pinned(column, key)
+        self.begin_call().get_pinned(column, key)
     }
 
     fn get_many(&self, column: Column, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Fault> {
-        self.next_call().get_many(column, keys)
+        self.begin_call().get_many(column, keys)
     }
 
     fn get_many_pinned(
@@ -311,7 +321,7 @@ impl Reads for Reported<'_> {
         column: Column,
         keys: &[&[u8]],
     ) -> Result<Vec<Option<Pinned<'_>>>, Fault> {
-        self.next_call().get_many_pinned(column, keys)
+        self.begin_call().get_many_pinned(column, keys)
     }
 
     fn read_ahead(&self, values: &[&[u8]], purpose: Purpose) {
@@ -325,7 +335,7 @@ impl Reads for Reported<'_> {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        let cursor = self.next_call().cursor_in(order, column, from, to)?;
+        let cursor = self.begin_call().cursor_in(order, column, from, to)?;
         Ok(Box::new(ReportedCursor { cursor, status: self.status, steps: 0 }))
     }
 }

@@ -1,4 +1,5 @@
-//! The two ends of a write: the proposal, and the changes that go to the store.
+//! The beginning and the end of a write. `proposer.rs` and `proposals.rs` handle a command until it
+//! is in the Raft log. The other files apply committed entries to the store.
 
 pub(super) mod groups;
 pub(super) mod prefetch;

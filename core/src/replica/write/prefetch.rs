@@ -1,7 +1,8 @@
-//! Reads the rows of the next group on another thread, while the group before it is applied.
+//! Reads the rows for the next group of committed entries on another thread, while the current
+//! group is applied. The task that applies one group is called a *job*.
 //!
-//! The job that is out may change some of these rows. Its events name their keys, and the next job
-//! reads those again.
+//! The running job may change some of the prefetched rows. Its events name the changed keys, and
+//! the next job reads the rows of those keys again.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use super::groups::{Backlog, GROUP_MAX, rows_of};
 use crate::replica::outputs::EventBatch;
 use crate::store::{Prefetched, Store};
 
-/// The read of a group's rows. It may run at any time, or never: the job reads what is missing.
+/// A task that reads the rows of a group. It may run at any time, or never, because the group's job
+/// reads any row that is still missing.
 #[derive(Debug)]
 pub struct Prefetch {
     store: Store,
@@ -20,7 +22,7 @@ pub struct Prefetch {
 
 impl Prefetch {
     pub fn run(self) {
-        // The job reads a part that has failed again, and reports the fault.
+        // An error can be ignored: the job repeats the failed read, and reports the fault.
         drop(self.rows.help(self.store.engine().newest()));
     }
 }
@@ -28,15 +30,16 @@ impl Prefetch {
 /// The group at the front of the backlog, with rows that are read early.
 #[derive(Debug)]
 pub(crate) struct NextGroup {
+    /// The number of entries in the group.
     pub(crate) entries: usize,
     rows: Arc<Prefetched>,
-    /// The changes of the job that was out when it was formed.
+    /// The changes of the job that was running when this group was formed.
     changes: Option<Arc<EventBatch>>,
 }
 
 impl NextGroup {
-    /// The entries stay in the backlog.
-    pub(crate) fn of(backlog: &mut Backlog) -> Result<Self, Fault> {
+    /// Forms the next group without removing its entries from the backlog.
+    pub(crate) fn peek(backlog: &mut Backlog) -> Result<Self, Fault> {
         let group = backlog.next_group(GROUP_MAX)?;
         let entries = group.len();
         let rows = Arc::new(rows_of(&group));
@@ -48,15 +51,16 @@ impl NextGroup {
         Prefetch { store: store.clone(), rows: Arc::clone(&self.rows) }
     }
 
-    /// The same after a job with these changes. `None`: their keys are not known.
-    pub(crate) fn after(self, changes: &Arc<EventBatch>) -> Option<Self> {
+    /// Records the changes of the job that has just finished. Returns `None` if the changes were
+    /// too large to keep in memory (spilled), because it is then unknown which rows are stale.
+    pub(crate) fn with_changes(self, changes: &Arc<EventBatch>) -> Option<Self> {
         if changes.is_spilled {
             return None;
         }
         Some(Self { changes: Some(Arc::clone(changes)), ..self })
     }
 
-    /// The rows, without those that have changed.
+    /// Returns the prefetched rows, except those that the previous job has changed.
     pub(crate) fn into_rows(self) -> Arc<Prefetched> {
         if let Some(changes) = &self.changes {
             for event in &changes.events {

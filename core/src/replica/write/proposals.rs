@@ -1,20 +1,21 @@
-//! Proposals on their way into the log: those of this member until they are applied, and those that
-//! other members have sent to it as the leader.
+//! Tracks proposals on their way into the log: this member's proposals until they are applied, and
+//! the proposals that other members have forwarded to this member as their leader.
 //!
-//! **A proposal is applied once, also when its leader dies.** The terms of a log never fall. So
-//! when a member applies an entry of a later term, a proposal that it gave to an earlier leader,
-//! and has not applied, is lost for ever, and the member may send it to the next leader. Until then
-//! the proposal may still be committed.
+//! **A proposal is applied at most once, even if its leader dies.** The terms in a log never
+//! decrease. So once a member applies an entry of a later term, any unapplied proposal that it gave
+//! to an earlier leader can never be committed, and the member may send it to the new leader. Until
+//! then, the proposal may still be committed, and must not be sent to another leader.
 //!
-//! A leader takes the proposals of a member only in the term for which they were sent, each once
-//! and without gaps: after a lost proposal it ignores the later ones. So the member sends all
-//! unapplied proposals again after a reconnect, and when its known leader changes. A proposal may
-//! also get lost on a connection that stays. So a member whose proposals wait for long names its
-//! newest one, and the leader asks for those that it lacks.
+//! A member numbers its proposals within each term. A leader accepts them only in the term for
+//! which they were sent, each once and without gaps: after a lost proposal it ignores the later
+//! ones. The member therefore sends all unapplied proposals again after a reconnect, and when its
+//! known leader changes. A proposal may also get lost on a connection that stays open. So a member
+//! whose proposals are overdue tells the leader its newest number, and the leader asks for the
+//! proposals that it lacks.
 //!
-//! **A proposal ends with its call.** Its member then sends a no-op with the same id in its place,
-//! so that the numbers have no gap. A copy that is already on its way has an expiry
-//! (`deadline.rs`), after which the leader appends that no-op instead.
+//! **A proposal expires when the client's call ends.** Its member then sends a no-op with the same
+//! id in its place, so that the numbers have no gap. A copy that is already on its way carries an
+//! expiry time (`deadline.rs`), after which the leader appends that no-op instead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -27,6 +28,7 @@ use crate::replica::deadline::{CallTimes, LeaderClock, Timeout};
 /// A proposal of this member.
 #[derive(Debug)]
 pub(crate) struct Own {
+    /// Identifies the proposal within this process (`proposer.rs`).
     pub(crate) counter: u64,
     pub(crate) data: EntryData,
     arrival: Arrival,
@@ -36,6 +38,7 @@ pub(crate) struct Own {
     number: u64,
 }
 
+/// The circumstances in which a proposal reached the replica.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Arrival {
     pub(crate) call: CallTimes,
@@ -60,13 +63,14 @@ pub(crate) struct OwnProposals {
     /// The term of the newest given proposal, and the number of proposals given in that term.
     term: u64,
     issued: u64,
-    /// The leader was asked whether it lacks proposals. Only one response counts: each costs all
-    /// proposals again.
+    /// The leader was asked whether it lacks proposals, and has not responded yet. Only the first
+    /// response is honored, because each one may cause all proposals to be sent again.
     expects_resend: bool,
     /// The leader lacks the proposals from this one on.
     resend_from: Option<Sequence>,
-    /// Proposals whose calls have ended, and that are not marked yet. A client may cancel thousands
-    /// at once, and a search for each would stall the thread.
+    /// The counters of proposals whose calls have ended, until [`Self::mark_withdrawn`] handles
+    /// them in one pass. A client may cancel thousands of calls at once, and a search for each
+    /// proposal would stall the thread.
     withdrawn: BTreeSet<u64>,
 }
 
@@ -76,7 +80,7 @@ impl OwnProposals {
         self.waiting.len()
     }
 
-    /// The leases that those proposals revoke.
+    /// The ids of the leases that the waiting proposals revoke.
     pub(crate) fn waiting_revocations(&self) -> BTreeSet<i64> {
         self.waiting.iter().filter_map(|own| payload::revoked_lease(&own.data)).collect()
     }
@@ -85,12 +89,13 @@ impl OwnProposals {
         self.waiting.push_back(Own { counter, data, arrival, term: 0, number: 0 });
     }
 
-    /// The call of this proposal has ended.
+    /// Records that the client's call for this proposal has ended.
     pub(crate) fn withdraw(&mut self, counter: u64) {
         self.withdrawn.insert(counter);
     }
 
-    /// To be called before the times of calls are looked at.
+    /// Moves the deadline of each withdrawn proposal into the past. This must be called before any
+    /// deadline is checked.
     fn mark_withdrawn(&mut self) {
         if self.withdrawn.is_empty() {
             return;
@@ -107,15 +112,17 @@ impl OwnProposals {
     pub(crate) fn take_waiting(&mut self, may_change: &mut bool) -> VecDeque<Own> {
         let all = std::mem::take(&mut self.waiting);
         let (taken, held) =
-            all.into_iter().partition(|own| fits(own.data.changes_members, may_change));
+            all.into_iter().partition(|own| admit(own.data.changes_members, may_change));
         self.waiting = held;
         taken
     }
 
-    /// Removes the proposals that hold only in the term of the leader that made them, unless this
-    /// member leads in that `term`; `None`: it does not lead. Returns their counters. A new leader
-    /// decides by its own clock which leases have ended, and checks a change of members against its
-    /// own list.
+    /// Removes the waiting proposals that are valid only in the term of the leader that made them,
+    /// and returns their counters. `term` is the term in which this member leads now, if it leads.
+    ///
+    /// This concerns membership changes and the replica's internal proposals. A new leader decides
+    /// by its own clock which leases have expired, and checks a membership change against its own
+    /// list.
     pub(crate) fn forget_outdated(&mut self, term: Option<u64>) -> Vec<u64> {
         let is_outdated = |own: &Own| match own.arrival.stamped_in {
             None => own.data.changes_members,
@@ -149,7 +156,7 @@ impl OwnProposals {
     }
 
     /// Marks proposals as given to the leader of `term`. Numbers start at 1 per term, without gaps.
-    pub(crate) fn given(&mut self, own: impl IntoIterator<Item = Own>, term: u64) {
+    pub(crate) fn mark_given(&mut self, own: impl IntoIterator<Item = Own>, term: u64) {
         debug_assert!(term >= self.term, "I8: a proposal is given to an earlier leader");
         if self.term != term {
             self.term = term;
@@ -163,8 +170,9 @@ impl OwnProposals {
         }
     }
 
-    /// What to send to the leader of `term`: all that waits, and all that it lacks. `clock` is
-    /// `None` if the leader runs a release that enforces no expiry.
+    /// Marks the waiting proposals as given to the leader of `term`, and returns the proposals to
+    /// send: those that were waiting, and earlier ones that the leader lacks. An expired proposal
+    /// is sent as a no-op. `clock` is `None` if the leader runs a release that enforces no expiry.
     pub(crate) fn forward(
         &mut self,
         term: u64,
@@ -176,7 +184,7 @@ impl OwnProposals {
         let lacking = self.resend_from.take().filter(|first| first.term == term);
         let first = lacking.map_or(next, |first| first.number.min(next));
         let waiting = std::mem::take(&mut self.waiting);
-        self.given(waiting, term);
+        self.mark_given(waiting, term);
 
         let before = self.given.partition_point(|own| (own.term, own.number) < (term, first));
         let forwarded = |own: &Own| {
@@ -197,42 +205,45 @@ impl OwnProposals {
         self.resend_from = Some(Sequence { term, number: 0 });
     }
 
-    /// The newest proposal that was sent to the leader of `term`, if one from before `since_ms` is
-    /// not applied.
-    pub(crate) fn overdue(&mut self, term: u64, since_ms: i64) -> Option<Sequence> {
+    /// Checks whether a proposal that was made before `since_ms` is still not applied. If so,
+    /// returns the newest sequence number that was sent to the leader of `term`, and expects the
+    /// leader's response (see [`Self::resend`]). The caller sends that number to the leader.
+    pub(crate) fn probe_if_overdue(&mut self, term: u64, since_ms: i64) -> Option<Sequence> {
         let is_overdue =
             self.given.front().is_some_and(|own| own.arrival.call.proposed_ms < since_ms);
         self.expects_resend = is_overdue && self.term == term;
         self.expects_resend.then_some(Sequence { term, number: self.issued })
     }
 
-    /// The leader reports that it lacks the proposals from `first` on.
+    /// Handles the leader's report that it lacks the proposals from `first` on. The next
+    /// [`Self::forward`] sends them again.
     pub(crate) fn resend(&mut self, first: Sequence) {
         if std::mem::take(&mut self.expects_resend) && first.term == self.term {
             self.resend_from = Some(first);
         }
     }
 
-    /// The proposal is applied.
-    pub(crate) fn applied(&mut self, counter: u64) {
+    /// Forgets a proposal that has been applied.
+    pub(crate) fn remove_applied(&mut self, counter: u64) {
         self.remove_given(counter);
     }
 
-    /// The no-op in the place of this proposal is applied. Returns whether the proposal is dropped,
-    /// as in [`Self::term_began`].
-    pub(crate) fn replaced(&mut self, counter: u64, timeout: Timeout) -> bool {
+    /// Handles an applied no-op that has replaced this proposal. The proposal is queued again if
+    /// its call still waits. Returns `true` if the proposal is dropped instead.
+    pub(crate) fn handle_no_op(&mut self, counter: u64, timeout: Timeout) -> bool {
         self.mark_withdrawn();
-        self.remove_given(counter).is_some_and(|lost| !self.retry(lost, timeout))
+        self.remove_given(counter).is_some_and(|lost| !self.requeue(lost, timeout))
     }
 
-    /// An entry of `term` is applied, so the proposals that an earlier leader has got are lost, and
-    /// wait again. Returns the counters of those that are dropped instead.
-    pub(crate) fn term_began(&mut self, term: u64, timeout: Timeout) -> Vec<u64> {
+    /// Handles an applied entry of `term`. The proposals that were given to earlier leaders can no
+    /// longer be committed, so they are queued again if their calls still wait. Returns the
+    /// counters of the proposals that are dropped instead.
+    pub(crate) fn handle_new_term(&mut self, term: u64, timeout: Timeout) -> Vec<u64> {
         self.mark_withdrawn();
         let mut dropped = Vec::new();
         while let Some(lost) = self.given.pop_front_if(|own| own.term < term) {
             let counter = lost.counter;
-            if !self.retry(lost, timeout) {
+            if !self.requeue(lost, timeout) {
                 dropped.push(counter);
             }
         }
@@ -246,14 +257,16 @@ impl OwnProposals {
         self.given.remove(position)
     }
 
-    /// Queues a proposal that can no longer be committed, if its call still waits. The replica
-    /// makes its own proposals again if they are still due.
-    fn retry(&mut self, lost: Own, timeout: Timeout) -> bool {
-        let is_wanted = !is_internal(lost.counter) && !timeout.has_expired(lost.arrival.call);
-        if is_wanted {
+    /// Queues a lost proposal again if a client's call still waits for it, and returns whether it
+    /// did. Internal proposals are dropped, because the replica makes new ones if they are still
+    /// due.
+    fn requeue(&mut self, lost: Own, timeout: Timeout) -> bool {
+        let has_waiting_call =
+            !is_internal(lost.counter) && !timeout.has_expired(lost.arrival.call);
+        if has_waiting_call {
             self.waiting.push_back(Own { term: 0, ..lost });
         }
-        is_wanted
+        has_waiting_call
     }
 }
 
@@ -266,7 +279,8 @@ pub(crate) struct ForeignProposals {
     waiting: Vec<Forwarded>,
 }
 
-/// The highest proposal number that was accepted from one boot of a member.
+/// The highest proposal number that was accepted from a member. `boot` identifies one start of that
+/// member's process, and the numbers begin again after a restart.
 #[derive(Debug, Default)]
 struct Accepted {
     boot: u64,
@@ -297,22 +311,23 @@ impl ForeignProposals {
         }
     }
 
-    /// The first proposal up to `newest` that has not arrived. To be called after [`Self::add`] for
-    /// the same packet.
+    /// Returns the first proposal up to `newest` that has not arrived from `sender`. [`Self::add`]
+    /// must have been called for the same packet.
     pub(crate) fn missing(&self, sender: u64, newest: Sequence) -> Option<Sequence> {
         let accepted = self.accepted.get(&sender)?.number;
         let is_missing = newest.term == self.term && accepted < newest.number;
         is_missing.then_some(Sequence { term: self.term, number: accepted + 1 })
     }
 
-    /// Takes all that waits for the log of `term`. What came for another term is dropped: the
-    /// members that have sent it send it again.
+    /// Takes the waiting proposals for the log of `term`, with at most one membership change, as in
+    /// [`OwnProposals::take_waiting`]. Proposals that arrived for another term are dropped, and
+    /// their members send them again.
     pub(crate) fn take(&mut self, term: u64, may_change: &mut bool) -> Vec<Forwarded> {
         let all = std::mem::take(&mut self.waiting);
         if self.term != term {
             return Vec::new();
         }
-        let (taken, held) = all.into_iter().partition(|it| fits(it.changes_members, may_change));
+        let (taken, held) = all.into_iter().partition(|it| admit(it.changes_members, may_change));
         self.waiting = held;
         taken
     }
@@ -324,16 +339,17 @@ impl ForeignProposals {
     }
 }
 
-/// The entry for a forwarded proposal, when the leader's clock shows `now_ms`.
+/// Builds the log entry for a forwarded proposal. The entry is a no-op if the proposal has expired
+/// by `now_ms` on the leader's clock.
 pub(crate) fn entry_of(proposal: &Forwarded, now_ms: i64) -> EntryData {
     let Forwarded { changes_members, expires_at, .. } = *proposal;
     let data = EntryData { changes_members, payload: proposal.payload.clone() };
     if expires_at.is_some_and(|at| at <= now_ms) { payload::no_op_for(&data) } else { data }
 }
 
-/// Whether the entry may go into the log now. A membership change must wait until the previous
-/// membership change is applied.
-fn fits(changes_members: bool, may_change: &mut bool) -> bool {
+/// Returns whether an entry may go into the log now. Admitting a membership change clears
+/// `may_change`, because the next membership change must wait until this one is applied.
+fn admit(changes_members: bool, may_change: &mut bool) -> bool {
     !changes_members || std::mem::take(may_change)
 }
 

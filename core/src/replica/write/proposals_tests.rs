@@ -50,9 +50,9 @@ fn a_lost_proposal_waits_for_the_next_leader_and_an_applied_one_does_not() {
     assert_eq!(numbers(&forward(own, 5)), [1, 2, 3]);
     add(own, 4, 0);
     assert_eq!(numbers(&forward(own, 6)), [4], "the others may still be committed");
-    own.applied(counter(0, 2));
-    assert!(own.term_began(5, at(0)).is_empty() && forward(own, 6).is_empty());
-    own.term_began(6, at(0));
+    own.remove_applied(counter(0, 2));
+    assert!(own.handle_new_term(5, at(0)).is_empty() && forward(own, 6).is_empty());
+    own.handle_new_term(6, at(0));
     assert_eq!(numbers(&forward(own, 6)), [1, 3]);
     assert_eq!(numbers(&forward_again(own, 6)), [4, 1, 3]);
 }
@@ -63,7 +63,7 @@ fn a_proposal_whose_call_has_ended_is_not_sent_to_the_next_leader() {
     [(1, 10), (2, 20), (3, 20)].into_iter().for_each(|(number, at)| add(own, number, at));
     forward(own, 5);
     own.withdraw(counter(0, 3));
-    assert_eq!(own.term_began(6, at(115)), [counter(0, 1), counter(0, 3)]);
+    assert_eq!(own.handle_new_term(6, at(115)), [counter(0, 1), counter(0, 3)]);
     assert_eq!(numbers(&forward(own, 6)), [2]);
 }
 
@@ -79,7 +79,7 @@ fn a_proposal_whose_call_has_ended_is_not_sent_or_sent_again() {
     let sent = own.forward(5, None, at(115));
     assert_eq!(numbers(&sent), [NO_OP, 2, NO_OP]);
     assert_eq!(sent.iter().map(|it| it.number).collect::<Vec<_>>(), [1, 2, 3]);
-    assert!(own.replaced(counter(0, 3), at(115)), "it is dropped");
+    assert!(own.handle_no_op(counter(0, 3), at(115)), "it is dropped");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_proposal_expires_on_the_clock_of_the_leader_and_is_repeated_if_its_call_sti
     let sent = own.forward(5, Some(LeaderClock::heard(5, 70_000, 0)), at(10));
     assert_eq!([70_109, 70_110].map(|now_ms| appended_at(&sent, now_ms)), [[1], [NO_OP]]);
     let no_op = payload::read(&entry_of(&sent[0], 70_110)).unwrap();
-    assert!(!own.replaced(no_op.id.counter, Timeout { progress_ms: Some(100), ..at(120) }));
+    assert!(!own.handle_no_op(no_op.id.counter, Timeout { progress_ms: Some(100), ..at(120) }));
     assert_eq!(numbers(&forward(own, 5)), [1]);
 }
 

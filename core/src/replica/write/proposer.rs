@@ -1,24 +1,26 @@
-//! Makes a proposal of a command by adding its id: the member, its boot id, and a counter that also
-//! names the thread that waits for the outcome.
+//! Turns a command into a proposal by adding an id. The id consists of the member, its boot id, and
+//! a counter that also identifies the thread that waits for the outcome.
 
 use metastore_domain::Command;
 use metastore_domain::auth::Caller;
 
 use crate::raft::{Proposal, ProposalId};
 
-/// The lowest bits of a proposal's number name the serving thread that waits for the outcome.
+/// This many low bits of a proposal's counter identify the serving thread that waits for the
+/// outcome. The higher bits are a sequence number.
 const THREAD_BITS: u32 = 8;
-/// Stands for the replica itself: no serving thread has this number.
+/// The thread number of internal proposals, which the replica makes by itself. No serving thread
+/// has this number. All its bits are set, so it is also the mask for the thread bits.
 const OWN_THREAD: u64 = (1 << THREAD_BITS) - 1;
 
 /// How many serving threads there can be.
 pub const THREADS_MAX: usize = OWN_THREAD as usize;
 
-/// The member and the start of its process that a proposal comes from.
+/// Identifies the process that makes proposals.
 #[derive(Debug, Clone, Copy)]
 pub struct Proposer {
     pub member: u64,
-    /// Random at each start.
+    /// A random number that is drawn at each start of the process.
     pub boot: u64,
 }
 
@@ -30,12 +32,12 @@ impl Proposer {
     }
 }
 
-/// The number of the `number`th proposal of serving thread `thread`.
+/// Returns the counter for the `number`th proposal of the serving thread `thread`.
 pub fn counter(thread: usize, number: u64) -> u64 {
     (number << THREAD_BITS) | thread as u64
 }
 
-/// Numbers for the replica's own proposals.
+/// Issues the counters for the replica's internal proposals.
 #[derive(Debug, Default)]
 pub(crate) struct InternalCounters {
     issued: u64,

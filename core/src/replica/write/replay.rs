@@ -1,4 +1,5 @@
-//! Applies log entries to a store that belongs to no running member, by the rules of a replica.
+//! Applies log entries to a store that belongs to no running member, as a restore needs to. It uses
+//! the same code as a running replica.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::replica::cluster::checksums::Checksums;
 use crate::replica::status::MemberStatus;
 use crate::store::{Applied, Store};
 
-/// The state machine of a closed store. Its changes are durable after a flush of the store.
+/// The state machine of a store that no member is running on. Its changes become durable when the
+/// caller flushes the store.
 #[derive(Debug)]
 pub struct Replay {
     store: Store,
@@ -26,7 +28,7 @@ impl Replay {
         let recovered = store.recover()?;
         let machine = recovered.machine;
         let applied = recovered.applied;
-        // They stay off: no other member compares them.
+        // Checksums stay disabled, because no other member compares them.
         let checksums = Checksums::new(u64::MAX, applied.index);
         let status = Arc::new(MemberStatus::new());
         let writer = StoreWriter::new(store.clone(), status, PartSizes::USUAL, checksums);
@@ -41,7 +43,7 @@ impl Replay {
         self.applied
     }
 
-    /// Applies committed entries. They must follow the applied one without a gap.
+    /// Applies committed entries. They must follow the last applied entry without a gap.
     pub fn apply(&mut self, entries: Vec<Committed>) -> Result<(), Fault> {
         let mut indexes = (self.applied.index + 1..).zip(&entries);
         if let Some((due, entry)) = indexes.find(|(due, entry)| entry.index != *due) {
@@ -58,11 +60,12 @@ impl Replay {
 
     fn apply_group(&mut self, group: Vec<Decoded>) -> Result<(), Fault> {
         let Self { store, machine, writer, applied } = self;
-        let mut left = group.into_iter();
-        while left.len() > 0 {
+        let mut remaining = group.into_iter();
+        // `decide` stops early if the changes are large, so a group may take several writes.
+        while remaining.len() > 0 {
             let roles_before = machine.membership.roles();
-            let rows = rows_of(left.as_slice());
-            decide(store, machine, writer, applied, &mut left, &rows)?;
+            let rows = rows_of(remaining.as_slice());
+            decide(store, machine, writer, applied, &mut remaining, &rows)?;
             let roles = machine.membership.roles();
             if roles != roles_before {
                 let Roles { voters, learners } = roles;

@@ -1,9 +1,9 @@
 //! Writes the changes of a group of entries to the store.
 //!
-//! All changes of a group are in one write, together with the applied index. A large change would
-//! not fit into memory. Some of its rows are *spilled*: written earlier, in batches of their own.
-//! Readers do not look at these rows before their revision is visible, and after a crash the entry
-//! is applied again.
+//! All changes of a group go into one atomic write, together with the applied index. The exception
+//! is a large change, such as a delete of many keys, which would not fit into memory. Some of its
+//! rows are *spilled*, that is, written earlier in batches of their own. Readers ignore these rows
+//! until their revision is visible, and after a crash the entry is applied again.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -21,10 +21,11 @@ use crate::store::read::counts::ChunkChanges;
 use crate::store::snapshot::entry_revisions::EntryRevisions;
 use crate::store::{Applied, Batch, Column, Store};
 
-/// How a change is divided, so that neither memory nor one write has to hold a large one.
+/// The sizes of the parts into which a large change is divided, so that it never has to fit into
+/// memory or into one write.
 #[derive(Debug, Clone, Copy)]
 pub struct PartSizes {
-    /// Keys that a delete reads at once.
+    /// The number of keys that a delete reads at once.
     pub keys: usize,
     /// Bytes of rows that are spilled at once.
     pub bytes: usize,
@@ -33,7 +34,7 @@ pub struct PartSizes {
 }
 
 impl PartSizes {
-    /// 4 MiB are a small part of the memory that the store has for new rows.
+    /// The default sizes. 4 MiB is a small part of the memory that the store has for new rows.
     pub const USUAL: Self = Self { keys: 1000, bytes: 4 << 20, apart_bytes: APART_BYTES };
 }
 
@@ -44,14 +45,16 @@ pub(crate) struct StoreWriter {
     pub(super) sizes: PartSizes,
     /// The rows of the next write.
     batch: Batch,
-    births: ChunkChanges,
+    /// How the next write changes the store's counts of keys (`store/read/counts.rs`).
+    count_changes: ChunkChanges,
     /// Rows of a large change that wait to be spilled.
     to_spill: Batch,
     pub(crate) checksums: Checksums,
     /// What the next write changes in the prefixes with a quota; `None` without quotas.
     pub(crate) quota_changes: Option<Changes>,
     revisions: EntryRevisions,
-    /// Whether the revision after each entry is recorded, for the stored log of backups.
+    /// Whether the revision after each entry is recorded. The sidecar needs these revisions when it
+    /// uploads the log to the object store for backups.
     pub(crate) records_revisions: bool,
 }
 
@@ -67,7 +70,7 @@ impl StoreWriter {
             status,
             sizes,
             batch: Batch::default(),
-            births: ChunkChanges::default(),
+            count_changes: ChunkChanges::default(),
             to_spill: Batch::default(),
             checksums,
             quota_changes: None,
@@ -76,7 +79,8 @@ impl StoreWriter {
         }
     }
 
-    /// Goes on to store the log if that was done up to the entry `applied`, before this start.
+    /// Resumes recording revisions and keeping the log for backups, if the previous process did so
+    /// up to the entry `applied`.
     pub(crate) fn resume_revisions(&mut self, applied: u64) -> Result<(), Fault> {
         if let Some(revisions) = EntryRevisions::resume(self.store.engine().newest(), applied)? {
             self.revisions = revisions;
@@ -85,9 +89,10 @@ impl StoreWriter {
         Ok(())
     }
 
-    /// All mutations of an entry were added. It has taken the revision from `before` to `after`.
+    /// Records that all mutations of the entry `index` have been added, and that the entry has
+    /// moved the revision from `before` to `after`.
     pub(crate) fn entry_ended(&mut self, index: u64, before: i64, after: i64) {
-        self.checksums.entry_ended(index);
+        self.checksums.end_entry(index);
         if self.records_revisions {
             self.revisions.note(index, before, after, &mut self.batch);
         }
@@ -95,7 +100,7 @@ impl StoreWriter {
 
     /// Adds a mutation to the next write.
     pub(crate) fn add(&mut self, mutation: &Mutation) -> Result<(), Fault> {
-        self.count(mutation)?;
+        self.account_for(mutation)?;
         self.batch.add(mutation);
         Ok(())
     }
@@ -105,7 +110,8 @@ impl StoreWriter {
         self.batch.set_configuration(&members::encode(members));
     }
 
-    /// Adds the newest terms of the log to the next write.
+    /// Adds the lineage, which is the list of checksums of the log's newest terms, to the next
+    /// write.
     pub(crate) fn set_lineage(&mut self, lineage: &[u8]) {
         self.batch.set_lineage(lineage);
     }
@@ -117,8 +123,8 @@ impl StoreWriter {
             self.to_spill.iter().next().is_none(),
             "I3: a change becomes visible before all its parts are written"
         );
-        let Self { store, status, batch, births, revisions, .. } = self;
-        store.counts().put_changes(births, batch);
+        let Self { store, status, batch, count_changes, revisions, .. } = self;
+        store.counts().put_changes(count_changes, batch);
         revisions.put(batch);
         batch.set_state(machine, applied);
         batch.sort();
@@ -132,20 +138,21 @@ impl StoreWriter {
         if let Some(changes) = self.quota_changes.take() {
             changes.publish();
         }
-        store.counts().apply_changes(&std::mem::take(births), machine.revision);
+        store.counts().apply_changes(&std::mem::take(count_changes), machine.revision);
         status.enter_apply(Operation::StoreRead);
         store.counts().settle_gaps(store.engine().newest(), machine.revision)?;
         status.leave_apply();
         Ok(())
     }
 
-    fn count(&mut self, mutation: &Mutation) -> Result<(), Fault> {
-        let Self { store, batch, births, checksums, .. } = self;
+    /// Adds a mutation to the checksums, to the usage of prefix quotas, and to the counts of keys.
+    fn account_for(&mut self, mutation: &Mutation) -> Result<(), Fault> {
+        let Self { store, batch, count_changes, checksums, .. } = self;
         checksums.add(mutation);
         if let Some(changes) = &mut self.quota_changes {
             changes.add(mutation);
         }
-        store.counts().track(births, mutation, store.engine().newest(), batch)
+        store.counts().track(count_changes, mutation, store.engine().newest(), batch)
     }
 
     /// Adds a part of a large change: spills its rows where that is possible, and adds the
@@ -156,26 +163,31 @@ impl StoreWriter {
                 self.add(mutation)?;
                 continue;
             }
-            self.count(mutation)?;
+            self.account_for(mutation)?;
             self.to_spill.add(mutation);
-            let is_logged = matches!(mutation, Mutation::LogEvent(_) | Mutation::LogBirth { .. });
-            if is_logged && self.to_spill.encoded_bytes() > self.sizes.bytes {
+            // A batch must end with a row that is written only once; see `spill`.
+            let may_end_batch =
+                matches!(mutation, Mutation::LogEvent(_) | Mutation::LogBirth { .. });
+            if may_end_batch && self.to_spill.encoded_bytes() > self.sizes.bytes {
                 self.spill()?;
             }
         }
         self.spill()?;
         Failpoint::BetweenDeleteParts.reach();
-        // Also if a replay has written nothing: the next part is a new disk call.
+        // Reports the start of a new disk call even if `spill` has skipped its write, so that a
+        // long replay does not look like one call that hangs.
         self.status.enter_apply(Operation::StoreRead);
         self.status.advance_large_change();
         Ok(())
     }
 
-    /// Writes the batch `to_spill`. Batches are spilled whole and in order. After a crash the first
-    /// batches may be on the disk already, and are not written twice: the disk may have no space
-    /// for that. Each batch ends with a row of `events`, `births` or `garbage`, which is written
-    /// once and which the same change never removes. If that row exists, the batch and all earlier
-    /// batches exist.
+    /// Writes the batch `to_spill`, unless it is already in the store.
+    ///
+    /// After a crash, the first batches of a change may already be on the disk. They are not
+    /// written twice, because the disk may have no space for that. Batches are written atomically
+    /// and in order, and each ends with a row of the column `events`, `births` or `garbage`, which
+    /// is written once and which the same change never removes. If that row exists, the batch and
+    /// all earlier batches exist.
     fn spill(&mut self) -> Result<(), Fault> {
         if let Some((column, key)) = self.to_spill.last_put()
             && self.store.engine().newest().get(column, key)?.is_some()
@@ -198,7 +210,7 @@ impl StoreWriter {
     }
 }
 
-/// Takes the parts of a large change while it is decided.
+/// Passes the parts of a large change to the writer while the state machine is producing them.
 pub(crate) struct Parts<'s>(pub(crate) RefCell<&'s mut StoreWriter>);
 
 impl Spill for Parts<'_> {

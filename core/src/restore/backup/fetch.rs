@@ -1,4 +1,6 @@
-//! Downloads the backup before a moment, and applies the stored log to its rows up to that moment.
+//! Builds a store for a requested time or revision: downloads a backup from before that moment, and
+//! replays the *stored log* up to it. The stored log is the copy of the Raft log that the sidecar
+//! uploads to the object store.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -26,17 +28,18 @@ use crate::store::snapshot::Summary;
 use crate::store::{Rows, Store, Thoroughness};
 
 const CACHE_BYTES: u64 = 64 << 20;
-/// An observer reads a long log beside a running core. With caches and memtables of this size, a
-/// short log already takes all the memory that a long one does.
-const OBSERVED_BYTES: u64 = 12 << 20;
+/// The size of the cache, and of the memtables, if there is an [`Observer`]. Such a restore may
+/// read a long log beside a running core, so its memory must be small and must not grow with the
+/// log.
+const OBSERVER_MEMORY_BYTES: u64 = 12 << 20;
 /// The cache also holds the Bloom filters of all keys. Otherwise each entry of the log would read
 /// a whole filter from the disk.
 const CACHE_BYTES_PER_KEY: u64 = 2;
 
-/// The moment that a store was brought to.
+/// Describes the state that [`fetch`] has restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
-    /// Of the cluster that made the backup.
+    /// The id of the cluster that made the backup.
     pub cluster_id: u64,
     pub backup: BackupName,
     /// The last applied entry.
@@ -44,18 +47,22 @@ pub struct Fetched {
     pub revision: i64,
     /// The time of that entry, or of the backup if no entry follows it; at most the time asked for.
     pub unix_ms: i64,
-    /// About damaged objects that others have replaced, and about other histories.
+    /// Warnings about damaged objects for which other objects were used, and about other histories
+    /// in the object store.
     pub warnings: Vec<String>,
 }
 
+/// Whether a fetch may write to the object store.
 pub enum Mode<'o> {
-    /// A lock in the object store suspends retention meanwhile.
+    /// The fetch writes a lock, which keeps retention from deleting backups meanwhile.
     Locked,
     /// Nothing is written to the object store.
     ReadOnly(Option<&'o mut dyn Observer>),
 }
 
-/// Leaves a closed store in the new directory `state`. It still has the members of its old cluster.
+/// Restores the moment `until` into the new directory `state`, and closes the store. The store
+/// still contains the member list of its old cluster. `command` is used to suggest a command line
+/// if `until` is ambiguous.
 pub fn fetch(
     source: &BackupSource,
     until: Until,
@@ -88,7 +95,8 @@ pub(super) struct Fetch<'f> {
 }
 
 impl Fetch<'_> {
-    /// Without `command` this is a verification, in which no object replaces a damaged one.
+    /// Restores the moment `until`. If `command` is `None`, this is a verification, which fails at
+    /// a damaged object instead of using other objects in its place.
     pub(super) fn run(
         &self,
         until: Until,
@@ -122,7 +130,8 @@ impl Fetch<'_> {
 
         let log = target.log.ok_or_else(|| Fault::system("the restore has opened no store"))?;
         let LogEnd { index, revision, last_ms } = log.finish()?;
-        // A later backup may have the data of the time.
+        // The data for the requested time may come from a later backup, so the reported time is
+        // capped.
         let asked_ms = if let Until::Time(unix_ms) = until { unix_ms } else { i64::MAX };
         Ok(Fetched {
             cluster_id: archive.cluster_id(),
@@ -135,7 +144,7 @@ impl Fetch<'_> {
     }
 }
 
-/// The directory in which a backup becomes a store.
+/// Receives the files of a backup and then the stored log, and builds a store from them.
 struct NewStore<'f, 'o> {
     state: &'f Path,
     progress: &'f dyn Fn(Progress),
@@ -145,7 +154,8 @@ struct NewStore<'f, 'o> {
     total_bytes: u64,
     file: Option<PartialFile>,
     log: Option<Log<'f>>,
-    /// A failure of this machine. It has its own exit code.
+    /// The original fault if a step has failed locally, rather than because of a damaged backup. It
+    /// is reported instead of the converted error, because its kind determines the exit code.
     fault: Option<Fault>,
 }
 
@@ -160,7 +170,8 @@ impl NewStore<'_, '_> {
         (self.progress)(Progress { stage, done: self.done_bytes, total: self.total_bytes });
     }
 
-    fn attempt<T>(
+    /// Runs a step, and converts its fault into an error of `metastore_backups`.
+    fn run_step<T>(
         &mut self,
         step: impl FnOnce(&mut Self) -> Result<T, Fault>,
     ) -> metastore_backups::Result<T> {
@@ -179,7 +190,7 @@ impl Target for NewStore<'_, '_> {
         self.total_bytes = manifest.bytes();
         self.file = None;
         self.log = None;
-        self.attempt(|Self { state, .. }| {
+        self.run_step(|Self { state, .. }| {
             if manifest.storage_format > FORMAT {
                 return Err(Fault::corrupt(format!(
                     "it has storage format {}, and this version reads {FORMAT}; restore it with \
@@ -207,7 +218,7 @@ impl Target for NewStore<'_, '_> {
             }
             Ok(())
         };
-        self.attempt(|it| append(&mut it.file).map_err(|error| io_fault(&path, "write", &error)))?;
+        self.run_step(|it| append(&mut it.file).map_err(|error| io_fault(&path, "write", &error)))?;
         self.done_bytes += piece.len() as u64;
         self.report(Stage::Downloading);
         Ok(())
@@ -220,18 +231,20 @@ impl Target for NewStore<'_, '_> {
         if let Some(observer) = &mut self.observer {
             observer.begin(&manifest.name);
         }
-        self.attempt(|Self { state, log, observer, .. }| {
+        self.run_step(|Self { state, log, observer, .. }| {
             sync(state)?;
-            // The manifest is not compared yet. No key takes less than a byte of its files.
+            // The manifest is not verified yet, so its number of keys is capped: each key takes at
+            // least one byte of the backup's files.
             let keys = manifest.keys.unsigned_abs().min(manifest.bytes());
             let filters = CACHE_BYTES_PER_KEY * keys;
             let budget = match observer {
-                Some(_) => Budget::fixed(OBSERVED_BYTES + filters).with_memtables(OBSERVED_BYTES),
+                Some(_) => Budget::fixed(OBSERVER_MEMORY_BYTES + filters)
+                    .with_memtables(OBSERVER_MEMORY_BYTES),
                 None => Budget::fixed(CACHE_BYTES + filters),
             };
             let store =
                 Store::new(Arc::new(RocksEngine::open_within(state, OpenMode::Existing, budget)?));
-            compare(&store, manifest)?;
+            verify_against_manifest(&store, manifest)?;
             *log = Some(Log::open(store, state)?);
             Ok(())
         })
@@ -240,7 +253,7 @@ impl Target for NewStore<'_, '_> {
     fn apply(&mut self, entries: &[Entry], last_revision: i64) -> metastore_backups::Result<i64> {
         self.done_bytes += entries.iter().map(Entry::bytes).sum::<u64>();
         self.report(Stage::Applying);
-        self.attempt(|Self { log, observer, .. }| {
+        self.run_step(|Self { log, observer, .. }| {
             let Some(log) = log else { return Ok(0) };
             let revision = log.apply(entries, last_revision)?;
             if let Some(observer) = observer {
@@ -251,9 +264,11 @@ impl Target for NewStore<'_, '_> {
     }
 }
 
-/// Compares the rows with what the member has computed when it made the backup.
-fn compare(store: &Store, manifest: &Manifest) -> Result<(), Fault> {
-    // The hash reads no large value, and a table may have been damaged before it was uploaded.
+/// Verifies the store's files, and compares its rows with the figures that the member computed when
+/// it made the backup.
+fn verify_against_manifest(store: &Store, manifest: &Manifest) -> Result<(), Fault> {
+    // The hash does not read large values, and a table may have been damaged before it was
+    // uploaded. So every block is verified first.
     store.engine().verify()?;
     let Summary { state, keys, users } = Summary::of(store.engine().newest(), None)?;
     let numbers: [(&str, i128, i128); 8] = [
@@ -281,25 +296,31 @@ pub(super) fn is_damage(fault: &Fault) -> bool {
 /// The space of compacted history is freed after this many bytes of entries, as a running member
 /// would do. Otherwise a long log would need more disk than its cluster had.
 const RECLAIM_BYTES: u64 = 256 << 20;
-/// A value is written when it is put, and again when it is replaced.
+/// The disk space that is needed for each byte of the log. A value is written when it is put, and
+/// again when it is replaced.
 const DISK_BYTES_PER_BYTE: u64 = 2;
 
-/// Reads the history that the stored log makes, before a compaction in that log removes it.
+/// Reads the history of keys while the stored log is replayed, before a compaction in that log
+/// removes the history.
 pub trait Observer {
-    /// The log is read from the newest backup up to this time, or else from the oldest one.
+    /// The replay starts from the newest backup made up to this time, or else from the oldest
+    /// backup.
     fn since_ms(&self) -> i64;
-    /// The log is applied to this backup from now on. What came before is void.
+    /// Called when the replay starts from `backup`. Anything that was observed earlier must be
+    /// discarded.
     fn begin(&mut self, backup: &BackupName);
-    /// `rows` contain the changes of `entries`, except those after the requested moment.
+    /// Called after each batch of entries. `rows` contain the changes of `entries`, except those
+    /// after the requested moment.
     fn applied(&mut self, rows: &Rows<'_>, entries: &[Entry]) -> Result<(), Fault>;
 }
 
-/// The store of a backup, which is in the directory `state`.
+/// Replays the stored log on the store of a backup, which is in the directory `state`.
 pub(super) struct Log<'s> {
     store: Store,
     state: &'s Path,
     replay: Replay,
     last_ms: Option<i64>,
+    /// The bytes of the entries that were applied since space was last reclaimed.
     unreclaimed: u64,
 }
 
@@ -347,7 +368,8 @@ struct LogEnd {
     last_ms: Option<i64>,
 }
 
-/// Stops after the entry that makes `last_revision`. Returns the last time that they have.
+/// Applies `entries` until the store reaches `last_revision`. Returns the last time that the
+/// applied entries record.
 fn apply_segment(
     mut entries: &[Entry],
     last_revision: i64,
@@ -355,7 +377,7 @@ fn apply_segment(
 ) -> Result<Option<i64>, Fault> {
     let mut last_ms = None;
     loop {
-        // An entry makes at most one revision, so this many never go too far.
+        // An entry raises the revision by at most one, so `missing` entries cannot pass the target.
         let missing = usize::try_from(last_revision - replay.machine().revision).unwrap_or(0);
         let (part, rest) = entries.split_at(missing.min(entries.len()));
         let Some(last) = part.last() else { return Ok(last_ms) };
@@ -364,7 +386,8 @@ fn apply_segment(
         replay.apply(part.iter().map(committed).collect())?;
         let reached = replay.machine().revision;
         let Entry { index, revision, .. } = last;
-        // A member does not know the revision of an entry from before it kept the log.
+        // A revision of 0 is unknown: the entry was applied before its member began to store the
+        // log.
         if *revision != 0 && *revision != reached {
             return Err(Fault::corrupt(format!(
                 "entry {index} leads to revision {reached}, but the cluster had {revision} then"

@@ -1,7 +1,8 @@
-//! Makes a store of a backup and of the log after it, and proves that this works.
+//! Builds a store from a backup and the log that was uploaded after it (`fetch.rs`), and verifies
+//! that backups can be restored (`verify.rs`).
 //!
-//! `metastore_backups` knows the objects, and chooses those that a moment needs. Everything
-//! here blocks.
+//! The crate `metastore_backups` defines the objects, and chooses those that are needed for the
+//! requested time or revision. All functions of this module block.
 
 mod fetch;
 mod source;

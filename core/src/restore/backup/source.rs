@@ -1,4 +1,4 @@
-//! Where backups are, and what the errors of an object store mean for a command.
+//! Opens the object store that contains the backups, and converts its errors into faults.
 
 use std::path::{Path, PathBuf};
 
@@ -17,18 +17,18 @@ pub struct BackupSource {
     pub identity_file: Option<PathBuf>,
 }
 
-/// The words of a command line, or of values, that restore a revision of a source.
+/// A template for the command with which an operator restores a specific revision. Messages use it
+/// to suggest what to run.
 #[derive(Debug, Clone)]
 pub enum Command {
     /// `metastore-core BEFORE SOURCE --to-revision R REST`
-    Line {
-        before: Vec<String>,
-        rest: Vec<String>,
-    },
+    Line { before: Vec<String>, rest: Vec<String> },
+    /// Values for the Helm chart.
     Chart,
 }
 
 impl Command {
+    /// Returns the command line, or the chart values, that restore `revision` from `source`.
     pub fn of(&self, source: &str, revision: i64) -> String {
         let Self::Line { before, rest } = self else {
             return format!("restore.from={source},restore.to={revision}");
@@ -44,7 +44,8 @@ pub fn command_line<'w>(arguments: impl Iterator<Item = &'w String>) -> String {
     format!("metastore-core {}", words.join(" "))
 }
 
-/// Runs `requests`, which wait out an outage of the object store and report that.
+/// Runs `requests` with a [`Retry`] that waits during an outage of the object store, and that
+/// reports the wait through `progress`.
 pub(super) fn retrying<T>(
     repository: &Repository,
     progress: &dyn Fn(Progress),
@@ -65,19 +66,21 @@ fn open(location: &str) -> Result<Repository, Fault> {
     Location::parse(location).and_then(|location| Repository::open(&location)).map_err(fault)
 }
 
-/// Whether `url` names one object, such as a snapshot file, and no prefix.
+/// Whether `url` names a single object, such as a snapshot file, rather than a prefix.
 pub fn is_object(url: &str, progress: &dyn Fn(Progress)) -> Result<bool, Fault> {
     let repository = open(url)?;
     let bytes = retrying(&repository, progress, |retry| retry.run(|| repository.object_bytes()));
     Ok(bytes.map_err(fault)?.is_some())
 }
 
-/// For a local path that does not exist: whether it names a timeline of a cluster that does.
+/// Whether `location`, a local path that does not exist, names a timeline (one history of backups)
+/// of a cluster whose directory does exist.
 pub fn is_timeline(location: &str) -> bool {
     open(location).is_ok_and(|repository| repository.check_root().is_ok())
 }
 
-/// The highest revision that a cluster beside the backups at `location` has stored.
+/// Returns the highest revision stored by the cluster whose backups are at `location`, or by any
+/// cluster whose backups are beside them.
 pub fn highest_revision(location: &str, progress: &dyn Fn(Progress)) -> Result<i64, Fault> {
     let repository = open(location)?;
     retrying(&repository, progress, |retry| retry.run(|| repository.highest_revision()))
@@ -95,7 +98,7 @@ pub fn download(url: &str, to: &Path, progress: &dyn Fn(Progress)) -> Result<(),
     })
 }
 
-/// The fault, and with it the exit code, for an error of the object store.
+/// Converts an error of the object store into a fault, whose kind determines the exit code.
 pub fn fault(error: Error) -> Fault {
     let kind = match error.kind {
         ErrorKind::Usage | ErrorKind::Ambiguous => FaultKind::Setting,

@@ -1,4 +1,5 @@
-//! Proves that the newest backup and the log after it restore.
+//! Verifies backups by restoring the newest backup of each cluster, with the log after it, into a
+//! temporary directory. An `Archive` contains the backups of one cluster.
 
 use std::path::Path;
 
@@ -13,7 +14,8 @@ use crate::disk::directories::remove_if_exists;
 use crate::restore::progress::Progress;
 use crate::restore::scratch::Temporary;
 
-/// What was restored. The object store has it, too.
+/// The result of a successful verification. It is also recorded in the object store, unless only
+/// one timeline was verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
     pub fetched: Fetched,
@@ -43,8 +45,8 @@ pub struct Verified {
     pub warnings: Vec<String>,
 }
 
-/// Restores the newest moment of each cluster below `scratch`, and leaves nothing there. A failure
-/// does not keep the other clusters from being verified.
+/// Restores the newest state of each cluster in a directory below `scratch`, and removes that
+/// directory. If one cluster fails, the other clusters are still verified.
 pub fn verify(
     source: &BackupSource,
     scratch: &Path,
@@ -90,7 +92,9 @@ fn verify_all(
         }
     }
 
-    // An older cluster, or one that runs beside, may have another key. A successor may not.
+    // An archive that cannot be decrypted causes only a warning if it began before a verified
+    // archive ended: an older or a concurrent cluster may use another key. An archive that began
+    // later may belong to the successor of the verified clusters, so it is a failure.
     let spans =
         |archive: &Archive| retry.run(|| archive.catalog()).map(|it| it.spans()).map_err(fault);
     for (archive, fault) in encrypted {
@@ -111,6 +115,8 @@ fn verify_all(
     Err(Fault::new(kind, details.collect::<Vec<_>>().join("; ")))
 }
 
+/// Restores one archive into `state`, removes the result, and records the outcome in the object
+/// store.
 fn verify_one(
     archive: &Archive,
     identities: &Identities,
@@ -127,14 +133,15 @@ fn verify_one(
         file_modes::open_umask();
     }
     if archive.is_one_timeline() {
-        // The records in the object store are about the newest backup.
+        // Nothing is recorded. The records in the object store describe the newest backup, and the
+        // named timeline may not contain that backup.
         let verified_ms = archive.clocks().now().earliest_ms();
         let fetched = fetched?;
         removed?;
         return Ok(Proof { fetched, verified_ms });
     }
 
-    let fetched = fetched.map_err(|it| record(archive, it))?;
+    let fetched = fetched.map_err(|it| record_damage(archive, it))?;
     removed?;
     archive.read_clock();
     let verified_ms = archive.clocks().now().earliest_ms();
@@ -148,8 +155,9 @@ fn verify_one(
     Ok(Proof { fetched, verified_ms })
 }
 
-/// Tells the sidecars of damage: their later backups would use the damaged objects again.
-fn record(archive: &Archive, fault: Fault) -> Fault {
+/// If `fault` is about damage, records the damage in the object store, and returns the fault with a
+/// remedy. Without that record, the sidecars would reuse the damaged objects in later backups.
+fn record_damage(archive: &Archive, fault: Fault) -> Fault {
     if !is_damage(&fault) {
         return fault;
     }

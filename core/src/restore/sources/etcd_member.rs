@@ -1,8 +1,8 @@
-//! The data directory of a stopped etcd as the source. It is only read.
+//! Loads the data directory of a stopped etcd into a store, without modifying that directory.
 //!
-//! etcd writes its database every 100 ms, and after a crash applies its log again. This program
-//! applies only the revocations of leases, so it refuses a database that lacks any other change
-//! which etcd may have acknowledged.
+//! etcd commits its database every 100 ms, and after a crash it replays its write-ahead log. This
+//! program replays only the revocations of leases. It therefore refuses a database that lacks any
+//! other change that etcd may have acknowledged.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_domain::Fault;
 
-use super::etcd_requests::{Revocations, always_changes, lacks_changes};
+use super::etcd_requests::{Revocations, always_changes, reconcile};
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::snapshot;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
@@ -19,7 +19,8 @@ use crate::store::etcd::read::wal::{Entry, Tail};
 use crate::store::etcd::read::{Bolt, Contents, Description, members};
 
 const DATABASE: &str = "snap/db";
-/// A larger file `*.snap` is not read. It contains little besides the keys of the v2 API.
+/// At most this many bytes of a `*.snap` file are read. Such a file is small unless it contains
+/// keys of the v2 API.
 const SNAP_BYTES_MAX: u64 = 64 << 20;
 const CLEAN_COPY: &str = "start etcd on this directory (if you have renamed `member`, rename it \
     back first, or etcd starts empty) and on a majority of its members, and then either save a \
@@ -34,7 +35,7 @@ pub(super) struct Files<'f> {
     pub log: &'f Path,
 }
 
-/// The directory `member` of etcd, if `path` is that or its parent.
+/// Returns etcd's directory `member`, if `path` is that directory or its parent.
 pub(super) fn find(path: &Path) -> Option<PathBuf> {
     let member = path.join("member");
     // An unreadable `member` counts, so that the error is about the permission.
@@ -45,7 +46,8 @@ pub(super) fn find(path: &Path) -> Option<PathBuf> {
     }
 }
 
-/// Warns if other members may have later writes.
+/// Imports etcd's database into a new store in `scratch`. The result contains a warning if other
+/// members may have later writes.
 pub(super) fn load(
     files: Files<'_>,
     purpose: Purpose,
@@ -58,13 +60,13 @@ pub(super) fn load(
     let bolt = Bolt::open(&file, len, &path.display().to_string())?;
     let contents = snapshot::check(&bolt, scratch)?;
     if purpose == Purpose::Inspection {
-        return inspect(files, &bolt, &contents, scratch);
+        return load_for_inspection(files, &bolt, &contents, scratch);
     }
 
     let applied = contents.applied_index;
     let tail = read_log(files.log, applied)?;
     let last = last_entry(member, &tail)?;
-    let lacks = || {
+    let incomplete_database = || {
         Fault::corrupt(format!(
             "{}: etcd's log has entries up to {last}, and its db ends with entry {applied}, so \
              writes would be lost; {CLEAN_COPY}. etcd 3.4 also leaves such entries after a refused \
@@ -72,10 +74,11 @@ pub(super) fn load(
             member.display()
         ))
     };
-    let entries = unapplied(&tail, applied, last).ok_or_else(lacks)?;
+    let entries = unapplied(&tail, applied, last).ok_or_else(incomplete_database)?;
     let store = snapshot::write(&bolt, &contents, purpose, scratch)?;
-    if lacks_changes(entries, &store, contents.compacted, Revocations::Apply)? {
-        return Err(lacks());
+    let lacks_writes = reconcile(entries, &store, contents.compacted, Revocations::Apply)?;
+    if lacks_writes {
+        return Err(incomplete_database());
     }
 
     let etcd_members = count_members(files, &contents, &tail);
@@ -98,7 +101,9 @@ pub(super) fn load(
 /// The size of the member's cluster, with the member itself even if it was removed.
 fn count_members(files: Files<'_>, contents: &Contents, tail: &Tail) -> usize {
     let mut ids = contents.members.clone();
-    // etcd 3.6 removes the stale rows itself.
+    // The database may list stale members, for example after a restore with etcdctl 3.4, so they
+    // are checked against Raft's files. etcd 3.6, which writes a storage version, removes the stale
+    // rows itself.
     if ids.len() > 1
         && !contents.has_storage_version
         && let Some(known) = known_to_raft(files)
@@ -112,22 +117,22 @@ fn count_members(files: Files<'_>, contents: &Contents, tail: &Tail) -> usize {
     ids.len()
 }
 
-/// The members of the newest Raft snapshot, and those that the log adds to them. `None` if the
-/// files do not tell.
+/// Returns the members in the newest Raft snapshot, and those that the log adds after it. Returns
+/// `None` if a file cannot be read, or if the log does not continue the snapshot.
 fn known_to_raft(files: Files<'_>) -> Option<BTreeSet<u64>> {
-    let snapshots = numbered(&files.member.join("snap"), ".snap").ok()?;
+    let snapshots = indexed_files(&files.member.join("snap"), ".snap").ok()?;
     let (newest, _index) = snapshots.last()?;
     let mut bytes = Vec::new();
     File::open(newest).ok()?.take(SNAP_BYTES_MAX).read_to_end(&mut bytes).ok()?;
     let (index, mut ids) = members::in_snap_file(bytes.into())?;
     let log = read_log(files.log, index).ok()?;
-    let continues = log.last <= index || !log.entries.is_empty();
+    let log_continues_snapshot = log.last <= index || !log.entries.is_empty();
     ids.extend(log.added);
-    continues.then_some(ids)
+    log_continues_snapshot.then_some(ids)
 }
 
-/// An inspection shows the database also if the log is ahead of it, or cannot be read.
-fn inspect(
+/// Imports the database even if the log is ahead of it or cannot be read, and warns in those cases.
+fn load_for_inspection(
     files: Files<'_>,
     bolt: &Bolt<'_>,
     contents: &Contents,
@@ -141,7 +146,7 @@ fn inspect(
         .as_ref()
         .and_then(|tail| unapplied(tail, applied, last_entry(files.member, tail).ok()?));
     let lacks_writes = match entries {
-        Some(entries) => lacks_changes(entries, &store, contents.compacted, Revocations::Report)?,
+        Some(entries) => reconcile(entries, &store, contents.compacted, Revocations::Report)?,
         None => true,
     };
     let mut warnings = Vec::new();
@@ -156,19 +161,22 @@ fn inspect(
     Ok(Loaded { store, origin, warnings })
 }
 
-/// etcd acknowledges a write before its log says that it is committed. So each entry counts.
+/// Returns the highest index that etcd may have acknowledged. etcd acknowledges a write before its
+/// log records the commit, so entries beyond the recorded commit index count too.
 fn last_entry(member: &Path, tail: &Tail) -> Result<u64, Fault> {
     Ok(tail.commit.max(tail.last).max(newest_snapshot(&member.join("snap"))?))
 }
 
-/// The entries after the database's; `None` if one is missing, or is certain to be a write.
+/// Returns the entries after `applied`, up to `last`. Returns `None` if one of them is missing or
+/// is certain to change data, because the database is then incomplete.
 fn unapplied(tail: &Tail, applied: u64, last: u64) -> Option<&[Entry]> {
     let entries = tail.entries.get(..usize::try_from(last.saturating_sub(applied)).ok()?)?;
     (!entries.iter().any(always_changes)).then_some(entries)
 }
 
+/// Reads the entries after the index `applied` from the write-ahead log in `directory`.
 fn read_log(directory: &Path, applied: u64) -> Result<Tail, Fault> {
-    let files = if directory.exists() { numbered(directory, ".wal")? } else { Vec::new() };
+    let files = if directory.exists() { indexed_files(directory, ".wal")? } else { Vec::new() };
     if files.is_empty() {
         return Err(Fault::corrupt(format!(
             "{}: etcd's log is missing, so its db may lack writes; if etcd has a --wal-dir, give \
@@ -176,7 +184,7 @@ fn read_log(directory: &Path, applied: u64) -> Result<Tail, Fault> {
             directory.display()
         )));
     }
-    // The name of a file has the index that its entries begin with.
+    // The name of each file contains the index of its first entry.
     let first = files.iter().rposition(|(_, index)| *index <= applied).unwrap_or(0);
     let mut tail = Tail::after(applied);
     for (at, (path, _)) in files.iter().enumerate().skip(first) {
@@ -191,14 +199,16 @@ fn read_log(directory: &Path, applied: u64) -> Result<Tail, Fault> {
     Ok(tail)
 }
 
-/// The index of the newest snapshot that the member has made or received. It is committed.
+/// Returns the index of the newest snapshot that the member has made or received. The entries up to
+/// that index are committed.
 fn newest_snapshot(directory: &Path) -> Result<u64, Fault> {
-    let files = [numbered(directory, ".snap")?, numbered(directory, ".snap.db")?].concat();
+    let files =
+        [indexed_files(directory, ".snap")?, indexed_files(directory, ".snap.db")?].concat();
     Ok(files.into_iter().map(|(_, index)| index).max().unwrap_or(0))
 }
 
 /// The files whose names end with a hexadecimal index and `suffix`, in the order of their names.
-fn numbered(directory: &Path, suffix: &str) -> Result<Vec<(PathBuf, u64)>, Fault> {
+fn indexed_files(directory: &Path, suffix: &str) -> Result<Vec<(PathBuf, u64)>, Fault> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(|error| unreadable(directory, &error))? {
         let entry = entry.map_err(|error| unreadable(directory, &error))?;

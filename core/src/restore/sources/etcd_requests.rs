@@ -1,11 +1,12 @@
-//! The entries at the end of etcd's log, which its database may lack.
+//! Checks whether the database of a stopped etcd lacks the changes of the last entries in its log.
 //!
-//! The index in the database does not tell whether it lacks them. etcd 3.4 stores that index only
-//! with a change of keys or users, so after a clean stop the log may go on with leases, failed
-//! transactions and reads, all of them applied. So the entries are decided here.
+//! The applied index in the database does not answer that question. etcd 3.4 stores that index only
+//! with a change of keys or users. After a clean stop, the log may therefore continue with lease
+//! requests, failed transactions and reads, all of which were applied. So the entries are run
+//! against the imported data, to see whether they would change it.
 //!
-//! Leases expire while etcd is being stopped, also without a quorum, and no operator can prevent
-//! that. Revocations are therefore applied. Any other change is reported.
+//! Leases expire while etcd is being stopped, even without a quorum, and no operator can prevent
+//! that. Missing revocations are therefore applied. Any other missing change is reported.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +24,9 @@ use crate::replica::Replay;
 use crate::store::Store;
 use crate::store::etcd::read::wal::Entry;
 
-// Fields of etcd's InternalRaftRequest. The others read, or change what a restore drops.
-/// A request of the v2 API has this field too. With those etcd 3.4 publishes its members.
+// Field numbers of etcd's InternalRaftRequest. The other fields are reads, or change state that a
+// restore drops.
+/// Marks a request of the v2 API, with which etcd 3.4 publishes its members. It is ignored.
 const V2: u32 = 2;
 const PUT: u32 = 4;
 const DELETE: u32 = 5;
@@ -35,14 +37,17 @@ const AUTH_ENABLE: u32 = 1000;
 const AUTH_DISABLE: u32 = 1011;
 const USERS_AND_ROLES: [u32; 9] = [1100, 1102, 1103, 1104, 1105, 1200, 1201, 1203, 1204];
 
+/// What an entry of etcd's log would do to the data.
 enum Effect {
     Nothing,
+    /// The entry counts as a change, whatever the data is.
     Change,
-    /// It depends on the data.
+    /// Whether the command changes anything depends on the data.
     Command(Command),
     Revocation {
         id: i64,
-        /// etcd revokes an expired lease as this user. It may have refused any other user.
+        /// etcd revokes expired leases as the user root. With auth enabled, etcd may have refused a
+        /// revocation by any other user, so such a revocation is not applied here.
         is_by_root: bool,
     },
     Auth {
@@ -59,13 +64,14 @@ pub(super) fn always_changes(entry: &Entry) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Revocations {
     Apply,
-    /// It counts like any other change, and nothing is written.
+    /// The revocation is reported like any other missing change, and nothing is written.
     Report,
 }
 
-/// Whether `entries` contain a change of keys, leases or users that `store` still lacks afterwards.
-/// `compacted` is etcd's compacted revision.
-pub(super) fn lacks_changes(
+/// Compares `store` with the changes of keys, leases and users that `entries` make, and returns
+/// `true` if the store still lacks any of them. With [`Revocations::Apply`], missing revocations
+/// are written to `store`, and so do not count. `compacted` is etcd's compacted revision.
+pub(super) fn reconcile(
     entries: &[Entry],
     store: &Store,
     compacted: i64,
@@ -74,13 +80,14 @@ pub(super) fn lacks_changes(
     if entries.is_empty() {
         return Ok(false);
     }
+    // `stored` writes to the store. `machine` is a copy for a dry run, whose changes are discarded.
     let mut stored = Replay::open(store)?;
     let mut machine = Machine { compacted, ..stored.machine().clone() };
     let had_auth = machine.auth.tables.is_enabled();
     let mut has_auth = had_auth;
     let mut revoked = BTreeSet::new();
     for entry in entries {
-        let mut applicable = None;
+        let mut lease_to_revoke = None;
         let command = match effect(entry) {
             Effect::Nothing => continue,
             Effect::Change => return Ok(true),
@@ -91,7 +98,7 @@ pub(super) fn lacks_changes(
             Effect::Command(command) => command,
             Effect::Revocation { id, is_by_root } => {
                 if revocations == Revocations::Apply && (is_by_root || !has_auth) {
-                    applicable = Some(id);
+                    lease_to_revoke = Some(id);
                     revoked.insert(id);
                 }
                 Command::LeaseRevoke { id, limit: 0 }
@@ -105,12 +112,14 @@ pub(super) fn lacks_changes(
             command,
         )?;
         if machine.revision != stored.machine().revision {
-            // The lease is revoked at once, because later entries must not find the deleted keys.
-            let Some(id) = applicable else { return Ok(true) };
+            // The command would change keys. That is acceptable only for a revocation, which is
+            // applied at once, because later entries must not find the deleted keys.
+            let Some(id) = lease_to_revoke else { return Ok(true) };
             revoke(&mut stored, id)?;
         }
     }
-    // A lease without keys stays until here, because a later entry may grant its id again.
+    // Leases without keys are revoked only now, because a later entry may have granted the same id
+    // again.
     let remaining = lease_ids(&machine);
     for id in lease_ids(stored.machine()).intersection(&revoked) {
         if !remaining.contains(id) {
@@ -124,6 +133,7 @@ fn lease_ids(machine: &Machine) -> BTreeSet<i64> {
     machine.leases.iter().map(|(id, _ttl)| id).collect()
 }
 
+/// Revokes a lease in the store, as if by the next log entry.
 fn revoke(stored: &mut Replay, id: i64) -> Result<(), Fault> {
     let proposal = Proposal {
         id: ProposalId::default(),
@@ -137,7 +147,7 @@ fn revoke(stored: &mut Replay, id: i64) -> Result<(), Fault> {
     stored.apply(vec![Committed { index: applied.index + 1, term: applied.term, payload }])
 }
 
-/// Keeps a delete of many keys from filling the memory.
+/// Discards the parts of a large delete during the dry run, so that they do not fill the memory.
 struct Discard;
 
 impl Spill for Discard {
@@ -150,7 +160,8 @@ impl Spill for Discard {
     }
 }
 
-/// A request that does not decode counts as a change.
+/// Classifies an entry. Kind 0 is a normal entry, and the other kinds are membership changes. A
+/// request that cannot be decoded counts as a change.
 fn effect(entry: &Entry) -> Effect {
     if entry.kind == 0 {
         decode(entry.data.clone()).unwrap_or(Effect::Change)
@@ -159,22 +170,27 @@ fn effect(entry: &Entry) -> Effect {
     }
 }
 
+/// The part of etcd's RequestHeader that names the user.
 #[derive(Message)]
 struct Header {
     #[prost(string, tag = "2")]
     user: String,
 }
 
+/// An InternalRaftRequest of which only the header is decoded.
 #[derive(Message)]
 struct Attributed {
     #[prost(message, optional, tag = "100")]
     header: Option<Header>,
 }
 
+/// Scans the protobuf fields of an InternalRaftRequest, and classifies the first field that
+/// matters. Returns `None` if the request is malformed.
 fn decode(mut request: Bytes) -> Option<Effect> {
     let whole = request.clone();
     while !request.is_empty() {
         let (field, kind) = decode_key(&mut request).ok()?;
+        // This is the value of a varint field, or the length of any other field.
         let number = decode_varint(&mut request).ok()?;
         if kind == WireType::Varint {
             continue;
@@ -184,6 +200,7 @@ fn decode(mut request: Bytes) -> Option<Effect> {
         return Some(Effect::Command(match field {
             V2 => break,
             PUT => match PutRequest::decode(body).ok()? {
+                // A plain put cannot fail. Other puts depend on a lease or on an existing key.
                 put if put.lease == 0 && !put.ignore_value && !put.ignore_lease => {
                     return Some(Effect::Change);
                 }

@@ -1,4 +1,4 @@
-//! Tells the kinds of sources apart, and turns each into a store.
+//! Detects which kind of source a location names, and loads that source into a store.
 
 use std::path::{Path, PathBuf};
 
@@ -25,13 +25,14 @@ enum Kind {
     Object,
     /// The directory `member` of etcd.
     Etcd(PathBuf),
+    /// The data directory of a stopped metastore.
     Stopped(PathBuf),
     Backups,
-    /// The client URLs of its members.
+    /// The client URLs of the members of a running cluster.
     Running(Vec<String>),
 }
 
-/// The path of a source on this machine.
+/// Returns the path of a source on this machine, or `None` for a remote source.
 pub(in crate::restore) fn local(source: &RestoreSource) -> Result<Option<PathBuf>, Fault> {
     if RestoreSource::is_running(&source.location) {
         return Ok(None);
@@ -46,10 +47,10 @@ pub(in crate::restore) fn is_backups(
     source: &RestoreSource,
     progress: &dyn Fn(Progress),
 ) -> Result<bool, Fault> {
-    Ok(matches!(kind(source, progress)?, Kind::Backups))
+    Ok(matches!(detect_kind(source, progress)?, Kind::Backups))
 }
 
-fn kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
+fn detect_kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
     if RestoreSource::is_running(&source.location) {
         return source_urls(&source.location).map(Kind::Running).map_err(Fault::setting);
     }
@@ -60,7 +61,7 @@ fn kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fau
     if !path.exists() && backup::is_timeline(&source.location) {
         return Ok(Kind::Backups);
     }
-    let about = path.metadata().map_err(|error| unreadable(&path, &error))?;
+    let metadata = path.metadata().map_err(|error| unreadable(&path, &error))?;
     if is_guard(&path) {
         return Err(Fault::setting(format!(
             "{}: this is core's file `member`, which contains no data; name a snapshot, a backup \
@@ -68,16 +69,17 @@ fn kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fau
             path.display()
         )));
     }
-    if about.is_file() {
+    if metadata.is_file() {
         return Ok(Kind::File(path));
     }
-    if !about.is_dir() {
+    if !metadata.is_dir() {
         return Err(Fault::setting(format!(
             "{}: it is neither a file nor a directory; write the snapshot to a file first",
             path.display()
         )));
     }
-    // Without the permission, a data directory would pass for one without backups.
+    // Fails early if the directory is unreadable. It would otherwise be mistaken for a backup
+    // location that contains no backups.
     path.read_dir().map_err(|error| unreadable(&path, &error))?;
     refuse_two_stores(&path)?;
     if path.ends_with(Name::State) && path.parent().is_some_and(stopped::is_at) {
@@ -92,11 +94,12 @@ fn kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fau
     if let Some(member) = etcd_member::find(&path) {
         return Ok(Kind::Etcd(member));
     }
-    Ok(below(&path)?.map_or(Kind::Backups, Kind::Etcd))
+    Ok(find_etcd_below(&path)?.map_or(Kind::Backups, Kind::Etcd))
 }
 
-/// etcd starts empty if its `member` was renamed, and beside core's data if nothing stops it. Only
-/// the operator knows which of the two stores is the right one.
+/// Refuses a directory that contains etcd's `member` beside a second store, which is either core's
+/// data or a renamed `member`. This happens if etcd was started there again, and created an empty
+/// store. Only the operator knows which of the two stores is the right one.
 fn refuse_two_stores(path: &Path) -> Result<(), Fault> {
     let member = path.join(Name::EtcdMember);
     let other = if stopped::is_at(path) { Some(path.to_owned()) } else { renamed_member(path) };
@@ -110,11 +113,12 @@ fn refuse_two_stores(path: &Path) -> Result<(), Fault> {
     }
 }
 
-/// The directory `member` of the only etcd one level below `path`. Debian keeps it in
-/// `/var/lib/etcd/default`, and Red Hat in `/var/lib/etcd/default.etcd`.
-fn below(path: &Path) -> Result<Option<PathBuf>, Fault> {
+/// Looks for a single etcd data directory one level below `path`, and returns its directory
+/// `member`. Debian keeps the data in `/var/lib/etcd/default`, and Red Hat in
+/// `/var/lib/etcd/default.etcd`.
+fn find_etcd_below(path: &Path) -> Result<Option<PathBuf>, Fault> {
     let entries = || path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    // An operator may keep a copy of etcd's directory beside the backups.
+    // Backups take precedence, because an operator may keep a copy of etcd's directory beside them.
     let has_backups = |path: PathBuf| path.join("backups").is_dir() && path.join("files").is_dir();
     if entries().chain([path.to_owned()]).any(has_backups) {
         return Ok(None);
@@ -133,6 +137,7 @@ fn below(path: &Path) -> Result<Option<PathBuf>, Fault> {
     Ok(found.pop().map(|it| it.join("member")))
 }
 
+/// Loads `source` into a new store in `scratch`.
 pub(in crate::restore) fn load(
     source: &RestoreSource,
     purpose: Purpose,
@@ -155,7 +160,7 @@ fn load_kind(
     let RestoreSource { location, until, identity_file, skip_hash_check, wal_dir, command, access } =
         source.clone();
     let reading = Reading { name: &location, skip_hash_check, purpose };
-    let kind = kind(source, scratch.progress)?;
+    let kind = detect_kind(source, scratch.progress)?;
     if wal_dir.is_some() && !matches!(kind, Kind::Etcd(_)) {
         return Err(Fault::setting(format!(
             "{location} is not the data directory of etcd; omit --wal-dir"
@@ -211,7 +216,8 @@ fn load_downloaded(
     Ok(loaded)
 }
 
-/// Refuses a target in the data directory that is read: that must stay untouched.
+/// Refuses a `target` inside a local snapshot or data directory that is the source, because the
+/// source must stay unmodified.
 pub(in crate::restore) fn refuse_inside(
     source: &RestoreSource,
     target: &Path,
@@ -219,12 +225,15 @@ pub(in crate::restore) fn refuse_inside(
     let Some(source) = local(source)?.and_then(|path| path.canonicalize().ok()) else {
         return Ok(());
     };
-    let source = match below(&source) {
+    // If the data directory is one level below the given path, only that directory is protected.
+    let source = match find_etcd_below(&source) {
         Ok(Some(member)) if etcd_member::find(&source).is_none() => {
             member.parent().map_or(source, Path::to_owned)
         }
         _ => source,
     };
+    // The target may not exist yet, so its nearest existing ancestor is compared. A path that
+    // cannot be made absolute passes this check.
     let absolute = std::path::absolute(target).unwrap_or_default();
     let existing = absolute.ancestors().find_map(|it| it.canonicalize().ok());
     let is_data =

@@ -1,20 +1,25 @@
-//! What is asked of a source, and the store that it has become.
+//! The types that all kinds of sources share: why a source is loaded, and the result of loading it.
 
 use crate::store::Store;
 use crate::store::etcd::read::Description;
 
+/// Why a source is loaded, which determines how much of it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::restore) enum Purpose {
-    /// The store may lack the history.
+    /// Only the current keys are needed, so the store may lack the history.
     LiveKeys,
+    /// The history is needed too.
     History,
-    /// With the history, from a source that a standby can follow.
+    /// The history is needed, and the source must be a cluster that a standby (a live copy) can
+    /// follow.
     Standby,
-    /// With the history and the description. Missing writes are a warning, and no lock is stored.
+    /// The history and the description of etcd's database are needed. Missing writes cause only a
+    /// warning, and no lock is written to the object store.
     Inspection,
 }
 
-/// An open store in the scratch directory. It has the members of its source, unless that is etcd.
+/// An open store in the scratch directory. It contains the member list of its source, unless the
+/// source is etcd.
 pub(in crate::restore) struct Loaded {
     pub store: Store,
     pub origin: Origin,
@@ -22,17 +27,18 @@ pub(in crate::restore) struct Loaded {
     pub warnings: Vec<String>,
 }
 
-/// What the source says of itself beside its rows.
+/// Metadata about the source that is not part of its rows.
 #[derive(Debug, Clone)]
 pub struct Origin {
     pub kind: OriginKind,
     pub cluster_id: Option<u64>,
     pub member_id: Option<u64>,
-    /// The time of the moment, if the source is a backup.
+    /// The time of the restored state, if the source is a backup.
     pub unix_ms: Option<i64>,
-    /// The revision of the last bump by `etcdutl`, if the source is a snapshot.
+    /// The revision that the last `etcdutl snapshot restore --bump-revision` set, if the source is
+    /// a snapshot.
     pub bump: Option<i64>,
-    /// Of etcd's database, if it is inspected.
+    /// The description of etcd's database, which is read only for an inspection.
     pub etcd: Option<Description>,
     /// The number of members, if the data comes from the data directory of etcd; otherwise 1.
     pub etcd_members: usize,

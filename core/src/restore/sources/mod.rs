@@ -1,5 +1,7 @@
-//! Turns any source into a store in a scratch directory. `load.rs` tells the kinds apart, and each
-//! kind has a file.
+//! Loads the source of a restore into a store in a scratch directory. `load.rs` detects the kind of
+//! source, and calls the code for that kind: a snapshot file (`snapshot.rs`), a running cluster
+//! (`running.rs`), a stopped metastore (`stopped.rs`), a stopped etcd (`etcd_member.rs`), or
+//! backups (`../backup/`).
 
 mod etcd_member;
 mod etcd_requests;

@@ -1,4 +1,4 @@
-//! A running etcd or metastore as the source: downloads a snapshot from one of its members.
+//! Downloads a snapshot from a member of a running etcd or metastore, as the source of a restore.
 
 use std::fs::File;
 use std::path::Path;
@@ -14,16 +14,19 @@ use crate::source::{Access, SourceClient, SourceError};
 /// What a running source reports beside its snapshot.
 pub(super) struct Downloaded {
     pub cluster_id: u64,
-    /// A bump that the snapshot lacks.
+    /// The revision that a restore with etcd's `--bump-revision` once set, if the source is
+    /// metastore. It is part of HashKV, but metastore's snapshots do not contain it.
     pub bump: Option<i64>,
 }
 
-/// Writes the snapshot of the first member that responds to `path`.
-/// With `to_follow`, the source must accept writes, before and after the download.
+/// Downloads a snapshot to `path`, from the first member that responds.
+///
+/// With `is_for_standby`, the new cluster will follow the source as a live copy. The source must
+/// then accept writes, which is checked before and after the download.
 pub(super) fn download(
     urls: &[String],
     access: &Access,
-    to_follow: bool,
+    is_for_standby: bool,
     path: &Path,
     scratch: Scratch<'_>,
 ) -> Result<Downloaded, Fault> {
@@ -32,7 +35,7 @@ pub(super) fn download(
         Fault::system(format!("cannot wait for the network: {error}; allow more open files"))
     })?;
     runtime.block_on(async {
-        let client = first_responding(urls, access, to_follow).await?;
+        let client = first_responding(urls, access, is_for_standby).await?;
         scratch.report(Stage::Downloading, 0, 0);
         let download = client.snapshot().await?;
         let total = download.bytes;
@@ -45,22 +48,26 @@ pub(super) fn download(
             }
             _ => fault,
         })?;
-        let bump = if to_follow { client.check_primary().await? } else { None };
+        let bump = if is_for_standby { client.check_primary().await? } else { None };
         Ok(Downloaded { cluster_id: client.cluster_id, bump })
     })
 }
 
+/// Connects to the first of `urls` that responds. An error other than a failed connection ends the
+/// search.
 async fn first_responding(
     urls: &[String],
     access: &Access,
-    to_follow: bool,
+    is_for_standby: bool,
 ) -> Result<SourceClient, SourceError> {
     let mut failures = Vec::new();
     for url in urls {
         let connect = async {
             let client = SourceClient::connect(url, access).await?;
-            if to_follow {
+            if is_for_standby {
                 client.check_supported()?;
+                // This call fails for an etcd 3.4 that has users or roles, because a standby could
+                // not detect a changed password there.
                 if !client.reports_auth_revision() {
                     client.auth_status().await?;
                 }

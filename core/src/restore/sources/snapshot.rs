@@ -1,8 +1,8 @@
-//! A snapshot file as the source: unpacks it, checks it, and imports it.
+//! Loads a snapshot file as the source of a restore: unpacks it, checks it, and imports it.
 //!
-//! It may be a `.gz` file, or a `.zip` file as k3s and RKE2 save it. The first pages of a snapshot
-//! state its size. That much space must be free to unpack it, and the rest of the file may not be
-//! much larger.
+//! The file may be a `.gz` file, or a `.zip` file as k3s and RKE2 save it. The first pages of a
+//! snapshot state the size of its database. Unpacking requires that much free space, and fails if
+//! the file expands far beyond that size.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -24,7 +24,7 @@ use crate::store::etcd::read::{Bolt, Contents, Description, Input, check_hash, h
 /// How a snapshot is read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reading<'r> {
-    /// Stands for the file in errors.
+    /// The name of the file in error messages.
     pub name: &'r str,
     pub skip_hash_check: bool,
     pub purpose: Purpose,
@@ -36,26 +36,27 @@ pub(super) fn load(
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
     let name = reading.name;
-    let file = unpacked(open_stopped(path, "etcd")?, name, scratch)?;
+    let file = unpack_if_compressed(open_stopped(path, "etcd")?, name, scratch)?;
     let len = file.metadata().map_err(|error| unreadable(path, &error))?.len();
     let bolt = Bolt::open(&file, len, name)?;
     let (contents, hashed) = std::thread::scope(|threads| {
         let hash = || if reading.skip_hash_check { Ok(()) } else { check_hash(&file, len, name) };
         let hashing = std::thread::Builder::new().spawn_scoped(threads, hash);
         let contents = check(&bolt, scratch);
-        // If the thread has failed, this one computes the hash.
+        // If the hashing thread could not start or has panicked, the hash is computed here.
         let hashed = hashing.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(hash);
         (contents, hashed)
     });
-    // The error of a page comes first: it has the place.
+    // A damaged page is reported before a wrong hash, because its error says where the damage is.
     let contents = contents?;
     hashed?;
-    // Only an inspection is worth another pass over the file.
+    // The description takes another pass over the file, so it is read only for an inspection.
     let etcd =
         if reading.purpose == Purpose::Inspection { Some(Description::read(&bolt)?) } else { None };
     let origin = Origin {
         etcd,
         bump: contents.bump,
+        // A file without a hash is a copy of one member's database, rather than a saved snapshot.
         etcd_members: if has_hash(len) { 1 } else { contents.members.len() },
         ..OriginKind::EtcdSnapshot.into()
     };
@@ -63,13 +64,14 @@ pub(super) fn load(
     Ok(Loaded { store, origin, warnings: Vec::new() })
 }
 
+/// Reads and checks the database, and reports the progress.
 pub(super) fn check(bolt: &Bolt<'_>, scratch: Scratch<'_>) -> Result<Contents, Fault> {
     let total = bolt.bytes();
     scratch.report(Stage::Checking, 0, total);
     Contents::read(bolt, &|done| scratch.report(Stage::Checking, done.min(total), total))
 }
 
-/// Checks the free space, and imports.
+/// Checks that there is enough free space, and imports the database into a new store.
 pub(super) fn write(
     bolt: &Bolt<'_>,
     contents: &Contents,
@@ -89,13 +91,14 @@ pub(super) fn write(
 
 /// The free space is checked before each part of this size is unpacked.
 const PART_BYTES: u64 = 4 << 20;
-/// A copy of etcd's `db` has unused space at its end: as much as its pages, and this.
+/// A copy of etcd's `db` has unused space at its end. An unpacked file may therefore have twice the
+/// size of its pages, plus this many bytes.
 const SLACK_BYTES: u64 = 64 << 20;
 
-/// The file itself if it is not compressed.
-fn unpacked(file: File, name: &str, scratch: Scratch<'_>) -> Result<File, Fault> {
+/// Returns the unpacked contents of a gzip or zip file, and any other file as it is.
+fn unpack_if_compressed(file: File, name: &str, scratch: Scratch<'_>) -> Result<File, Fault> {
     let mut magic = [0; 4];
-    // A file that is too short is refused as a snapshot.
+    // An error is ignored here, because a short or unreadable file is refused later as a snapshot.
     drop(file.read_at(&mut magic, 0));
     match magic {
         [0x1f, 0x8b, ..] => unpack(MultiGzDecoder::new(file), name, scratch),
@@ -122,8 +125,8 @@ fn damaged(name: &str, error: &dyn std::fmt::Display) -> Fault {
     Fault::corrupt(format!("{name}: it cannot be unpacked: {error}; use another copy"))
 }
 
-/// Pages are read in any order, so the unpacked file must lie on the disk. It has no name: its
-/// space is free again when it is closed.
+/// Unpacks into a file on the disk, because pages are read in any order. The file is unlinked at
+/// once, so its space is freed when it is closed.
 fn unpack(mut decoder: impl Read, name: &str, scratch: Scratch<'_>) -> Result<File, Fault> {
     let path = scratch.path.join(Name::Unpacked);
     let unwritable = |error| io_fault(&path, "write", &error);
@@ -139,8 +142,10 @@ fn unpack(mut decoder: impl Read, name: &str, scratch: Scratch<'_>) -> Result<Fi
         let len =
             read.map_err(|error| damaged(name, &format!("after {at} bytes, {error}")))? as u64;
         if unpacked == 0 {
-            let whole = if len < PART_BYTES { len } else { u64::MAX };
-            stated = Bolt::open(&part, whole, name)?.bytes();
+            // The first part contains the pages that state the size. The length of the file is
+            // unknown unless this part is also the last.
+            let file_len = if len < PART_BYTES { len } else { u64::MAX };
+            stated = Bolt::open(&part, file_len, name)?.bytes();
             check_space(scratch.path, stated)?;
         }
         if len == 0 {

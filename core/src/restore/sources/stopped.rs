@@ -1,4 +1,4 @@
-//! The data directory of a stopped metastore as the source.
+//! Loads the data directory of a stopped metastore as the source of a restore.
 //!
 //! Opening a store or a log repairs and rewrites files. So both are copied first, and the entries
 //! that the rows lack are applied to the copy.
@@ -27,11 +27,13 @@ use crate::store::snapshot::{Incoming, origin};
 /// Bytes of the log that are applied at once.
 const READ_BYTES: u64 = 16 << 20;
 
+/// Whether `path` is a data directory of metastore.
 pub(super) fn is_at(path: &Path) -> bool {
     path.join(Name::Identity).exists()
 }
 
-/// Warns if the log has entries that only other members can judge.
+/// Copies the store and the log into `scratch`, and replays the log there. The result contains a
+/// warning if entries were applied that are not known to be committed.
 pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let lock = path.join(Name::Lock);
     let locked = lock.exists().then(|| open_stopped(&lock, "core")).transpose();
@@ -39,7 +41,7 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
         FaultKind::InUse => Fault { kind: FaultKind::CoreIsRunning, ..fault },
         _ => fault,
     })?;
-    let Identity { cluster_id, member_id, .. } = identity(path)?;
+    let Identity { cluster_id, member_id, .. } = read_identity(path)?;
 
     let log = scratch.path.join(Name::Log);
     copy(&path.join(Name::State), &scratch.state(), scratch)?;
@@ -66,8 +68,9 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     Ok(Loaded { store, origin, warnings })
 }
 
-/// Refuses data that core would not serve as it is.
-fn identity(path: &Path) -> Result<Identity, Fault> {
+/// Reads the identity of the directory. Fails if the data has another format, or if the member was
+/// about to replace its data with a snapshot.
+fn read_identity(path: &Path) -> Result<Identity, Fault> {
     let name = path.display();
     let identity = directory::identity_of_any_format(path).ok().flatten();
     let identity = identity.ok_or_else(|| damaged(format!("{name}: IDENTITY cannot be read")))?;
@@ -87,7 +90,8 @@ fn identity(path: &Path) -> Result<Identity, Fault> {
     Ok(identity)
 }
 
-/// Tables never change, so a link serves as their copy where the file system allows one.
+/// Copies the files of a directory, except spare log segments. RocksDB's tables never change, so
+/// they are hard-linked where the file system allows that.
 fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
     fs::create_dir(to).map_err(|error| io_fault(to, "create", &error))?;
     let mut files = Vec::new();
@@ -119,8 +123,9 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Applies all entries that the rows lack: a write is acknowledged before the log records that it
-/// is committed. Returns the number of those that other members may have replaced.
+/// Applies all entries that the store lacks, even beyond the recorded commit index, because a write
+/// is acknowledged before the log records its commit. Returns the number of applied entries that
+/// may be uncommitted, and that another leader may therefore have replaced.
 fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
     let LogStart { hard_state, terms } = log.load()?;
     let mut replay = Replay::open(store)?;
@@ -140,6 +145,8 @@ fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
     Ok(if is_certain { 0 } else { last.saturating_sub(commit) })
 }
 
+/// Converts a log entry for the replay. Kind 0 is a normal entry, and any other kind is a
+/// membership change.
 fn committed(LogEntry { index, term, kind, data }: LogEntry) -> Result<Committed, Fault> {
     let payload = if kind == 0 { data } else { members::payload(index, &data)? };
     Ok(Committed { index, term, payload })

@@ -1,5 +1,6 @@
-//! Every `METASTORE_CORRUPT_CHECK_TIME` each member reads all blocks of its files, also a member
-//! that is alone. It does so at once when another member reports that its snapshot was damaged.
+//! Verifies the checksum of every block in this member's files, once per
+//! `METASTORE_CORRUPT_CHECK_TIME`, even if the cluster has only one member. A check is also
+//! requested when another member reports that a snapshot from this member was damaged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,28 +22,31 @@ const PAUSE_FACTOR: u32 = 9;
 /// Never returns. If `every` is 0, only requested checks run.
 pub(crate) async fn run(context: Arc<Context>, every: Duration) {
     let status = &context.replica.status;
-    // The first check comes early: members that restart each night are checked, too.
+    // The first check comes early, so that a member that restarts every night is checked too.
     let mut interval = every / 24;
     let mut pause = Duration::ZERO;
     let mut ended = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        // Until a check ends, it keeps the tables that a compaction replaces.
+        // A running check keeps RocksDB from deleting the tables that a compaction has replaced, so
+        // periodic checks are skipped while disk space is low.
         let has_space = status.space.level() != Level::Low;
         let is_due = !every.is_zero() && ended.elapsed() >= interval && has_space;
-        let is_wanted = is_due || status.state().is_check_requested;
-        if ended.elapsed() < pause || !is_wanted {
+        let is_due_or_requested = is_due || status.state().is_check_requested;
+        if ended.elapsed() < pause || !is_due_or_requested {
             continue;
         }
         let began = Instant::now();
-        interval = if check(&context).await { every } else { RETRY.min(every) };
+        let has_finished = check(&context).await;
+        interval = if has_finished { every } else { RETRY.min(every) };
         status.update(|state| state.is_check_requested = false);
         pause = PAUSE_FACTOR * began.elapsed();
         ended = Instant::now();
     }
 }
 
-/// Returns whether the check has a result.
+/// Verifies the files, and records any damage in the member's status. Returns `false` if the check
+/// could not be carried out, and `true` whether or not it has found damage.
 async fn check(context: &Context) -> bool {
     let reader = context.replica.reader.clone();
     let began = Instant::now();
@@ -73,7 +77,8 @@ async fn check(context: &Context) -> bool {
     true
 }
 
-/// Runs a verification. It may take minutes, so it gets no thread of a pool: a stop needs those.
+/// Runs `verify` on a new thread. A verification may take minutes, so it must not occupy a thread
+/// of the blocking pool, which a shutdown needs.
 pub(super) async fn on_thread(
     verify: impl FnOnce() -> Result<(), Fault> + Send + 'static,
 ) -> Result<(), Fault> {

@@ -1,5 +1,10 @@
-//! The first start with several members: they find each other, agree on the list of first members,
-//! and each creates the same data. `domain/src/cluster/bootstrap.rs` has the rules.
+//! The network side of bootstrapping a cluster with several members. At their first start, the
+//! members exchange introductions, agree on the list of first members, and each create the same
+//! initial data. `domain/src/cluster/bootstrap.rs` contains the rules.
+//!
+//! An *environment* is the cluster token and the initial member list, which must be equal at all
+//! members. An *incarnation* is a random number that identifies a data directory. The field
+//! `volume` of an introduction carries that number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,8 +22,8 @@ use crate::api::transport;
 use crate::server::open::FirstMembers;
 use crate::store::directory::{Directory, Environment, Incarnation};
 
-/// Once a member with data has answered, the others get this time: a dead one must not delay a
-/// join.
+/// Once a member with data has responded, the remaining members have this long to respond, so that
+/// a dead member does not delay a join.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The default cluster tokens, and when each applies.
@@ -35,12 +40,14 @@ pub(crate) struct Responses {
     pub with_data: Vec<String>,
     /// Each URL without a response, with the reason.
     failures: Vec<String>,
-    /// What this member requires of the others.
+    /// This member's environment, which the other members must have too.
     environment: Environment,
 }
 
-/// Asks the first members once. Their names are those that the members have agreed on, if they
-/// have. Their URLs are those of the present `first_members`.
+/// Sends the introduction `me` to each of the other first members once, and returns the responses.
+///
+/// If this member has already agreed on a list, the names come from that list. The URLs come from
+/// the current `first_members` where possible.
 pub(crate) async fn ask_listed(
     first_members: &FirstMembers,
     incarnation: &Incarnation,
@@ -64,11 +71,13 @@ pub(crate) async fn ask_listed(
 }
 
 impl Responses {
-    /// Stores the list for ever, with the settings of a member that has agreed to it already.
+    /// Permanently records that this member agrees to `list`, the incarnations of the first
+    /// members. If another member has already agreed to that list, its environment is stored
+    /// instead of this member's.
     pub(crate) fn agree(&self, directory: &Directory, list: &[u64]) -> Result<(), Fault> {
         let other = self.by_name.values().find(|response| response.agreed == list);
         let environment = match other {
-            Some(response) => agreed(response),
+            Some(response) => agreed_environment(response),
             None => self.environment.clone(),
         };
         let incarnation = directory.incarnation()?;
@@ -79,7 +88,7 @@ impl Responses {
         })
     }
 
-    /// What the bootstrap waits for, and what to do.
+    /// Describes what the bootstrap is waiting for, and what the operator should do.
     pub(crate) fn explain(&self, reason: &Reason, is_pod: bool) -> String {
         let failures = self.failures.join("; ");
         match reason {
@@ -95,9 +104,9 @@ impl Responses {
         }
     }
 
-    /// Names a member that has this member's list, and one of the two default tokens instead of
-    /// this member's token. A single flag changes the default, so the operator may have set no
-    /// token at all.
+    /// Returns a message if another member has the same member list, but uses one of the default
+    /// tokens instead of this member's token. A single flag changes which default applies, so
+    /// tokens can differ although the operator has set none.
     fn other_default_token(&self) -> Option<String> {
         let own = &self.environment;
         DEFAULT_TOKENS.iter().filter(|(token, _)| *token != own.token).find_map(|(token, when)| {
@@ -111,7 +120,7 @@ impl Responses {
     }
 }
 
-/// What a member without data says of itself.
+/// Builds the introduction that a member without data sends to the other members.
 pub(crate) fn introduction(
     settings: &Settings,
     first_members: &FirstMembers,
@@ -162,7 +171,7 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
             Err(why) => responses.failures.push(format!("{url}: {why}")),
         }
     }
-    // The same order in each round, so that the log has one line for one state.
+    // Sorted so that an unchanged situation produces the same message, which is logged only once.
     responses.failures.sort();
     responses.with_data.sort();
     responses
@@ -172,9 +181,9 @@ async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
     let response = transport::handshake(url, me).await.map_err(|error| error.text)?;
     // Ignores incomplete responses: a member that has just begun to listen has no incarnation yet,
     // and an older version does not send `agreed_members`.
-    let is_whole =
+    let is_complete =
         response.cluster_id != 0 || response.agreed.len() == response.agreed_members.len();
-    if response.volume != 0 && is_whole {
+    if response.volume != 0 && is_complete {
         Ok(response)
     } else {
         Err("the member is starting".to_owned())
@@ -187,8 +196,8 @@ fn candidate(introduction: &Introduction) -> Candidate {
     Candidate { environment, name, incarnation, agreed, cluster_id }
 }
 
-/// What the other member has agreed to.
-fn agreed(introduction: &Introduction) -> Environment {
+/// Returns the environment that the sender of `introduction` has agreed to.
+fn agreed_environment(introduction: &Introduction) -> Environment {
     let members = introduction.agreed_members.iter().cloned();
     Environment {
         token: introduction.agreed_token.clone(),
@@ -196,7 +205,7 @@ fn agreed(introduction: &Introduction) -> Environment {
     }
 }
 
-/// What must be the same at all members.
+/// Returns the settings that must be equal at all members.
 fn environment(first_members: &FirstMembers) -> Environment {
     let members = first_members.members.iter().map(|it| (it.name.clone(), it.peer_urls.clone()));
     Environment { token: first_members.token.clone(), members: members.collect() }

@@ -1,10 +1,11 @@
 //! Recovers from the loss of a majority: this member becomes the only member, with the data that it
-//! has. `METASTORE_FORCE_NEW_CLUSTER` asks for it, as in etcd, and so does `pod/recover.rs`.
+//! has. `METASTORE_FORCE_NEW_CLUSTER` requests such a recovery, as in etcd, and so does
+//! `pod/recover.rs`.
 //!
-//! The variable numbers the recovery, and `true` is 1. The file `FORCED` has the highest number
-//! that was used, and core never removes it. So a forgotten value cannot remove the members that an
-//! operator has added since, whether or not they respond. `domain/src/cluster/start/rules.rs` has
-//! the order of the steps.
+//! The value of the variable is the number of the recovery, and `true` means 1. The file `FORCED`
+//! records the highest number that was used, and core never removes that file. Each number works
+//! only once, so a variable that was left set cannot remove the members that an operator has added
+//! since. `domain/src/cluster/start/rules.rs` defines the order of the steps.
 
 use std::time::Duration;
 
@@ -19,22 +20,25 @@ use crate::server::open::{self, Entries, Opening};
 use crate::store::Recovered;
 use crate::store::directory::{Name, Record};
 
-/// The longest that the object store delays a recovery.
+/// How long a recovery waits for the object store.
 const BACKUPS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The number in `FORCED`, or 0. A file that cannot be read counts as that of the present setting.
+/// Returns the number of the last forced recovery, or 0 if there was none. If `FORCED` cannot be
+/// read, the configured number counts as used, so that no recovery is repeated by accident.
 pub(crate) fn used(Settings { member, .. }: &Settings) -> u32 {
     Record::of(&member.data_dir, Name::Forced).number().unwrap_or(member.force_new_cluster)
 }
 
-/// A warning if the object store is ahead of the member's `revision`, or cannot be read. Blocks.
-/// It only warns: the cluster is down, and the stored history stays restorable.
+/// Returns a warning if the backups contain a newer revision than this member's `revision`, or
+/// cannot be read. This does not prevent the recovery, because the cluster is down, and the newer
+/// backups remain restorable. This function blocks.
 pub(crate) fn compare_with_backups(
     settings: &Settings,
     cluster_id: u64,
     revision: i64,
 ) -> Option<String> {
-    let repository = Repository::open(settings.backup.url.as_ref()?);
+    let backup_url = settings.backup.url.as_ref()?;
+    let repository = Repository::open(backup_url);
     let ask = move |repository: &Repository| repository.archive(cluster_id).newest();
     match repository.and_then(|it| it.within(BACKUPS_TIMEOUT, ask)) {
         Ok(Some(newest)) if newest.revision > revision => Some(format!(
@@ -50,8 +54,9 @@ pub(crate) fn compare_with_backups(
     }
 }
 
-/// Carries out every forced recovery: all other members count as removed, also those that the log
-/// would still add. Blocks. After a crash it is called again, on data that is already alone.
+/// Carries out a forced recovery: marks all other members as removed, including those that
+/// unapplied log entries would add. It is safe to call this again after a crash. This function
+/// blocks.
 pub(crate) fn recover(opening: &Opening) -> Result<(), Fault> {
     let identity = opening.identity()?;
     let (store, mut log) = open::open_parts(opening)?;
@@ -101,6 +106,7 @@ mod tests {
             payload::entry(&Proposer { member: 1, boot: 1 }.proposal(1, command)).payload
         };
         let entry = |index, kind| LogEntry { index, term: 1, kind, data: change(index) };
+        // Kind 2 is a membership change. Kind 0 is a normal entry, and is skipped.
         let entries = vec![entry(2, 2), entry(3, 0), entry(4, 2), entry(5, 0)];
         log.append(&LogWrite { entries, hard_state: HardState::default() }).unwrap();
         assert_eq!(added_after(&mut log, 2).unwrap(), [4]);

@@ -1,6 +1,11 @@
-//! Every `METASTORE_CORRUPT_CHECK_TIME` the leader compares a hash of all keys at one revision with
-//! those of the other members: so keys that no write touches are compared, too.
-//! `replica/cluster/checksums.rs` decides what follows from it.
+//! Once per `METASTORE_CORRUPT_CHECK_TIME`, the leader compares its hash of all keys at one
+//! revision with the hashes of the other members. Unlike the checksums of writes, this also covers
+//! keys that no write touches. `replica/cluster/checksums.rs` acts on the result, and treats each
+//! hash as a *vote* on which data is correct.
+//!
+//! A member whose data came from a snapshot has an *origin*, which identifies the sender's data.
+//! Such a member is *unconfirmed* until a comparison has confirmed its data, and its origin is then
+//! reset to 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,13 +24,14 @@ use crate::replica::{Input, Role, Vote, is_confirmed};
 
 /// How often a member checks, between two comparisons, whether the next one is due.
 const POLLS_PER_COMPARISON: u32 = 100;
-/// The pause before the next attempt, if a member could not be compared: it was starting, or has
-/// compacted a moment later.
+/// The pause before the next attempt if a member could not be compared, for example because it was
+/// starting, or had applied a different compaction.
 const RETRY: Duration = Duration::from_secs(60);
-/// A comparison reads all data of all members. So the pause after it is at least this many times as
-/// long.
+/// The pause after a comparison is at least this many times as long as the comparison, because a
+/// comparison reads all data of all members.
 const PAUSE_FACTOR: i64 = 9;
-/// Another member gets a minute for its hash, and ten times as long as this member has taken.
+/// After this member has computed its hash, it waits for the other members for this time, plus
+/// [`SLOWER_MAX`] times as long as its own hash took.
 const HASH_WITHIN: Duration = Duration::from_secs(60);
 const SLOWER_MAX: u32 = 10;
 
@@ -39,8 +45,8 @@ struct Schedule {
     due_at: BTreeMap<u64, i64>,
     /// No comparison begins before this time.
     pause_until: i64,
-    /// Comparisons since all members were compared.
-    misses: u32,
+    /// The number of consecutive comparisons after which some member was still due.
+    incomplete_rounds: u32,
     /// The members whose data came from a snapshot that no comparison has confirmed.
     unconfirmed: BTreeSet<u64>,
 }
@@ -55,22 +61,23 @@ impl Schedule {
             retry_ms,
             due_at: BTreeMap::new(),
             pause_until: 0,
-            misses: 0,
+            incomplete_rounds: 0,
             unconfirmed: BTreeSet::new(),
         }
     }
 
-    /// Follows the list of the other members. The first comparison comes early: members that
-    /// restart each night are compared, too.
-    fn follow(&mut self, members: impl Iterator<Item = u64>, now_ms: i64) {
+    /// Updates the list of the other members. A new member's first comparison comes early, so that
+    /// members that restart every night are compared too.
+    fn set_members(&mut self, members: impl Iterator<Item = u64>, now_ms: i64) {
         let first_at = now_ms.saturating_add(self.every_ms / 24);
         let due_at = |id: u64| (id, self.due_at.get(&id).copied().unwrap_or(first_at));
         self.due_at = members.map(due_at).collect();
     }
 
-    /// All members are due when one has got a snapshot: until a comparison it has no vote of its
-    /// own.
-    fn follow_unconfirmed(&mut self, unconfirmed: BTreeSet<u64>, now_ms: i64) {
+    /// Updates the set of unconfirmed members. If the set has a new member, all members become due
+    /// at once, because that member's hash does not count as an independent vote until it is
+    /// confirmed.
+    fn set_unconfirmed(&mut self, unconfirmed: BTreeSet<u64>, now_ms: i64) {
         if !unconfirmed.is_subset(&self.unconfirmed) {
             self.due_at.values_mut().for_each(|due_at| *due_at = now_ms.min(*due_at));
         }
@@ -83,18 +90,20 @@ impl Schedule {
         now_ms >= self.pause_until && due.any(|(id, _)| is_connected(*id))
     }
 
-    /// A comparison has ended. `equal` are the members with the same data. Each other one is
-    /// compared again after the pause.
-    fn compared(&mut self, equal: &[u64], began_ms: i64, now_ms: i64) {
+    /// Records the end of a comparison. The members in `equal` have the same data as this member,
+    /// and are due again after the full interval. Any other member that was due stays due, and is
+    /// compared after a pause.
+    fn record_comparison(&mut self, equal: &[u64], began_ms: i64, now_ms: i64) {
         for id in equal {
             if let Some(due_at) = self.due_at.get_mut(id) {
                 *due_at = now_ms.saturating_add(self.every_ms);
             }
         }
-        // All members read all data again, so the pause becomes longer each time.
+        // The pause doubles with each incomplete comparison, because a retry makes all members read
+        // all their data again.
         let is_complete = self.due_at.values().all(|due_at| *due_at > now_ms);
-        self.misses = if is_complete { 0 } else { self.misses + 1 };
-        let retry_ms = self.retry_ms << self.misses.saturating_sub(1).min(20);
+        self.incomplete_rounds = if is_complete { 0 } else { self.incomplete_rounds + 1 };
+        let retry_ms = self.retry_ms << self.incomplete_rounds.saturating_sub(1).min(20);
         let pause_ms = retry_ms.min(self.every_ms).max(PAUSE_FACTOR * (now_ms - began_ms));
         self.pause_until = now_ms + pause_ms;
     }
@@ -109,21 +118,22 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
         sleep(RETRY.min(every / POLLS_PER_COMPARISON)).await;
         let members = context.replica.status.members();
         let now_ms = clock::monotonic_ms();
-        schedule.follow(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
+        schedule
+            .set_members(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
         let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
         let mut unconfirmed: BTreeSet<_> =
             members.iter().map(|member| member.id).filter(|id| origin(*id) != 0).collect();
         if context.replica.status.state().origin != 0 {
             unconfirmed.insert(own);
         }
-        schedule.follow_unconfirmed(unconfirmed, now_ms);
+        schedule.set_unconfirmed(unconfirmed, now_ms);
 
         let leads = context.replica.status.role() == Role::Leader;
         if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
             continue;
         }
         let mut equal = Vec::new();
-        match hashes(&worker).await {
+        match collect_hashes(&worker).await {
             Ok(votes) => {
                 let own_sum = votes.get(&own).map(|vote| vote.sum);
                 let agreeing = votes.iter().filter(|(_, vote)| Some(vote.sum) == own_sum);
@@ -141,12 +151,12 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
                 tracing::warn!(error = status.message(), "cannot compare the data of the members");
             }
         }
-        schedule.compared(&equal, now_ms, clock::monotonic_ms());
+        schedule.record_comparison(&equal, now_ms, clock::monotonic_ms());
     }
 }
 
-/// Tells the members whose data came from a snapshot that it is confirmed. A member that does not
-/// hear it is told after the next comparison.
+/// Tells the unconfirmed members that their data is confirmed. A member that misses this message is
+/// told after the next comparison.
 async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
     context.replica.status.update(|state| state.origin = 0);
     for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {
@@ -156,15 +166,17 @@ async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
     }
 }
 
-/// The hash of this member, and of each other one that answers in time and has applied the same
-/// compactions and changes of users. All members begin at the same time: a hash of a large store
-/// may take longer than the pause between two compactions.
-async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
+/// Returns the hash of this member, and of each other member that responds in time and has applied
+/// the same compactions and changes of users.
+///
+/// All members start hashing at the same time. Hashing a large store may take longer than the
+/// interval between two compactions, so a later start could find the revision compacted.
+async fn collect_hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
     let context = &worker.context;
     let began = Instant::now();
     let revision = context.replica.status.visible_revision();
     let mut calls = JoinSet::new();
-    // This has the name of each member without a hash, and the reason.
+    // The name of each member that has sent no hash, and the reason.
     let mut silent = BTreeMap::new();
     for member in context.replica.status.members().iter() {
         let Some(mut client) = context.peers.client(member.id) else { continue };
@@ -174,7 +186,8 @@ async fn hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
         silent.insert(id, (member.name.clone(), "timeout".to_owned()));
     }
     let own = hash_at(context, revision).await?;
-    // A member whose disk hangs never answers, but its connection stays alive.
+    // A deadline is needed, because a member whose disk hangs keeps its connection alive but never
+    // responds.
     let until = Instant::now() + HASH_WITHIN + SLOWER_MAX * began.elapsed();
     let vote = |response: HashResponse| {
         let sum = u64::from(response.auth_hash) << 32 | u64::from(response.hash);
@@ -211,7 +224,7 @@ mod tests {
     /// This member has the id 1, and there are two others.
     fn schedule() -> Schedule {
         let mut schedule = Schedule::new(Duration::from_secs(24 * 3600));
-        schedule.follow([2, 3].into_iter(), 0);
+        schedule.set_members([2, 3].into_iter(), 0);
         schedule
     }
 
@@ -219,16 +232,16 @@ mod tests {
     fn all_members_are_compared_each_day() {
         let mut schedule = schedule();
         assert!(!schedule.is_due(HOUR - 1, |_| true) && schedule.is_due(HOUR, |_| true));
-        schedule.compared(&[1, 2, 3], HOUR, HOUR);
+        schedule.record_comparison(&[1, 2, 3], HOUR, HOUR);
         assert!(!schedule.is_due(25 * HOUR - 1, |_| true) && schedule.is_due(25 * HOUR, |_| true));
-        schedule.follow([3, 4].into_iter(), 2 * HOUR);
+        schedule.set_members([3, 4].into_iter(), 2 * HOUR);
         assert!(schedule.is_due(3 * HOUR, |id| id == 4), "a new member does not wait for a day");
     }
 
     #[test]
     fn a_member_that_was_missed_is_compared_soon() {
         let mut schedule = schedule();
-        schedule.compared(&[1, 2], HOUR, HOUR);
+        schedule.record_comparison(&[1, 2], HOUR, HOUR);
         let next = HOUR + MINUTE;
         assert!(!schedule.is_due(next - 1, |_| true) && schedule.is_due(next, |_| true));
         assert!(!schedule.is_due(20 * HOUR, |id| id == 2), "the missed one is down");
@@ -239,16 +252,16 @@ mod tests {
     fn a_snapshot_is_compared_at_once_and_only_once() {
         let mut schedule = schedule();
         for is_due in [true, false] {
-            schedule.follow_unconfirmed(BTreeSet::from([2]), 5 * MINUTE);
+            schedule.set_unconfirmed(BTreeSet::from([2]), 5 * MINUTE);
             assert_eq!(schedule.is_due(5 * MINUTE, |_| true), is_due);
-            schedule.compared(&[1, 2, 3], MINUTE, MINUTE);
+            schedule.record_comparison(&[1, 2, 3], MINUTE, MINUTE);
         }
     }
 
     #[test]
     fn comparisons_of_large_stores_take_a_tenth_of_the_time() {
         let mut schedule = schedule();
-        schedule.compared(&[], HOUR, 2 * HOUR);
+        schedule.record_comparison(&[], HOUR, 2 * HOUR);
         assert!(!schedule.is_due(11 * HOUR - 1, |_| true) && schedule.is_due(11 * HOUR, |_| true));
     }
 }

@@ -1,4 +1,5 @@
-//! A member without data joins a cluster: the leader gives it an id and a snapshot.
+//! Joins a member without data to an existing cluster. The leader gives the member an id and a
+//! snapshot.
 
 use std::time::Duration;
 
@@ -16,14 +17,15 @@ use crate::server::open::{self, FirstMembers, Opening};
 use crate::store::columns::FORMAT;
 use crate::store::directory::Identity;
 
-/// What the log and the page say while this member fetches its snapshot.
+/// The message in the log and on the status page while this member fetches its snapshot.
 const JOINING: &str = "this member joins the cluster, and gets its data from the leader";
 
-/// The member that is asked may wait for a leader, and the leader for several commits.
+/// The timeout of a join request. It is long because the receiving member may have to wait for a
+/// leader, and the leader for several commits.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Tries to join at one of `urls`, which are those of members with data. `Err` says what is
-/// missing; the caller tries again.
+/// Makes one attempt to join through each of `urls`, which belong to members with data. After an
+/// error, which says what is missing, the caller tries again.
 pub(crate) async fn join(
     opening: &Opening,
     first_members: &FirstMembers,
@@ -35,10 +37,12 @@ pub(crate) async fn join(
         kind: Kind::Join.into(),
         peer_urls: peer_urls.to_vec(),
         volume: incarnation,
+        // Whether this process is a pod that its StatefulSet is known to want.
         is_wanted: settings.pod.as_ref().is_some_and(|pod| status.scale.wants(pod.ordinal)),
         ..MembersRequest::default()
     };
-    // As in etcd, the cluster may know this member by its entry in the list.
+    // As in etcd, the cluster may know this member by its URLs in METASTORE_INITIAL_CLUSTER rather
+    // than by its advertised URLs, so both are tried.
     let mut own_url_lists = vec![settings.member.advertise_peer_urls.as_slice()];
     if settings.pod.is_none()
         && let Some(listed) = first_members.members.iter().find(|it| it.name == first_members.name)
@@ -56,7 +60,7 @@ pub(crate) async fn join(
             };
             match response.await {
                 Ok(joined) => return receive(opening, &first_members.name, joined).await,
-                Err(status) => reasons.push(reason(settings, url, &status)),
+                Err(status) => reasons.push(explain_refusal(settings, url, &status)),
             }
         }
     }
@@ -64,8 +68,8 @@ pub(crate) async fn join(
     Err(FetchError::transfer(reasons.join("; ")))
 }
 
-/// Why the member at `url` has not let this one join.
-fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
+/// Describes why the member at `url` has refused the join, with a remedy if there is one.
+fn explain_refusal(settings: &Settings, url: &str, refusal: &Status) -> String {
     let text = refusal.message();
     if matches!(peer_errors::reason(refusal), Reason::NoLeader | Reason::Unhealthy) {
         let remedy = match settings.pod {
@@ -84,7 +88,7 @@ fn reason(settings: &Settings, url: &str, refusal: &Status) -> String {
 }
 
 /// Creates this member's data from the leader's snapshot. If this fails, or if the process ends,
-/// complete files stay, and the next attempt gets the rest.
+/// the complete files are kept, and the next attempt fetches only the rest.
 async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Result<(), FetchError> {
     let Opening { settings, directory, status, .. } = opening;
     let incoming = opening.incoming();
@@ -94,19 +98,23 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
     incoming.stage.create()?;
 
     let share = open::disk_share(settings);
-    // Keeps enough free space to avoid the alarm NOSPACE, which stops the writes of the whole
-    // cluster. A running member keeps twice that reserve, but here a volume of the leader's size
-    // must suffice. A missing second voter (`is_needed`) skips the reserve: without it nothing
-    // commits.
-    let kept = if is_needed { BESIDE_SNAPSHOT } else { share.keep_free_bytes() + BESIDE_SNAPSHOT };
-    let request = resync::request(cluster_id, id, share.left(incoming.available_bytes(), 0), kept);
-    let begins = || {
+    // The snapshot must leave a reserve of free space, or this member would raise the alarm
+    // NOSPACE, which stops the writes of the whole cluster. A running member that fetches a
+    // snapshot keeps twice that reserve, but a join must succeed on a volume of the leader's size.
+    //
+    // `is_needed` means that this member is the missing second voter, without which nothing
+    // commits. The reserve is then waived.
+    let kept_bytes =
+        if is_needed { BESIDE_SNAPSHOT } else { share.keep_free_bytes() + BESIDE_SNAPSHOT };
+    let request =
+        resync::request(cluster_id, id, share.left(incoming.available_bytes(), 0), kept_bytes);
+    let on_begin = || {
         tracing::info!(member = format!("{id:x}"), "{JOINING}");
         status.set_waiting(JOINING);
     };
     let source =
         SnapshotSource::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
-    let peeked = source.get(settings, request, begins, std::future::pending()).await?;
+    let peeked = source.get(settings, request, on_begin, std::future::pending()).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
     Ok(open::adopt(opening, peeked, &identity)?)
 }

@@ -1,5 +1,6 @@
-//! Makes the voluntary leadership transfers: to a voter with a higher priority, and away from a
-//! degraded leader. `domain/src/cluster/leadership/` has the rules.
+//! Runs on the leader, and transfers the leadership voluntarily: to a voter with a higher priority,
+//! or away from a leader whose disk or CPU is far slower than another voter's.
+//! `domain/src/cluster/leadership/` contains the rules.
 
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -16,12 +17,14 @@ use crate::clock;
 use crate::replica::{MemberState, Phase, Role, minute_ms};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A transfer may be postponed for hours.
+/// A postponement is logged at most this often for the same kind of obstacle, because it may last
+/// for hours.
 const LOG_INTERVAL_MINUTES: i64 = 10;
-/// A follower may apply a large delete later than the leader.
+/// A transfer is postponed for this long after a large delete, because a follower may finish
+/// applying the delete later than the leader.
 const AFTER_LARGE_CHANGE_MS: i64 = 10_000;
 
-/// Never returns.
+/// Whenever this member leads, waits until a transfer is due and carries it out. Never returns.
 pub(crate) async fn transfer_voluntarily(context: Arc<Context>) {
     let leads = |state: &MemberState| {
         state.role == Role::Leader && state.phase == Phase::Serving && state.has_other_voters
@@ -33,16 +36,17 @@ pub(crate) async fn transfer_voluntarily(context: Arc<Context>) {
         let transfer = tokio::select! {
             biased;
             () = ended => continue,
-            transfer = until_due(&context) => transfer,
+            transfer = wait_for_due_transfer(&context) => transfer,
         };
         carry_out(&context, transfer).await;
     }
 }
 
-/// Observes the voters during one leadership.
-async fn until_due(context: &Context) -> Transfer {
+/// Evaluates the policy once a second, and returns the first transfer that is due. The caller
+/// cancels this when the leadership ends.
+async fn wait_for_due_transfer(context: &Context) -> Transfer {
     let mut policy = Policy::new(minute_ms());
-    // The kind of the obstacle in the last line, and the time of that line.
+    // The kind of the obstacle that was last logged, and the time of that message.
     let mut logged = None;
     loop {
         sleep(INTERVAL).await;
@@ -60,6 +64,7 @@ async fn until_due(context: &Context) -> Transfer {
                 }
             }
             Decision::Transfer(_) => {
+                // The decision is confirmed with fresh information about the candidates.
                 candidates::refresh(context).await;
                 if let Decision::Transfer(transfer) = decide(context, &mut policy) {
                     return transfer;
@@ -79,13 +84,14 @@ fn decide(context: &Context, policy: &mut Policy) -> Decision {
         candidates: &candidates.ranked(context.identity.member_id),
         backoff: context.peers.backoff.get(),
         is_enabled: settings.leader.auto_move,
-        work: work(context, now_ms),
+        work: find_obstacle(context, now_ms),
     };
     policy.decide(&facts, now_ms)
 }
 
-/// The work under way that a transfer would disturb.
-fn work(context: &Context, now_ms: i64) -> Option<Obstacle> {
+/// Returns an operation in progress that a transfer would disturb: a standby's take-over from its
+/// source, a membership change, or a large delete.
+fn find_obstacle(context: &Context, now_ms: i64) -> Option<Obstacle> {
     let status = &context.replica.status;
     let state = status.state();
     let takes_over = context.take_over.beginning.try_lock().is_err()
@@ -116,7 +122,7 @@ async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
         reason: reason.into(),
         age_ms: 0,
     };
-    // A failed transfer counts too, because it also pauses the writes.
+    // The backoff starts before the attempt, because a failed transfer also pauses the writes.
     backoff.record_transfer(described, now_ms);
     context.telemetry.metrics.voluntary_transfers.with_label_values(&[reason.label()]).inc();
     let name = context.replica.status.name_of(to);

@@ -1,4 +1,5 @@
-//! When a serving member stops or restarts by itself, and how it transfers the leadership.
+//! Detects when a serving member must stop or restart by itself, and transfers the leadership
+//! before a member stops.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -18,7 +19,8 @@ use crate::store::directory::{Directory, Name};
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
 const REPLACED: &str = " (deleted)";
-/// A client that has removed this member through this member gets its response in this time.
+/// A removed member waits this long before it stops, so that it can still respond to the client
+/// that requested the removal through it.
 const REMOVAL_GRACE: Duration = Duration::from_millis(100);
 /// How long a leader that stops tries to transfer the leadership during a large delete.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,7 +33,8 @@ pub(crate) enum End {
     Restart,
 }
 
-/// Returns when the member must end by itself.
+/// Waits until the member must end by itself. It must restart to replace its data with a snapshot,
+/// and it must stop with a fault if it was removed from the cluster.
 pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
     tokio::select! {
         () = snapshot_complete(context) => Ok(End::Restart),
@@ -40,8 +43,9 @@ pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
     }
 }
 
-/// Returns when this member has needed a snapshot, and has got it. One loop serves both reasons,
-/// because their files go to the same directory.
+/// Waits until this member needs a snapshot, because it is too far behind or its files are damaged,
+/// and returns when the snapshot has been fetched. One loop handles both cases, so that they never
+/// write to the snapshot directory at the same time.
 async fn snapshot_complete(context: &Arc<Context>) {
     loop {
         tokio::select! {
@@ -84,27 +88,31 @@ pub(crate) async fn transfer_leadership(context: &Context) {
     }
 }
 
-/// A follower takes over only when it has applied all entries, and the cluster takes no writes
-/// during a transfer. So this waits for the end of a large delete, which the followers apply at
-/// about the same time, and tries again for one that is slower.
+/// Transfers the leadership after any large delete has been applied, or after [`TRANSFER_TIMEOUT`].
+///
+/// A follower takes over only when it has applied all entries, and the cluster accepts no writes
+/// during a transfer. So this waits until the leader has finished the delete, which the followers
+/// apply at about the same time. If the transfer then fails, the follower may be slower, and the
+/// transfer is retried.
 async fn transfer_after_large_change(context: &Context) -> Result<(), RequestError> {
     let status = &context.replica.status;
     // Raft gives a transfer up after an election timeout, and ignores another request until then.
     let pause = context.settings().raft.election_timeout / 2;
     let began = clock::monotonic_ms();
     let until = Instant::now() + TRANSFER_TIMEOUT;
-    let has_progressed_since = |ms: i64| {
+    // Whether a large delete has made progress since one `pause` before the given time.
+    let was_deleting_since = |ms: i64| {
         status.large_change_at().is_some_and(|at_ms| at_ms > ms - pause.as_millis() as i64)
     };
     loop {
-        while has_progressed_since(clock::monotonic_ms()) && Instant::now() < until {
+        while was_deleting_since(clock::monotonic_ms()) && Instant::now() < until {
             sleep(pause / 5).await;
         }
         if status.role() != Role::Leader {
             return Ok(());
         }
         match transfers::transfer_to_best(context).await {
-            Err(_) if has_progressed_since(began) && Instant::now() < until => sleep(pause).await,
+            Err(_) if was_deleting_since(began) && Instant::now() < until => sleep(pause).await,
             transferred => return transferred,
         }
     }
@@ -126,11 +134,12 @@ pub(crate) fn restart() -> Fault {
     Fault::system(format!("core cannot start itself again: {error}; start it"))
 }
 
-/// Returns when another member has refused this process as a second one with the id of a member
-/// (`api/peer/service.rs` finds that out). The process then ends.
+/// Returns when another member has refused this process as a duplicate, which is a second process
+/// with the same member id (`api/peer/service.rs` detects that). The process then ends.
 ///
-/// Its directory lacks what the first process acknowledges. If it started again while the first one
-/// is down, its vote could lose these writes. So the file `DUPLICATE` refuses every further start.
+/// The duplicate's directory lacks the writes that the first process acknowledges. If the duplicate
+/// started again while the first process is down, its vote could lose those writes. So this creates
+/// the file `DUPLICATE`, which prevents every further start.
 pub(crate) async fn when_duplicate(context: &Context, directory: &Directory) -> Fault {
     context.until(|_state| context.peers.duplicate().is_some()).await;
     if let Err(fault) = directory.record(Name::Duplicate).mark() {

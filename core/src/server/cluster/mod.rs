@@ -1,4 +1,5 @@
-//! A member's life in its cluster: bootstrap, join, consistency checks, repair, and leaving.
+//! The life cycle of a member in its cluster: bootstrap, join, consistency checks, repair, and
+//! leaving.
 //!
 //! `join.rs`, `resync.rs` and `repair.rs` decide when a member needs a snapshot, `transfer.rs`
 //! fetches it, and `store/snapshot/` installs it. `force.rs` recovers from a lost majority.

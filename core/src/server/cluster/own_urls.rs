@@ -1,4 +1,9 @@
 //! Keeps the member list and the data directory up to date when this member's peer URLs change.
+//!
+//! *Configured* URLs come from the settings, and *listed* URLs from the stored member list. A
+//! directory that starts with new URLs may be a copy. The URLs in its member list then become
+//! *former* URLs, which are not dialled, because they may lead to the original cluster
+//! (`relocation.rs`). The directory's [`Incarnation`] record keeps this state between starts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,22 +24,25 @@ use crate::api::{AS_MEMBER, Context, RequestError, Worker};
 use crate::rpc::names::is_local;
 use crate::store::directory::{Directory, Incarnation, Name};
 
-/// How often a possible copy looks for a link at one of its former URLs.
+/// How often a member with former URLs checks for a working connection at one of them.
 const LINK_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause between attempts to publish new peer URLs.
 const RETRY: Duration = Duration::from_secs(1);
-/// The same while another member is listed at them.
+/// The pause between those attempts while another member is listed at one of the new URLs.
 const TAKEN_RETRY: Duration = Duration::from_secs(60);
-/// A URL that has not led to this process in this many attempts is logged.
+/// A warning is logged if a new URL has not led to this process in this many attempts.
 const ATTEMPTS_BEFORE_WARNING: u32 = 10;
 
-/// Decides which stored URLs are not dialled, and stores them before this member's URL is updated:
-/// the member list then no longer shows that it has moved. Returns the record of the last start.
+/// Determines the former URLs and stores them. Returns the record as the last start left it.
+///
+/// This must happen before this member's listed URLs are updated, because the member list then no
+/// longer shows that the member has moved.
 pub(super) async fn record_former(
     worker: &Arc<Worker>,
     directory: &Arc<Directory>,
 ) -> Result<Incarnation, Fault> {
-    // After a rollback, an earlier release would dial the addresses in this file.
+    // This file is obsolete. It is removed because, after a rollback, an earlier release would dial
+    // the addresses in it.
     if let Err(fault) = directory.record(Name::Addresses).remove() {
         tracing::warn!("cannot remove an obsolete file: {fault}");
     }
@@ -43,7 +51,7 @@ pub(super) async fn record_former(
     worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
     let may_be_copy = !urls.is_empty();
     if urls != last.former_urls {
-        update(Arc::clone(directory), |it| it.former_urls = urls).await;
+        update_record(Arc::clone(directory), |it| it.former_urls = urls).await;
     }
     if may_be_copy {
         tokio::spawn(forget_former(Arc::clone(&worker.context), Arc::clone(directory)));
@@ -51,37 +59,50 @@ pub(super) async fn record_former(
     Ok(last)
 }
 
+/// Clears the former URLs once a connection at one of them works, which proves that this directory
+/// belongs to the cluster at those URLs.
 async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
     while !context.view().has_link_at_former_url() {
         sleep(LINK_INTERVAL).await;
     }
     context.peers.set_former_urls(FormerUrls::Listed(Vec::new()));
-    update(directory, |it| it.former_urls.clear()).await;
+    update_record(directory, |it| it.former_urls.clear()).await;
 }
 
-/// Updates the member list if the configured peer URLs have changed since the last start: a new
-/// data directory can replace this member only at a listed URL. Unchanged settings leave the list
-/// alone, because an operator may have edited it with `etcdctl member update`.
-pub(super) async fn follow(worker: &Arc<Worker>, directory: &Arc<Directory>, last: &Incarnation) {
+/// Starts to update the member list if the configured peer URLs have changed since the last start.
+/// The list must be current, because a new data directory can replace this member only at a listed
+/// URL.
+///
+/// If the settings are unchanged, the list is left alone, because an operator may have edited it
+/// with `etcdctl member update`.
+pub(super) async fn publish_if_changed(
+    worker: &Arc<Worker>,
+    directory: &Arc<Directory>,
+    last: &Incarnation,
+) {
     let configured = worker.context.settings().member.advertise_peer_urls.clone();
     let has_new_urls = last.advertised != configured || last.is_moving;
-    if has_new_urls && !last.is_moving && !last.advertised.is_empty() {
-        // If this start is a mistake, the corrected one must publish its URLs again.
-        update(Arc::clone(directory), |it| it.is_moving = true).await;
+    let has_recorded_urls = !last.advertised.is_empty();
+    let begins_move = has_new_urls && has_recorded_urls && !last.is_moving;
+    if begins_move {
+        // The new URLs may be a mistake that the operator reverts. The flag then makes the next
+        // start publish its URLs, although they equal the recorded ones.
+        update_record(Arc::clone(directory), |it| it.is_moving = true).await;
     }
     worker.context.peers.has_new_urls.store(has_new_urls, Ordering::Relaxed);
-    if last.advertised.is_empty() {
-        update(Arc::clone(directory), |it| it.advertised = configured).await;
+    if !has_recorded_urls {
+        update_record(Arc::clone(directory), |it| it.advertised = configured).await;
     } else if has_new_urls {
         tokio::spawn(publish(Arc::clone(worker), Arc::clone(directory), configured));
     }
 }
 
-/// Without a record of its URLs, the next start could not tell this directory from a copy.
+/// Waits until a single member gets a second member, and then records the configured peer URLs.
+/// Without that record, the next start could not tell this directory from a copy.
 pub(super) async fn record_when_grown(worker: Arc<Worker>, directory: Arc<Directory>) {
     worker.context.until(|state| state.members.len() > 1).await;
     let configured = worker.context.settings().member.advertise_peer_urls.clone();
-    update(directory, |it| it.advertised = configured).await;
+    update_record(directory, |it| it.advertised = configured).await;
 }
 
 /// Publishes each of `urls` once it is known to lead to this process. So a typing error never
@@ -94,7 +115,7 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
     let mut has_warned = false;
     let mut attempts = 0;
     while !is_listed(&urls) {
-        let peer_urls = confirmed(context, &urls, &listed()).await;
+        let peer_urls = confirmed_urls(context, &urls, &listed()).await;
         let lacks_some = peer_urls.len() < urls.len();
         if lacks_some {
             attempts += 1;
@@ -126,11 +147,12 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
         incarnation.advertised = urls;
         incarnation.is_moving = false;
     };
-    update(directory, finish).await;
+    update_record(directory, finish).await;
 }
 
-/// Those of `urls` that have the address of a `listed` one, or at which this process is reached.
-async fn confirmed(context: &Context, urls: &[String], listed: &[String]) -> Vec<String> {
+/// Returns the `urls` that are known to lead to this process: a URL has the address of a `listed`
+/// URL, another member has reached this process at it, or this process reaches itself at it.
+async fn confirmed_urls(context: &Context, urls: &[String], listed: &[String]) -> Vec<String> {
     let view = context.view();
     let is_on_one_host = match listed.first() {
         Some(url) => is_local(url).await,
@@ -138,7 +160,8 @@ async fn confirmed(context: &Context, urls: &[String], listed: &[String]) -> Vec
     };
     let mut confirmed = Vec::new();
     for url in urls {
-        // A loopback address leads every other host to itself.
+        // Reaching itself at a loopback address proves nothing for members on other hosts, so it
+        // counts only if the listed URL is local too.
         let reaches_itself = async {
             (is_on_one_host || !is_local(url).await) && reach_at(url, view.own.boot).await.is_some()
         };
@@ -149,9 +172,13 @@ async fn confirmed(context: &Context, urls: &[String], listed: &[String]) -> Vec
     confirmed
 }
 
-/// Changes the record for the next start. This member can serve without that.
-async fn update(directory: Arc<Directory>, change: impl FnOnce(&mut Incarnation) + Send + 'static) {
-    /// Several tasks change different fields.
+/// Changes the record that the next start reads. A failure is only logged, because this member can
+/// serve without the record.
+async fn update_record(
+    directory: Arc<Directory>,
+    change: impl FnOnce(&mut Incarnation) + Send + 'static,
+) {
+    /// Serializes the updates, because several tasks change different fields of the record.
     static WRITING: Mutex<()> = Mutex::new(());
     let write = move || {
         let _writing = WRITING.lock();

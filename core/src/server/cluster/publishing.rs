@@ -1,5 +1,5 @@
-//! What a member does between its replay and its first client: it waits for a leader, and tells the
-//! cluster its name and its URLs.
+//! Prepares a member to serve clients after it has replayed its log: the member waits for a leader,
+//! and publishes its name and its URLs in the member list.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,16 +18,17 @@ use crate::store::directory::Directory;
 
 /// The pause before a member tries again to publish its name and its URLs.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
-/// On a slow link, heartbeats wait behind the backlog until a ping times out and the leader
-/// reconnects. A leader that the member has heard counts as lost only after this time.
+/// Once the member has seen a leader, the leader counts as missing only after this time. On a slow
+/// link, heartbeats queue behind other messages until a ping times out and the leader reconnects.
 const LOST_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the log is replayed. Then publishes the name and the client URLs of this member, if
 /// they are new.
 ///
-/// As in etcd, the member waits for a leader before it serves: etcd's clients give up a watch that
-/// begins without a leader. After the request timeout the member serves anyway, for the reads that
-/// need no leader. In a cluster that has users it refuses those too (`catch_up_with_first_leader`).
+/// As in etcd, the member waits for a leader before it serves, because etcd's clients give up a
+/// watch that begins without a leader. After the request timeout, the member serves the reads that
+/// need no leader. If the cluster has users, the member refuses even those reads until it has
+/// caught up, because its permissions may be outdated (`catch_up_with_first_leader`).
 pub(crate) async fn prepare_to_serve(
     running: &Running,
     directory: &Arc<Directory>,
@@ -58,7 +59,7 @@ pub(crate) async fn prepare_to_serve(
     let command =
         if is_published { None } else { Some(Command::PublishMember { id, name, client_urls }) };
     if status.members().len() > 1 {
-        own_urls::follow(worker, directory, &last).await;
+        own_urls::publish_if_changed(worker, directory, &last).await;
         let published = tokio::spawn(publish_when_led(Arc::clone(worker), command));
         wait_for_leader(worker, published).await;
         return Ok(());
@@ -83,21 +84,23 @@ pub(crate) async fn prepare_to_serve(
     })
 }
 
-/// Waits at most for the request timeout. After it, both tasks continue.
+/// Starts the task that catches up with the leader, and waits for the task `published`, at most for
+/// the request timeout. Both tasks continue after the timeout.
 async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
     let status = &worker.context.replica.status;
     tokio::spawn(catch_up_with_first_leader(Arc::clone(worker)));
     status.set_waiting("it has its data, and no leader yet");
     tokio::select! {
         _is_late = timeout(worker.context.request_timeout(), published) => {}
-        // Without the snapshot it cannot catch up, and only a member that serves fetches one.
+        // A member that is too far behind needs a snapshot, and fetches it only once it serves.
+        // Waiting would be pointless.
         () = worker.context.until(|state| state.is_behind) => {}
     }
     status.set_waiting("");
 }
 
-/// Waits for a leader, and proposes the command until it is applied. A member that replaces a lost
-/// one then waits until it votes.
+/// Waits for a leader, and proposes `command` until it is applied. A member that replaces a lost
+/// member then also waits until it has become a voter.
 async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     worker.context.until(|state| state.leader != 0).await;
     while let Some(command) = command.clone()
@@ -112,10 +115,12 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     worker.context.until(|state| !(state.is_joining && state.has_other_voters)).await;
 }
 
-/// Waits for a leader and until its commit index is applied, and then lets the member serve data.
+/// Waits until there is a leader and this member has applied the leader's commit index, and then
+/// lets the member serve data.
 ///
-/// The target is the first ReadIndex that succeeds, so later writes do not prolong the wait.
-/// `MemberStatus::withholds_data` has the condition, and `api/router.rs` refuses the calls.
+/// The target is the result of the first ReadIndex that succeeds, so later writes do not prolong
+/// the wait. `MemberStatus::withholds_data` decides whether calls are refused until then, and
+/// `api/router.rs` refuses them.
 async fn catch_up_with_first_leader(worker: Arc<Worker>) {
     let context = &worker.context;
     let caught_up = async {
@@ -124,12 +129,13 @@ async fn catch_up_with_first_leader(worker: Arc<Worker>) {
     };
     tokio::select! {
         () = caught_up => context.replica.status.update(|state| state.has_caught_up = true),
-        _never = follow_leader(context) => {}
+        _never = track_missing_leader(context) => {}
     }
 }
 
-/// Records whether the leader has been missing for longer than an election takes.
-async fn follow_leader(context: &Context) -> Infallible {
+/// Sets `finds_no_leader` in the member's status while the leader has been missing for longer than
+/// an election takes.
+async fn track_missing_leader(context: &Context) -> Infallible {
     let status = &context.replica.status;
     let led = || context.until(|state| state.leader != 0);
     let mut limit = context.request_timeout();

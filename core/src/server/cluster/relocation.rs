@@ -1,5 +1,9 @@
-//! Detects that a data directory starts in a new place, and records the URLs at which the other
-//! members were until then. `domain/src/cluster/links/` explains why they are not dialled.
+//! Detects that a data directory has been moved or copied. A copy must not dial the cluster that it
+//! was copied from, so the URLs in its stored member list become *former URLs*, which are not
+//! dialled. `domain/src/cluster/links/` contains the rules.
+//!
+//! How the directory is shown to be in its original place depends on where this member's peer URL
+//! comes from:
 //!
 //! | the member's peer URL | the directory is in place if |
 //! |---|---|
@@ -21,8 +25,9 @@ use crate::api::transport::{RESPONSE_TIMEOUT, handshake, may_be_of_original, mem
 use crate::rpc::names::have_same_address;
 use crate::store::directory::{Incarnation, read_incarnation};
 
-/// `aliases` are further names of the configured peer URLs.
-fn decide(
+/// Returns the former URLs for this start. `last` is the record of the previous start, and
+/// `aliases` are other names for the configured peer URLs.
+fn find_former_urls(
     settings: &Settings,
     last: &Incarnation,
     id: u64,
@@ -50,12 +55,13 @@ fn decide(
 /// The URLs that are not dialled until the log is replayed. `members` is the stored list, if that
 /// has been read, and `id` is this member.
 pub(crate) fn at_start(settings: &Settings, id: u64, members: &[Member]) -> FormerUrls {
-    // An unreadable record stops the start elsewhere.
+    // An error is ignored here, because another step of the start fails on an unreadable record.
     let last = read_incarnation(&settings.member.data_dir).ok().flatten().unwrap_or_default();
-    decide(settings, &last, id, members, &[])
+    find_former_urls(settings, &last, id, members, &[])
 }
 
-/// Those of the stored `urls` at which a start may ask for a snapshot.
+/// Returns the `urls` at which a starting member may ask for a snapshot. It leaves out those that
+/// may lead to the cluster from which this directory was copied.
 pub(super) fn snapshot_sources(
     settings: &Settings,
     id: u64,
@@ -73,9 +79,10 @@ pub(super) async fn after_replay(context: &Context, last: &Incarnation) -> Vec<S
     let id = context.identity.member_id;
     let mut aliases = Vec::new();
     if members.len() > 1 && last.advertised != settings.member.advertise_peer_urls {
+        // If the names do not resolve in time, no alias is assumed.
         aliases = timeout(RESPONSE_TIMEOUT, listed_aliases(context)).await.unwrap_or_default();
     }
-    match decide(&settings, last, id, &members, &aliases) {
+    match find_former_urls(&settings, last, id, &members, &aliases) {
         FormerUrls::Listed(urls) => urls,
         // A member that was removed has no list.
         FormerUrls::All => Vec::new(),
@@ -96,6 +103,7 @@ async fn listed_aliases(context: &Context) -> Vec<String> {
     aliases
 }
 
+/// Returns this member's entry in the member list.
 pub(super) fn own_entry(context: &Context) -> Option<Member> {
     let members = context.replica.status.members();
     members.iter().find(|it| it.id == context.identity.member_id).cloned()
@@ -105,7 +113,8 @@ pub(super) fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
     members.iter().filter(|it| it.id != own).flat_map(|it| it.peer_urls.clone()).collect()
 }
 
-/// The URLs of the other members that only the member list contains.
+/// Returns the URLs of the other members that are in the stored member list, but not in the
+/// settings.
 fn unconfigured_urls(context: &Context) -> Vec<String> {
     let settings = context.settings();
     let members = context.replica.status.members();
@@ -113,10 +122,13 @@ fn unconfigured_urls(context: &Context) -> Vec<String> {
     stored.into_iter().filter(|url| may_be_of_original(url, &FormerUrls::All, &settings)).collect()
 }
 
-/// Whether a call arrives within 3 s at one of the URLs `own`, or from a member at one of `others`.
+/// Waits up to 3 s for a call that arrives at one of the URLs `own`, or that comes from a member at
+/// one of the URLs `others`. Returns whether such a call arrived, which shows that this directory
+/// is not a copy.
 ///
-/// After a restart of all members, the others may wait for the same. So this calls `Meet` at their
-/// URLs, which has no effect on a member that does not wait.
+/// After a restart of all members, the other members may be waiting for a call too. So this
+/// function also calls the RPC `Meet` at their URLs, which has no effect on a member that is not
+/// waiting.
 pub(super) async fn is_called(calls: &Calls, own: &[String], others: &[String]) -> bool {
     let mut probes = JoinSet::new();
     for url in others {
@@ -126,7 +138,8 @@ pub(super) async fn is_called(calls: &Calls, own: &[String], others: &[String]) 
     timeout(RESPONSE_TIMEOUT, calls.wait_for(own, others)).await.is_ok()
 }
 
-/// Lets a member without a configured peer URL connect, once [`is_called`] holds.
+/// Waits until [`is_called`] confirms that this directory is in its original place, and then allows
+/// connections to the other members. This is needed if no peer URL is configured.
 pub(crate) async fn confirm_place(context: Arc<Context>, calls: Calls) {
     let own = || {
         let listed = own_entry(&context).unwrap_or_default().peer_urls;
@@ -134,7 +147,7 @@ pub(crate) async fn confirm_place(context: Arc<Context>, calls: Calls) {
     };
     let mut questions = JoinSet::new();
     while !is_called(&calls, &own(), &unconfigured_urls(&context)).await {
-        // No member calls one that was removed.
+        // Nobody calls a member that was removed, so this member asks whether it was removed.
         questions.shutdown().await;
         for url in unconfigured_urls(&context) {
             questions.spawn(ask_if_removed(Arc::clone(&context), url));

@@ -6,10 +6,10 @@
 //! | `block_check.rs` | transfers leadership, fetches the snapshot while it serves and votes, and restarts |
 //! | a read, a write, a compaction or the start | restarts, and fetches the snapshot before it opens its store |
 //!
-//! Several members may be damaged, each in another block. So a member that gets no snapshot
-//! continues with its own store if it opens, and keeps trying. `incoming/DAMAGED` tells the next
-//! start of the damage, and has the URLs of the other members, because the store may not open. The
-//! snapshot is installed by `store/snapshot/incoming.rs`.
+//! Several members may be damaged, each in a different block. So a member that gets no snapshot
+//! continues with its own store if that store opens, and keeps trying. The file `incoming/DAMAGED`
+//! tells the next start about the damage. It contains the URLs of the other members, because the
+//! store with the member list may not open. `store/snapshot/incoming.rs` installs the snapshot.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,8 +42,9 @@ pub(super) fn is_repairable(state: &MemberState) -> bool {
     state.damage.is_some() && state.members.len() > 1
 }
 
-/// Gets a snapshot while the member serves. Returns `true` when it is complete: the process
-/// must then restart. `false`: a later check found no damage, or the other members were removed.
+/// Fetches a snapshot while the member serves. Returns `true` when the snapshot is complete, and
+/// the process must then restart. Returns `false` if a later check has found no damage, or if the
+/// other members were removed.
 pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     let others = urls_of_others(&context.replica.status.members(), context.identity.member_id);
@@ -51,8 +52,8 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
         tracing::warn!("cannot record the damage for the next start: {fault}");
     }
     tokio::select! {
-        () = keep_trying(context, &incoming) => return true,
-        () = transfer_leadership(context) => {}
+        () = fetch_until_complete(context, &incoming) => return true,
+        () = avoid_leading_while_damaged(context) => {}
     }
     context.replica.status.update(|state| state.holds_log = false);
     // If the file stays, the next start gets a snapshot that it does not need.
@@ -60,18 +61,21 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
     false
 }
 
-async fn keep_trying(context: &Context, incoming: &Incoming) {
+/// Repeats [`fetch_once`] until it succeeds. During each attempt, `holds_log` keeps the log from
+/// being truncated, because the entries after the snapshot will be needed.
+async fn fetch_until_complete(context: &Context, incoming: &Incoming) {
     let mut logged = String::new();
     loop {
         context.replica.status.update(|state| state.holds_log = true);
-        let Err(error) = get(context, incoming).await else { return };
+        let Err(error) = fetch_once(context, incoming).await else { return };
         context.replica.status.update(|state| state.holds_log = false);
-        pause(&error, &mut logged).await;
+        log_and_pause(&error, &mut logged).await;
     }
 }
 
-/// Logs why an attempt has failed, unless the one before it had the same reason.
-async fn pause(error: &FetchError, logged: &mut String) {
+/// Logs why an attempt has failed, unless the previous attempt failed for the same reason, and
+/// waits before the next attempt.
+async fn log_and_pause(error: &FetchError, logged: &mut String) {
     let why = error.to_string();
     if why != *logged {
         tracing::error!(reason = why, "{NO_SNAPSHOT}");
@@ -80,12 +84,13 @@ async fn pause(error: &FetchError, logged: &mut String) {
     sleep(RETRY).await;
 }
 
-async fn get(context: &Context, incoming: &Incoming) -> Result<(), FetchError> {
+/// Asks each other member for a snapshot until one is received, and marks it as complete.
+async fn fetch_once(context: &Context, incoming: &Incoming) -> Result<(), FetchError> {
     let status = &context.replica.status;
     let settings = context.settings().clone();
     let members = status.members();
     let mut peers: Vec<_> = members.iter().filter_map(|it| context.peers.get(it.id)).collect();
-    // Linked members come first, and among them the leader, which has the newest data.
+    // Connected members come first, and among them the leader, which has the newest data.
     peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != status.leader()));
     let urls: Vec<_> = peers.iter().flat_map(|peer| peer.checked_urls()).collect();
     let request = resync::request_while_serving(context, incoming)?;
@@ -94,9 +99,9 @@ async fn get(context: &Context, incoming: &Incoming) -> Result<(), FetchError> {
     Ok(incoming.mark(Name::Complete)?)
 }
 
-/// Transfers leadership to a healthy voter whenever this member leads: new members get their
-/// snapshots from the leader. Returns when there is nothing to repair any more.
-async fn transfer_leadership(context: &Context) {
+/// Transfers the leadership to a healthy voter whenever this member leads, because new members get
+/// their snapshots from the leader. Returns when there is nothing to repair any more.
+async fn avoid_leading_while_damaged(context: &Context) {
     while is_repairable(&context.replica.status.state()) {
         let is_healthy =
             |voter: &Candidate| context.peers.get(voter.id).is_some_and(|peer| !peer.is_damaged());
@@ -114,12 +119,13 @@ async fn transfer_leadership(context: &Context) {
     }
 }
 
-/// Decides what follows from a fault that stops the member. `Ok`: the store is damaged and other
-/// members may be healthy, so the process must restart.
-pub(crate) fn after(fault: Fault, opening: &Opening) -> Result<(), Fault> {
+/// Handles a fault that stops the member. If the store is damaged and other members may be healthy,
+/// this records the damage and returns `Ok`, and the process must then restart. Otherwise it
+/// returns the fault.
+pub(crate) fn prepare_restart(fault: Fault, opening: &Opening) -> Result<(), Fault> {
     let Opening { settings, directory, status, .. } = opening;
     let incoming = opening.incoming();
-    // The last survivor has no other member to ask.
+    // During a forced recovery this member is the last survivor, and has no other member to ask.
     let is_forcing = settings.member.force_new_cluster > force::used(settings);
     if !fault.is_damaged_store() || is_forcing {
         return Err(fault);
@@ -129,7 +135,8 @@ pub(crate) fn after(fault: Fault, opening: &Opening) -> Result<(), Fault> {
         members if members.is_empty() => inspect(opening, identity.member_id).urls,
         members => urls_of_others(&members, identity.member_id),
     };
-    // A snapshot that waits to be installed may be what is damaged.
+    // The damage may be in a snapshot that waits to be installed, so that snapshot is no longer
+    // marked as complete.
     let mark =
         || incoming.stage.discard(&[Name::Complete]).and_then(|()| incoming.mark_damaged(&others));
     if others.is_empty() || mark().is_err() {
@@ -148,7 +155,9 @@ pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
     let identity = opening.identity()?;
     let incoming = opening.incoming();
     let Inspected { urls, opens } = inspect(opening, identity.member_id);
-    // The log has the rest. Without this member the others may not be able to apply more.
+    // Any snapshot that reaches the start of this member's log suffices, because the log contains
+    // the later entries. Requiring a newer one could block for ever, because the other members may
+    // be unable to commit without this member.
     let applied_min = resync::log_base(opening)?;
     opening.status.set_waiting(
         "the files of this member are damaged; fetching a snapshot from a healthy member",
@@ -160,7 +169,7 @@ pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
         let request = FilesRequest { from_any_member: true, ..request };
         match resync::get_at_start(opening, &urls, request, applied_min).await {
             Ok(()) => return incoming.mark(Name::Complete),
-            Err(error) => pause(&error, &mut logged).await,
+            Err(error) => log_and_pause(&error, &mut logged).await,
         }
     }
     Ok(())
@@ -183,7 +192,8 @@ fn inspect(opening: &Opening, own_id: u64) -> Inspected {
         Err(_) => &[],
     };
     urls.extend(urls_of_others(members, own_id));
-    // The settings of a member that is alone by now may still list the others.
+    // The URLs from the settings are not used if the store shows that this member is alone, because
+    // the settings may still list former members.
     if peeked.is_err() || !urls.is_empty() {
         urls.extend(listed_urls(settings));
     }

@@ -1,13 +1,14 @@
-//! A member fetches a snapshot beside its own data, and restarts to install it.
+//! Replaces a member's data with a snapshot from another member. The member fetches the snapshot
+//! into the directory `incoming/`, beside its own data, and restarts to install it.
 //!
 //! | because | the snapshot is fetched |
 //! |---|---|
 //! | the leader has removed the log entries that this member needs next | while it runs: it still votes |
 //! | its data differs from the majority's (`replica/cluster/checksums.rs`) | after it has stopped: it must not serve that data |
-//! | a majority has another history (`raft/log/lineage.rs`) | the same; the marker is `DIVERGED`, and the log is dropped |
+//! | a majority has another history (`raft/log/lineage.rs`) | after it has stopped; the marker is `DIVERGED`, and the log is dropped |
 //!
 //! A member whose data differs writes `incoming/DIFFERS` and restarts; every start that finds the
-//! marker fetches a snapshot. `store/snapshot/incoming.rs` has the steps from there on. If a member
+//! marker fetches a snapshot. `store/snapshot/incoming.rs` installs the snapshot. If a member
 //! catches up from the log after all, it removes the part of the snapshot that it has received.
 //!
 //! `join.rs` and `repair.rs` fetch their snapshots with the functions of this file too.
@@ -50,8 +51,8 @@ const NO_SOURCE: &str = "no other member is known; list the members in METASTORE
 /// which RocksDB lists its tables.
 pub(super) const BESIDE_SNAPSHOT: u64 = 16 << 20;
 
-/// A request for a snapshot that leaves `kept_bytes` of the `free` bytes unused. The sender refuses
-/// it if the snapshot is larger.
+/// Builds a request for a snapshot that fits into `free` bytes and leaves `kept_bytes` of them
+/// unused. The sender refuses the request if its snapshot is larger.
 pub(super) fn request(cluster_id: u64, member_id: u64, free: u64, kept_bytes: u64) -> FilesRequest {
     let room_bytes = free.saturating_sub(kept_bytes);
     FilesRequest { cluster_id, member_id, room_bytes, kept_bytes, ..FilesRequest::default() }
@@ -59,9 +60,10 @@ pub(super) fn request(cluster_id: u64, member_id: u64, free: u64, kept_bytes: u6
 
 /// The member that one attempt asks for a snapshot.
 ///
-/// Each member has its own tables, so another sender would begin from zero. The member that has
-/// sent a part is therefore asked for the rest, even if it no longer leads: what it has applied is
-/// committed. After an attempt that has brought nothing, the leader is asked.
+/// Each member has different RocksDB files, so a transfer from another sender would start from
+/// zero. The member that has sent a part is therefore asked for the rest, even if it no longer
+/// leads. That is safe, because everything that it has applied is committed. After an attempt that
+/// has transferred nothing, the leader is asked.
 pub(super) enum SnapshotSource {
     Leader {
         urls: Vec<String>,
@@ -74,6 +76,8 @@ pub(super) enum SnapshotSource {
 }
 
 impl SnapshotSource {
+    /// Chooses the sender of an interrupted transfer if there is one, and otherwise the leader. A
+    /// sender is skipped if its URL may lead to the cluster from which this directory was copied.
     pub(super) fn choose(settings: &Settings, former: &FormerUrls, leader_urls: &[String]) -> Self {
         let incoming = Incoming::of(&settings.member.data_dir);
         if let Some(url) = incoming.sender().text()
@@ -97,13 +101,13 @@ impl SnapshotSource {
         &self,
         settings: &Settings,
         request: FilesRequest,
-        begins: impl FnOnce(),
+        on_begin: impl FnOnce(),
         sender_lost: impl Future<Output = ()>,
     ) -> Result<(Applied, Vec<Member>), FetchError> {
         let from_any_member = matches!(self, Self::EarlierSender { .. });
         let request = FilesRequest { from_any_member, ..request };
         let fetched = tokio::select! {
-            fetched = fetch_verified(settings, self.urls(), request, begins) => fetched,
+            fetched = fetch_verified(settings, self.urls(), request, on_begin) => fetched,
             () = sender_lost => {
                 Err(FetchError::transfer("the sender is silent, and another member leads"))
             }
@@ -122,16 +126,16 @@ impl SnapshotSource {
 }
 
 /// Fetches a snapshot from the member at one of `urls`, verifies it, and checks that it opens.
-/// Returns its applied entry and its members. Calls `begins` when the sender has agreed. Damaged
+/// Returns its applied entry and its members. Calls `on_begin` when the sender has agreed. Damaged
 /// files are removed, and their sender is told.
 async fn fetch_verified(
     settings: &Settings,
     urls: &[String],
     request: FilesRequest,
-    begins: impl FnOnce(),
+    on_begin: impl FnOnce(),
 ) -> Result<(Applied, Vec<Member>), FetchError> {
     let incoming = &Incoming::of(&settings.member.data_dir);
-    let sender = fetch(urls, request.clone(), &incoming.state(), begins).await?;
+    let sender = fetch(urls, request.clone(), &incoming.state(), on_begin).await?;
     Failpoint::SnapshotReceived.reach();
 
     let began = Instant::now();
@@ -160,7 +164,8 @@ async fn fetch_verified(
     }
 }
 
-/// Verifies every block of the snapshot. Then forgets its sender, and records its origin.
+/// Verifies every block of the snapshot. Then removes the record of its sender, and records its
+/// *origin*, which marks the data as a copy until a consistency check has confirmed it.
 async fn verify_and_record(incoming: &Incoming, data_origin: u64) -> Result<(), Fault> {
     let snapshot = incoming.clone();
     block_check::on_thread(move || snapshot.verify()).await?;
@@ -192,13 +197,14 @@ async fn discard(incoming: &Incoming) {
     drop(spawn_blocking(move || incoming.discard()).await);
 }
 
-/// Twice the free space at which core raises the alarm NOSPACE, which stops the writes of the whole
-/// cluster.
+/// Returns the free space that a snapshot must leave. It is twice the threshold of the alarm
+/// NOSPACE, because that alarm stops the writes of the whole cluster.
 fn free_bytes_to_keep(status: &MemberStatus) -> u64 {
     2 * status.state().keep_free_bytes
 }
 
-/// Returns when this member is behind, and its snapshot is complete: the process must then restart.
+/// Waits until this member is too far behind to catch up from the log, and fetches a snapshot.
+/// Returns when the snapshot is complete, and the process must then restart.
 pub(super) async fn when_behind(context: &Arc<Context>) {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     loop {
@@ -224,7 +230,8 @@ async fn discard_unneeded_part(context: &Context, incoming: &Incoming) {
         return;
     }
     let status = &context.replica.status;
-    // This is the first commit index that a leader reports, so later writes do not move it.
+    // The member has caught up when it has applied the first commit index that a leader reports.
+    // Later writes do not move that goal.
     let mut goal = None;
     while !status.state().is_behind {
         if goal.is_none() {
@@ -298,7 +305,8 @@ async fn when_sender_lost(context: &Context, sender: u64) {
     }
 }
 
-/// Returns when this member's data differs from the majority's: the process must then restart.
+/// Waits until this member's data is found to differ from the majority's, and writes a marker for
+/// the next start. The process must then restart.
 pub(super) async fn when_different(context: &Arc<Context>) -> Result<(), Fault> {
     context.until(|state| state.is_different).await;
     let incoming = Incoming::of(&context.settings().member.data_dir);
@@ -324,13 +332,15 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
     let has_diverged = incoming.stage.has(Name::Diverged);
     let (applied_index, members) = match open::peek(settings, &directory.state()) {
         Ok((applied, members)) => (applied.index, members),
-        // The log and the settings replace what a damaged store cannot tell.
+        // If the store is damaged, the start of the log stands in for the applied index, and the
+        // settings for the member list.
         Err(fault) if fault.is_damaged_store() && settings.member.cluster.len() > 1 => {
             (log_base(opening)?, Vec::new())
         }
         Err(fault) => return Err(fault),
     };
-    // The indexes of another history mean nothing.
+    // After a divergence any snapshot will do, because this member's indexes belong to another
+    // history.
     let applied_min = if has_diverged { 0 } else { applied_index };
 
     let own_id = identity.member_id;
@@ -365,8 +375,9 @@ pub(super) fn listed_urls(settings: &Settings) -> Vec<String> {
     others.flat_map(|member| member.peer_urls.clone()).collect()
 }
 
-/// Runs [`get_newer`] before the data is open. A directory that may be a copy must first be called
-/// by another member (`relocation.rs`).
+/// Runs [`get_newer`] before the data is open. If the peer URLs come from the directory rather than
+/// from the settings, the directory may be a copy. The attempt then fails unless another member
+/// calls this one first (`relocation.rs`).
 pub(super) async fn get_at_start(
     opening: &Opening,
     urls: &[String],
@@ -413,7 +424,8 @@ pub(super) async fn get_newer(
     Err(FetchError::transfer(reasons.join("; ")))
 }
 
-/// Removes the state's origin once a consistency check has confirmed the state.
+/// Removes the record that the data came from a snapshot, once a consistency check has confirmed
+/// the data.
 pub(crate) async fn remove_origin_when_confirmed(context: Arc<Context>) {
     context.until(|state| state.origin == 0).await;
     let state = context.settings().member.data_dir.join(Name::State);

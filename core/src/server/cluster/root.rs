@@ -1,5 +1,5 @@
-//! METASTORE_ROOT_PASSWORD: a cluster without the user root gets it, and auth is on before this
-//! member serves its first client.
+//! Implements `METASTORE_ROOT_PASSWORD`. If the cluster has no user root, this member creates that
+//! user and enables auth before it serves its first client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,11 @@ use crate::api::{AS_MEMBER, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Returns when the user root exists. During an upgrade it returns earlier: the older members serve
-/// every client anyway, and the rollout would wait for this one.
+/// Creates the user root unless it exists, and waits until that has succeeded. It does nothing in a
+/// standby, which copies its users from another cluster.
+///
+/// If some members run a release without auth, this returns at once, and creates the user after the
+/// upgrade. Those members serve every client anyway, and waiting would block the rollout.
 pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
     let status = &worker.context.replica.status;
     if status.is_standby() {
@@ -34,11 +37,12 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
         let why = match worker.check_level(LEVEL_AUTH).await {
             Err(older @ Unready::Older(_)) => {
                 tracing::warn!("METASTORE_ROOT_PASSWORD takes effect later: {older}");
-                tokio::spawn(add_after_upgrade(Arc::clone(worker), password));
-                return status.set_waiting("");
+                tokio::spawn(add_root_after_upgrade(Arc::clone(worker), password));
+                status.set_waiting("");
+                return;
             }
             Err(unknown) => unknown.to_string(),
-            Ok(()) => match add(worker, &password).await {
+            Ok(()) => match add_root(worker, &password).await {
                 Ok(()) => break,
                 Err(status) => status.message().to_owned(),
             },
@@ -55,8 +59,11 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
     }
 }
 
-async fn add_after_upgrade(worker: Arc<Worker>, password: Secret) {
-    while worker.check_level(LEVEL_AUTH).await.is_err() || add(&worker, &password).await.is_err() {
+/// Retries until all members support auth and the user root exists.
+async fn add_root_after_upgrade(worker: Arc<Worker>, password: Secret) {
+    while worker.check_level(LEVEL_AUTH).await.is_err()
+        || add_root(&worker, &password).await.is_err()
+    {
         sleep(RETRY).await;
     }
 }
@@ -65,7 +72,8 @@ fn has_root(worker: &Worker) -> bool {
     worker.context.replica.status.auth().user(ROOT).is_some()
 }
 
-async fn add(worker: &Worker, password: &Secret) -> Result<(), Status> {
+/// Proposes to create the user root and to enable auth, unless the user exists already.
+async fn add_root(worker: &Worker, password: &Secret) -> Result<(), Status> {
     worker.linearize().await?;
     if has_root(worker) {
         return Ok(());
@@ -75,11 +83,14 @@ async fn add(worker: &Worker, password: &Secret) -> Result<(), Status> {
     worker
         .propose(Command::Auth(AuthChange::AddRoot { password: password.clone() }), AS_MEMBER)
         .await?;
-    // All members of a new cluster propose this, each with a salt of its own. One of them wins.
+    // All members of a new cluster propose this change, each with a different salt. Only the member
+    // whose hash was stored writes the audit record.
     let tables = worker.context.replica.status.auth();
     if tables.user(ROOT).is_some_and(|root| root.password == Some(password)) {
         let subject = "user 'root', and auth is on".to_owned();
-        Actor::local("METASTORE_ROOT_PASSWORD").changes(subject).ended(Ok::<_, Status>(()))?;
+        Actor::local("METASTORE_ROOT_PASSWORD")
+            .begin_change(subject)
+            .finish(Ok::<_, Status>(()))?;
     }
     Ok(())
 }

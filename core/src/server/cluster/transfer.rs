@@ -1,10 +1,10 @@
 //! Fetches the files of a snapshot from another member. When the connection breaks, the transfer
 //! resumes where it stopped.
 //!
-//! A file gets its name when it is complete and durable. After a crash, or when the sender has
-//! ended the transfer, the next one keeps the tables that are here with their names, if the sender
-//! still has them (`store/snapshot/tables.rs`). Only the files that were in flight are fetched
-//! again. The file `SENDER` says whose tables they are.
+//! A file gets its final name when it is complete and durable. If a crash or the sender ends a
+//! transfer, the next transfer keeps the complete RocksDB tables that the sender still has
+//! (`store/snapshot/tables.rs`), and fetches only the other files. The file `SENDER` records which
+//! member the tables came from.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -36,7 +36,8 @@ const PART_TIMEOUT: Duration = Duration::from_secs(20);
 /// The member that has sent the files.
 pub(crate) struct Sender {
     pub url: String,
-    /// The origin of its data (`store/snapshot/origin.rs`).
+    /// Identifies the sender's data, so that the receiver can record whose copy it has
+    /// (`store/snapshot/origin.rs`).
     pub origin: u64,
 }
 
@@ -47,7 +48,8 @@ pub(crate) struct FetchError {
     cause: Cause,
     /// A sender has refused, because the snapshot would not fit on this member's volume.
     pub lacks_space: bool,
-    /// A sender has refused to resume. Other errors may come from a broken connection.
+    /// A sender has refused to resume, so a retry is pointless. Other errors may come from a broken
+    /// connection.
     is_final: bool,
 }
 
@@ -56,7 +58,7 @@ enum Cause {
     /// This member cannot store, verify or open the snapshot.
     #[error(transparent)]
     Local(Fault),
-    /// The transfer has failed, or has not begun. The sentence is only shown.
+    /// The transfer has failed or has not begun. The text is only displayed, and never parsed.
     #[error("{0}")]
     Transfer(String),
 }
@@ -92,7 +94,9 @@ enum StreamEnd {
 /// The files that have arrived so far.
 struct Files<'d> {
     directory: &'d Path,
-    has: Received,
+    /// The position from which the transfer resumes: its id, the current file, and the bytes
+    /// received of that file. The id is 0 until the first part has arrived.
+    received: Received,
     origin: u64,
     /// The file that is being received.
     file: Option<Arc<File>>,
@@ -105,39 +109,41 @@ fn unfinished(name: &str) -> String {
     format!("{name}.part")
 }
 
-/// Fetches the files into a directory, which may have some of them already. They are durable on
-/// return. Calls `begins` when the leader has agreed to send them.
+/// Fetches the files into `directory`, which may contain some of them already. They are durable on
+/// return. Calls `on_begin` when the sender has agreed to send them.
 pub(super) async fn fetch(
     urls: &[String],
     request: FilesRequest,
     directory: &Path,
-    begins: impl FnOnce(),
+    on_begin: impl FnOnce(),
 ) -> Result<Sender, FetchError> {
     let request = FilesRequest { wants_tables: directory.exists(), ..request };
     let (mut url, mut parts) = ask(urls, &request).await?;
-    begins();
-    let has = Received::default();
-    let mut files = Files { directory, has, origin: 0, file: None, syncing: None };
+    on_begin();
+    let received = Received::default();
+    let mut files = Files { directory, received, origin: 0, file: None, syncing: None };
     std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
 
-    let mut had = Received::default();
+    // The sender keeps its files for `FILES_KEPT`, so the transfer is given up after that long
+    // without progress.
+    let mut received_before = Received::default();
     let mut until = Instant::now() + FILES_KEPT;
     loop {
         let failed = |why: &dyn Display| FetchError::transfer(format!("{url}: {why}"));
-        let end = files.take(&url, &mut parts).await.map_err(|error| failed(&error))?;
+        let end = files.receive(&url, &mut parts).await.map_err(|error| failed(&error))?;
         if end == StreamEnd::Complete {
             break;
         }
-        if files.has == had {
+        if files.received == received_before {
             if Instant::now() > until {
                 return Err(failed(&"each connection ends before any data has come"));
             }
             sleep(RETRY).await;
         } else {
-            had = files.has.clone();
+            received_before = files.received.clone();
             until = Instant::now() + FILES_KEPT;
         }
-        let rest = FilesRequest { has: Some(files.has.clone()), ..request.clone() };
+        let rest = FilesRequest { has: Some(files.received.clone()), ..request.clone() };
         (url, parts) = ask_again(urls, &rest, until).await?;
     }
 
@@ -146,8 +152,8 @@ pub(super) async fn fetch(
     Ok(Sender { url, origin: files.origin })
 }
 
-/// Tells the sender that the files of `request` were damaged. If it does not hear that, the next
-/// transfer ends in the same way.
+/// Tells the sender that the files of `request` were damaged. An error is ignored, because the next
+/// transfer then finds the same damage and reports it again.
 pub(super) async fn report_damage(url: &str, request: FilesRequest) {
     let report = FilesRequest { reports_damage: true, has: Some(Received::default()), ..request };
     drop(call(url, report).await);
@@ -158,8 +164,8 @@ async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, S
     call_with_timeout(PART_TIMEOUT, client.files(request)).await
 }
 
-/// Asks at each URL: another member may have one of them now. Returns the URL that has answered.
-/// The error has the reason of each URL.
+/// Requests the files at each URL in turn, because a URL may lead to a different member by now.
+/// Returns the first URL that accepts, with its stream. The error lists the reason for each URL.
 async fn ask(
     urls: &[String],
     request: &FilesRequest,
@@ -181,7 +187,7 @@ async fn ask(
     Err(FetchError { cause: Cause::Transfer(reasons.join("; ")), lacks_space, is_final })
 }
 
-/// Asks for the rest while the sender keeps it.
+/// Repeats [`ask`] until it succeeds, the sender refuses to resume, or the time `until` has passed.
 async fn ask_again(
     urls: &[String],
     request: &FilesRequest,
@@ -196,8 +202,8 @@ async fn ask_again(
 }
 
 impl Files<'_> {
-    /// Writes the parts that arrive.
-    async fn take(
+    /// Writes the parts that arrive, until the stream ends.
+    async fn receive(
         &mut self,
         url: &str,
         parts: &mut Streaming<FilePart>,
@@ -223,12 +229,13 @@ impl Files<'_> {
             if part.is_end {
                 self.origin = part.origin;
                 self.end_file().await?;
-                self.wait_for_sync().await?;
+                self.complete_previous_file().await?;
                 return Ok(StreamEnd::Complete);
             }
-            if self.has.transfer == 0 {
+            if self.received.transfer == 0 {
                 self.begin(url, part.transfer, std::mem::take(&mut part.tables)).await?;
             }
+            // A part without a file name carries no data, so the sender is asked for the rest.
             if part.name.is_empty() {
                 return Ok(StreamEnd::Interrupted);
             }
@@ -236,8 +243,8 @@ impl Files<'_> {
         }
     }
 
-    /// A transfer begins. Keeps the first of its tables if they are here already, and removes all
-    /// other files.
+    /// Starts a transfer. `listed` are the sender's tables, in the order in which it sends them.
+    /// The leading tables that are already here are kept, and all other files are removed.
     async fn begin(
         &mut self,
         url: &str,
@@ -253,10 +260,10 @@ impl Files<'_> {
             kept
         });
         let kept = kept.await?.map_err(|error| self.fault("compare", &error))?;
-        self.has.transfer = transfer;
+        self.received.transfer = transfer;
         if let Some(newest) = kept.last() {
-            self.has.name = newest.name.clone();
-            self.has.bytes = newest.bytes;
+            self.received.name = newest.name.clone();
+            self.received.bytes = newest.bytes;
             tracing::info!(
                 files = kept.len(),
                 bytes = kept.iter().map(|table| table.bytes).sum::<u64>(),
@@ -267,15 +274,16 @@ impl Files<'_> {
     }
 
     async fn write(&mut self, part: FilePart) -> Result<(), FetchError> {
-        if part.name != self.has.name {
+        if part.name != self.received.name {
             self.end_file().await?;
             self.begin_file(part.name)?;
         }
-        self.has.bytes += part.data.len() as u64;
+        self.received.bytes += part.data.len() as u64;
         // No file is open for the last table that was kept. That table is complete, so its only
         // part is empty.
         let Some(file) = self.file.clone() else { return Ok(()) };
-        // On a thread of its own: while a disk hangs, the connection has to answer pings.
+        // The write runs on another thread, so that the connection answers pings even if the disk
+        // hangs.
         let written = spawn_blocking(move || (&*file).write_all(&part.data)).await?;
         written.map_err(|error| self.fault("write", &error))
     }
@@ -287,21 +295,23 @@ impl Files<'_> {
         }
         let file = File::create(self.directory.join(unfinished(&name)));
         self.file = Some(Arc::new(file.map_err(|error| self.fault("write", &error))?));
-        self.has.name = name;
-        self.has.bytes = 0;
+        self.received.name = name;
+        self.received.bytes = 0;
         Ok(())
     }
 
+    /// Completes the previous file, and starts to sync the current file in the background.
     async fn end_file(&mut self) -> Result<(), FetchError> {
-        self.wait_for_sync().await?;
+        self.complete_previous_file().await?;
         if let Some(file) = self.file.take() {
             let syncing = spawn_blocking(move || file.sync_all());
-            self.syncing = Some((self.has.name.clone(), syncing));
+            self.syncing = Some((self.received.name.clone(), syncing));
         }
         Ok(())
     }
 
-    async fn wait_for_sync(&mut self) -> Result<(), FetchError> {
+    /// Waits until the previous file is synced, and gives it its final name.
+    async fn complete_previous_file(&mut self) -> Result<(), FetchError> {
         let Some((name, syncing)) = self.syncing.take() else { return Ok(()) };
         syncing.await?.map_err(|error| self.fault("sync", &error))?;
         Failpoint::SnapshotFileReceived.reach();

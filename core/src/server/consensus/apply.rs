@@ -1,5 +1,5 @@
-//! The thread `apply`: runs the jobs of the replica, so that heartbeats, renewals of leases
-//! and appends go on meanwhile.
+//! The thread `apply`. It runs the replica's jobs, each of which applies a group of committed
+//! entries, so that the consensus thread can continue with heartbeats, lease renewals and appends.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -11,7 +11,8 @@ use crate::api::Context;
 use crate::replica::Job;
 use crate::server::threads::spawn;
 
-/// The thread ends when this is dropped. It has at most one job.
+/// A handle to the thread, which runs at most one job at a time. The thread ends when the handle is
+/// dropped.
 pub(super) struct ApplyThread {
     jobs: SyncSender<Job>,
     results: Receiver<Result<Job, Fault>>,
@@ -33,16 +34,18 @@ impl ApplyThread {
         Ok(Self { jobs, results, is_busy: false })
     }
 
-    pub(super) fn give(&mut self, job: Job) -> Result<(), Fault> {
+    pub(super) fn submit(&mut self, job: Job) -> Result<(), Fault> {
         self.is_busy = true;
-        self.jobs.send(job).map_err(|_gone| ended())
+        self.jobs.send(job).map_err(|_gone| thread_ended_fault())
     }
 
-    /// The job that has run. `None`: there is none, or it still runs and `wait` is not set.
-    pub(super) fn take(&mut self, wait: bool) -> Result<Option<Job>, Fault> {
+    /// Returns the finished job, if there is one. If a job is still running and `wait` is set, this
+    /// blocks until that job has finished.
+    pub(super) fn take_finished(&mut self, wait: bool) -> Result<Option<Job>, Fault> {
+        let must_wait = wait && self.is_busy;
         let result = match self.results.try_recv() {
-            Err(TryRecvError::Empty) if !(wait && self.is_busy) => return Ok(None),
-            Err(_) => self.results.recv().map_err(|_gone| ended())?,
+            Err(TryRecvError::Empty) if !must_wait => return Ok(None),
+            Err(_) => self.results.recv().map_err(|_gone| thread_ended_fault())?,
             Ok(result) => result,
         };
         self.is_busy = false;
@@ -54,10 +57,10 @@ impl ApplyThread {
 pub(super) fn run(mut job: Job, context: &Context) -> Result<Job, Fault> {
     let since = Instant::now();
     job.run()?;
-    context.telemetry.metrics.durations.applied(since.elapsed());
+    context.telemetry.metrics.durations.record_apply(since.elapsed());
     Ok(job)
 }
 
-fn ended() -> Fault {
+fn thread_ended_fault() -> Fault {
     Fault::system("the thread apply has ended; start core again")
 }

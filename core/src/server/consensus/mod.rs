@@ -1,5 +1,5 @@
-//! The threads that run the replica: `consensus` steps it, `apply` takes its long jobs, and
-//! `prefetch` reads their rows.
+//! The threads that run the replica. `consensus` drives Raft, `apply` applies groups of committed
+//! entries in the background, and `prefetch` reads the rows for the next group in advance.
 
 mod apply;
 mod prefetch;

@@ -1,4 +1,5 @@
-//! The thread `prefetch`: reads the rows that the next long job will look up.
+//! The thread `prefetch`. It reads in advance the rows that the next job will look up. A job
+//! applies a group of committed entries.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -8,7 +9,7 @@ use metastore_domain::Fault;
 use crate::replica::Prefetch;
 use crate::server::threads::spawn;
 
-/// Reads that may wait: that of the job which is out, and that of the next one.
+/// The length of the queue: one prefetch for the running job, and one for the next job.
 const WAITING_MAX: usize = 2;
 
 pub(super) struct PrefetchThread {
@@ -23,12 +24,13 @@ impl PrefetchThread {
         Ok(Self { reads, thread })
     }
 
-    /// If the thread is behind, the job reads its rows itself.
-    pub(super) fn give(&self, prefetch: Prefetch) {
+    /// Queues a prefetch. It is dropped if the queue is full, and the job then reads its rows
+    /// itself.
+    pub(super) fn submit(&self, prefetch: Prefetch) {
         drop(self.reads.try_send(prefetch));
     }
 
-    /// Returns when the thread no longer uses the store.
+    /// Stops the thread, and waits until it no longer uses the store.
     pub(super) fn stop(self) {
         drop(self.reads);
         drop(self.thread.join());

@@ -1,5 +1,6 @@
-//! The thread `consensus`: steps the replica, and hands its outcomes and events to the serving
-//! threads.
+//! The thread `consensus`. It feeds inputs to the replica, which contains Raft and the state
+//! machine, and passes the resulting outcomes and events to the serving threads. Committed entries
+//! are applied in *jobs*, which run on this thread or on the thread `apply`.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -19,7 +20,8 @@ use crate::server::maintenance::upkeep::Upkeep;
 use crate::server::net::mailboxes::Mailboxes;
 use crate::server::threads::spawn;
 
-/// The rows of fewer entries are read faster than another thread wakes.
+/// Rows are prefetched only for a job with at least this many entries. A smaller job reads its rows
+/// in less time than another thread needs to wake up.
 const PREFETCH_ENTRIES: usize = 128;
 
 /// All that the thread needs.
@@ -58,15 +60,16 @@ impl Consensus {
         let mut has_more = false;
         loop {
             let until_tick = next_tick.saturating_duration_since(Instant::now());
-            // In this order: if the log is due in between, proposals are taken.
+            // The order of these two calls matters. If the next sync becomes due between them,
+            // `takes_proposals` is true, so waiting proposals are not left in the inbox.
             let due_in = self.replica.due_in();
             let takes_proposals = self.replica.takes_proposals();
             let due_in = if has_more { Some(Duration::ZERO) } else { due_in };
             let timeout = due_in.map_or(until_tick, |due_in| due_in.min(until_tick));
             self.inbox.take(&mut inputs, timeout, takes_proposals);
-            let is_last = self.inbox.is_closed();
+            let is_stopping = self.inbox.is_closed();
 
-            let finished = apply.take(is_last)?;
+            let finished = apply.take_finished(is_stopping)?;
             let mut outputs = Outputs::default();
             self.replica.set_now(clock::monotonic_ms());
             self.replica.set_time_of_day(clock::unix_ms());
@@ -75,8 +78,9 @@ impl Consensus {
                 self.replica.finish_job(job, &mut outputs)?;
                 self.deliver(&mut outputs);
             }
-            // The log may have any number of entries more. The next start applies them.
-            if is_last && self.replica.is_backlog_full() {
+            // A full backlog means that the log may contain any number of further entries. The stop
+            // does not wait for them, and the next start applies them.
+            if is_stopping && self.replica.is_backlog_full() {
                 return Ok(());
             }
 
@@ -89,10 +93,12 @@ impl Consensus {
                 self.replica.step(input, &mut outputs)?;
             }
 
-            // This iteration tells raft what is applied, which may give the next one work.
+            // If a job has finished, this iteration reports it to Raft, which may create work for
+            // the next iteration.
             has_more = self.iterate(&mut apply, prefetch, &mut outputs)? || has_applied;
-            // A single member commits what it has synced. It responds to that whole group before it
-            // takes the next one, which makes groups large.
+            // A single member commits whatever it has synced. It responds to that whole group
+            // before it takes new proposals, so that more proposals accumulate and share the next
+            // sync.
             while has_more && self.replica.is_alone() {
                 self.replica.set_now(clock::monotonic_ms());
                 has_more = self.iterate(&mut apply, prefetch, &mut outputs)?;
@@ -100,9 +106,11 @@ impl Consensus {
             self.deliver(&mut outputs);
 
             if self.replica.is_recovered() {
-                events.follow(&self.context);
+                events.log_changes(&self.context);
             }
-            if is_last && !has_more && self.replica.machine().is_some() {
+            // A running job has the state machine.
+            let has_running_job = self.replica.machine().is_none();
+            if is_stopping && !has_more && !has_running_job {
                 return Ok(());
             }
         }
@@ -117,11 +125,12 @@ impl Consensus {
         outputs: &mut Outputs,
     ) -> Result<bool, Fault> {
         let mut has_worked = self.replica.begin(outputs)?;
-        // Other members sync their logs while this one does.
+        // The packets are sent before the sync ends, so that all members sync their logs in
+        // parallel.
         self.context.peers.send(std::mem::take(&mut outputs.packets));
         loop {
             if let Some(read) = self.replica.next_prefetch(PREFETCH_ENTRIES)? {
-                prefetch.give(read);
+                prefetch.submit(read);
             }
             let Some(job) = self.replica.next_job()? else { break };
             if self.replica.may_run_inline(&job) {
@@ -129,12 +138,14 @@ impl Consensus {
                 self.deliver(outputs);
                 has_worked = true;
             } else {
-                apply.give(job)?;
+                apply.submit(job)?;
             }
         }
         Ok(self.replica.finish(outputs)? || has_worked)
     }
 
+    /// Empties `outputs`: records metrics and traces, sends packets to other members, and passes
+    /// outcomes and events to the serving threads. During the replay it also reports the progress.
     fn deliver(&mut self, outputs: &mut Outputs) {
         let Context { replica, telemetry, peers, .. } = &*self.context;
         let status = &replica.status;
@@ -154,6 +165,8 @@ impl Consensus {
             traces.replicated(replicated, member.map_or("", |member| &member.name));
         }
 
+        // After a compaction there is space to reclaim, and after a large (spilled) delete a flush
+        // may be due.
         let has_compacted = outputs.compacted.take().is_some();
         if has_compacted || outputs.events.iter().any(|it| it.is_spilled) {
             self.upkeep.wake();

@@ -1,5 +1,7 @@
-//! Background work: flushes, log truncation, reclaiming disk space, usage by prefix, traces, and
-//! warming the page cache.
+//! Background work: flushes and log truncation (`upkeep.rs`), reclaiming disk space (`reclaim.rs`),
+//! reacting to a larger quota (`quota.rs`), detecting a stalled RocksDB (`stall.rs`), measuring
+//! usage by prefix (`usage.rs`), exporting traces (`traces.rs`), and warming the page cache
+//! (`warm.rs`).
 
 pub(super) mod quota;
 mod reclaim;

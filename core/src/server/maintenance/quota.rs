@@ -1,7 +1,9 @@
-//! Clears the alarm NOSPACE when the quota has grown: with the volume, by a reload or at a restart.
+//! Clears the alarm NOSPACE when the storage quota has grown, because the volume was enlarged or
+//! because the setting was changed by a reload or a restart.
 //!
-//! The data is usually a little below the quota that has refused a write. So the size alone does
-//! not show that a restart has brought a larger quota, and the data directory records the last one.
+//! When a write is refused, the data is usually still a little below the quota. So after a restart,
+//! the size of the data does not show whether the quota has grown. The data directory therefore
+//! records the last quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,25 +17,28 @@ use crate::store::directory::{Directory, Name};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Never returns.
+/// Checks the quota once a second, clears the alarm if the quota has grown, and records the new
+/// quota. Never returns.
 pub(crate) async fn follow(worker: Arc<Worker>, directory: Arc<Directory>) {
     let status = &worker.context.replica.status;
     let record = directory.record(Name::Quota);
+    // `recorded` is the quota in the file. `handled` is the last quota for which the alarm was
+    // dealt with, and it is written to the file only afterwards.
     let mut recorded = record.text().and_then(|text| text.trim().parse::<i64>().ok());
-    let mut known = recorded;
+    let mut handled = recorded;
     worker.context.until(|state| state.phase == Phase::Serving).await;
     loop {
         let quota = status.quota_bytes();
-        if known != Some(quota) && settle_alarm(&worker, known, quota).await {
-            known = Some(quota);
+        if handled != Some(quota) && clear_alarm_if_grown(&worker, handled, quota).await {
+            handled = Some(quota);
         }
-        if let Some(quota) = known
-            && known != recorded
+        if let Some(quota) = handled
+            && handled != recorded
         {
             let record = record.clone();
             // On a full disk this fails, and the next round tries again.
             if let Ok(Ok(())) = spawn_blocking(move || record.write(format!("{quota}\n"))).await {
-                recorded = known;
+                recorded = handled;
             }
         }
         sleep(POLL_INTERVAL).await;
@@ -42,15 +47,18 @@ pub(crate) async fn follow(worker: Arc<Worker>, directory: Arc<Directory>) {
 
 /// Clears the alarm if `quota` is larger than the `old` one. Returns `false` if that must be tried
 /// again.
-async fn settle_alarm(worker: &Worker, old: Option<i64>, quota: i64) -> bool {
+async fn clear_alarm_if_grown(worker: &Worker, old: Option<i64>, quota: i64) -> bool {
     let status = &worker.context.replica.status;
+    // A negative quota means that there is no limit.
     let limit = |quota: i64| if quota < 0 { i64::MAX } else { quota };
     let Some(old) = old else {
-        // Earlier releases record no quota. One with space for any request has refused none.
+        // No quota is recorded, for example after an upgrade from an earlier release. The alarm is
+        // cleared if the largest allowed request fits, because this quota then cannot have raised
+        // it.
         let request_bytes = worker.context.settings().limits.max_request_bytes;
         let space = limit(quota).saturating_sub(status.logical_bytes());
-        let is_ample = usize::try_from(space).is_ok_and(|space| space > request_bytes);
-        return !is_ample || worker.clear_quota_alarm().await;
+        let fits_any_request = usize::try_from(space).is_ok_and(|space| space > request_bytes);
+        return if fits_any_request { worker.clear_quota_alarm().await } else { true };
     };
     if limit(quota) <= limit(old) {
         return true;

@@ -1,6 +1,9 @@
-//! Frees the disk space of compacted history. The thread `upkeep` decides when that is due,
-//! and the thread `reclaim` does it, because it may take long. That thread also counts what each
+//! Frees the disk space of compacted history, by making RocksDB rewrite files. The thread `upkeep`
+//! decides in each of its rounds whether that is due ([`Reclamation`]), and the thread `reclaim`
+//! does the work, because it may take long. The thread `reclaim` also counts the keys that each
 //! compaction has removed, and merges small files.
+//!
+//! A *thorough* run also frees the space of deleted rows, and space that takes much work to free.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -22,24 +25,25 @@ use crate::store::{Column, Pressure, Store, Thoroughness};
 
 /// Less compacted history than this is not worth reclaiming, because reclaiming rewrites files.
 const WORTH_BYTES: i64 = 16 << 20;
-/// While space is short, everything that was deleted is reclaimed at most this often.
+/// While space is short, a thorough run starts at most this often.
 const THOROUGH_MS: i64 = 5_000;
-/// The key of a deleted version is in up to 5 rows.
+/// The factor from bytes of history to bytes on the disk. The key of a deleted version is stored in
+/// up to 5 rows.
 const HISTORY_COPIES: u64 = 5;
 /// How often the thread looks for small files and tombstones.
 const TIDY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The bytes of compacted history that are worth reclaiming, beside `kept` bytes of history.
-fn worth_bytes(kept: i64) -> i64 {
+/// Returns how many bytes must be reclaimable to justify a run, if `kept` bytes remain.
+fn threshold_bytes(kept: i64) -> i64 {
     WORTH_BYTES.max(kept / 4)
 }
 
-/// What the thread `reclaim` is to do.
+/// The current order for the thread `reclaim`, which both threads share.
 #[derive(Debug)]
 struct Task {
     /// Space is to be reclaimed. Otherwise the thread only counts a compaction.
     is_due: AtomicBool,
-    /// The space of history up to this revision.
+    /// The history up to this revision is to be reclaimed.
     revision: AtomicI64,
     /// The bytes of all compacted history when the task was given.
     compacted_bytes: AtomicI64,
@@ -47,12 +51,13 @@ struct Task {
     reclaimed_bytes: AtomicI64,
     /// The number of defragmentations that were asked for when the task was given.
     defragmentations: AtomicU64,
-    /// Space is short. As for a defragmentation, also reclaim the space of deleted rows, and space
-    /// that takes much work to free.
+    /// The next run is to be thorough, because space is short. A defragmentation is always
+    /// thorough.
     is_thorough: AtomicBool,
-    /// There was no space on the disk to do it: it is to be done again.
+    /// The last attempt failed for lack of disk space, and must be repeated.
     is_to_repeat: AtomicBool,
-    /// The disk is short, or a client waits for the space. Readers then get at most a minute.
+    /// Disk space is short, or a client waits for the space. The run then waits at most a minute
+    /// for readers that still use the compacted history.
     is_needed: AtomicBool,
 }
 
@@ -62,12 +67,13 @@ pub(super) struct Reclamation {
     task: Arc<Task>,
     wake: SyncSender<()>,
     freed: watch::Sender<Freed>,
-    /// What clients had asked for before this round's flush. Each request causes one task, however
-    /// long that takes.
+    /// The highest revision for which a client had requested a physical compaction before this
+    /// round's flush. Each request causes only one task, however long that task takes.
     wanted: i64,
+    /// The number of defragmentations that clients had requested before this round's flush.
     defragmentations: u64,
-    /// The applied index when short space last made a task thorough, the bytes of all compacted
-    /// history then, and when that was, on the monotonic clock.
+    /// The state when a lack of space last caused a thorough run: the applied index, the bytes of
+    /// all compacted history, and the time on the monotonic clock.
     thorough_index: u64,
     thorough_bytes: i64,
     thorough_at: i64,
@@ -88,16 +94,17 @@ pub(crate) fn start(
     let task = Arc::new(Task {
         is_due: AtomicBool::new(false),
         revision: AtomicI64::new(-1),
-        // The time of the last task is not stored. If the count began at each start, a member that
-        // restarts often would never reclaim any space.
-        compacted_bytes: AtomicI64::new(compacted_bytes - compacted_bytes % worth_bytes(kept)),
+        // The count at the last task is not stored, so it is estimated by rounding down to a
+        // multiple of the threshold. If the count began anew at each start, a member that restarts
+        // often would never reclaim any space.
+        compacted_bytes: AtomicI64::new(compacted_bytes - compacted_bytes % threshold_bytes(kept)),
         reclaimed_bytes: AtomicI64::new(compacted_bytes),
         defragmentations: AtomicU64::new(0),
         is_thorough: AtomicBool::new(false),
         is_to_repeat: AtomicBool::new(false),
         is_needed: AtomicBool::new(false),
     });
-    // One call that waits is enough: the thread then takes the newest revision.
+    // One pending wake-up is enough, because the thread then reads the newest task.
     let (wake, called) = sync_channel(1);
     let mut thread = Thread {
         store,
@@ -127,9 +134,10 @@ pub(crate) fn start(
 }
 
 impl Reclamation {
-    /// Whether to reclaim space now: enough history was compacted, a client waits for it, space is
-    /// short, or the last attempt failed. To be called once in each round.
-    pub(super) fn is_due(&mut self) -> bool {
+    /// Takes note of new requests from clients, updates the task's flags, and returns whether to
+    /// reclaim space now. That is the case if enough history was compacted, a client waits for the
+    /// space, space is short, or the last attempt failed. It must be called once in each round.
+    pub(super) fn plan_round(&mut self) -> bool {
         let reclaim = &self.context.replica.reclaim;
         let wanted = reclaim.wanted.load(Ordering::Acquire);
         let has_new_compaction = wanted > self.wanted;
@@ -137,14 +145,15 @@ impl Reclamation {
         let asked = reclaim.defragmentations.load(Ordering::Acquire);
         let has_new_defragmentation = asked > self.defragmentations;
         self.defragmentations = asked;
-        let is_waited_for = has_new_defragmentation || has_new_compaction;
+        let has_new_request = has_new_defragmentation || has_new_compaction;
 
         let kept = self.context.replica.status.kept_history_bytes();
         let compacted = self.context.replica.status.compacted_history_bytes();
         let is_worth_it =
-            compacted - self.task.compacted_bytes.load(Ordering::Acquire) > worth_bytes(kept);
-        let is_short = self.is_space_short() || (has_new_compaction && self.is_disk_short());
-        if is_short {
+            compacted - self.task.compacted_bytes.load(Ordering::Acquire) > threshold_bytes(kept);
+        let needs_thorough_run =
+            self.is_thorough_run_due() || (has_new_compaction && self.is_disk_short());
+        if needs_thorough_run {
             self.thorough_index = self.context.replica.status.applied_index();
             self.thorough_bytes = compacted;
             self.thorough_at = clock::monotonic_ms();
@@ -152,19 +161,21 @@ impl Reclamation {
         }
 
         let freed = *self.freed.borrow();
-        let is_owed = freed.revision < wanted || freed.defragmentations < asked;
-        let is_needed = is_owed || self.lacks_space() || self.is_disk_short();
+        let has_waiting_client = freed.revision < wanted || freed.defragmentations < asked;
+        let is_needed = has_waiting_client || self.refuses_writes() || self.is_disk_short();
         self.task.is_needed.store(is_needed, Ordering::Release);
         let is_to_repeat = self.task.is_to_repeat.swap(false, Ordering::AcqRel);
-        is_waited_for || is_worth_it || is_short || is_to_repeat
+        has_new_request || is_worth_it || needs_thorough_run || is_to_repeat
     }
 
-    /// Wakes the thread. The record of the compaction to `compacted` must be durable.
+    /// Tells the thread to reclaim the history up to `compacted`. The record of that compaction
+    /// must be durable.
     pub(crate) fn begin(&self, compacted: i64) {
         self.task.revision.fetch_max(compacted, Ordering::AcqRel);
         let compacted_bytes = self.context.replica.status.compacted_history_bytes();
         self.task.compacted_bytes.store(compacted_bytes, Ordering::Release);
-        // After the revision, which the thread reads after this number.
+        // This is stored after `revision`, and the thread loads the two in the opposite order. A
+        // thread that sees this defragmentation therefore also sees its revision.
         self.task.defragmentations.store(self.defragmentations, Ordering::Release);
         self.task.is_due.store(true, Ordering::Release);
         let _is_awake = self.wake.try_send(());
@@ -178,7 +189,8 @@ impl Reclamation {
         }
     }
 
-    /// About the most that history takes on the disk, with compacted history that is not reclaimed.
+    /// Estimates the most disk space that history takes, including compacted history that is not
+    /// reclaimed yet.
     pub(super) fn history_disk_bytes(&self) -> u64 {
         let kept = self.context.replica.status.kept_history_bytes();
         let compacted = self.context.replica.status.compacted_history_bytes();
@@ -202,34 +214,35 @@ impl Reclamation {
         space.level() != Level::Ample || space.has_refused_lately(clock::monotonic_ms())
     }
 
-    fn lacks_space(&self) -> bool {
+    /// Whether writes are refused for lack of space.
+    fn refuses_writes(&self) -> bool {
         let status = &self.context.replica.status;
         status.has_alarm(AlarmKind::NoSpace) || status.unfit() == Some(Unfit::DiskFull)
     }
 
-    /// Whether space is short, and there are deleted rows to reclaim.
+    /// Whether a thorough run is due, because space is short and there are deleted rows to reclaim.
     ///
     /// Under the alarm NOSPACE the store does not grow, so RocksDB rewrites no files by itself, and
     /// deleted rows would keep their space. The same holds while deletes are refused for lack of
     /// space. Returns `true` at most every 5 s, and only if entries were applied since the last
     /// time.
-    fn is_space_short(&self) -> bool {
+    fn is_thorough_run_due(&self) -> bool {
         let status = &self.context.replica.status;
         let now = clock::monotonic_ms();
         let kept = status.logical_bytes();
         let deleted = self.context.replica.quota.physical_bytes() - kept;
-        let is_full = self.lacks_space() && deleted > worth_bytes(kept);
+        let is_full = self.refuses_writes() && deleted > threshold_bytes(kept);
         let compacted_bytes = status.compacted_history_bytes();
         let is_compacted = compacted_bytes > self.thorough_bytes;
-        let is_short = is_full || (is_compacted && status.space.has_refused_lately(now));
-        is_short
+        let has_reason = is_full || (is_compacted && status.space.has_refused_lately(now));
+        has_reason
             && status.applied_index() > self.thorough_index
             && now - self.thorough_at > THOROUGH_MS
     }
 }
 
 impl Task {
-    /// Requests that wait are answered, and the next round tries again.
+    /// Tells the waiting clients that there is no space, and makes the next round try again.
     fn note_no_space(&self, freed: &watch::Sender<Freed>) {
         self.is_to_repeat.store(true, Ordering::Release);
         freed.send_modify(|it| it.lacks_space = true);
@@ -255,7 +268,8 @@ impl Thread {
             let defragmentations = self.task.defragmentations.load(Ordering::Acquire);
             let is_defragmentation = defragmentations > self.freed.borrow().defragmentations;
             let revision = self.task.revision.load(Ordering::Acquire);
-            // After `revision` is read, so that no row is removed before it is counted.
+            // Counting must follow the load of `revision`, so that no row is removed before it is
+            // counted.
             self.count_compactions()?;
             if !is_due {
                 continue;
@@ -289,7 +303,8 @@ impl Thread {
         Ok(())
     }
 
-    /// Stops merging files when a task is due.
+    /// Compacts tombstones and merges small files while disk space is plentiful. It stops merging
+    /// when a task is due.
     fn tidy_files(&self) -> Result<(), Fault> {
         let engine = self.store.engine();
         let has_space = || self.status.space.level() == Level::Ample;
@@ -322,7 +337,8 @@ impl Thread {
             is_needed: self.task.is_needed.load(Ordering::Acquire),
             free_bytes: self.status.space.left_for_growth(),
         };
-        // The sidecar excuses a member that is slow while it reclaims, but not while it only waits.
+        // The sidecar tolerates a slow member while it reclaims space. So the status is set only
+        // when the work begins, and not while the run waits for readers.
         let begin =
             || self.status.update(|state| state.reclaiming_since = Some(clock::monotonic_ms()));
         let mut reclaimed = self.store.reclaim_when(pressure, begin, revision, how);

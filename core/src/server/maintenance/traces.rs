@@ -1,4 +1,5 @@
-//! The thread `traces`: makes spans of calls that have ended, and sends them to the collector.
+//! The thread `traces`. It builds spans from finished calls, and sends them to the OpenTelemetry
+//! collector.
 
 use std::sync::Arc;
 

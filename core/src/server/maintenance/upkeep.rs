@@ -1,5 +1,6 @@
-//! The thread `upkeep`: each second it measures the disk, flushes rows if that is due, tells the
-//! raft log which entries are not needed any more, and has space reclaimed.
+//! The thread `upkeep`. In each round, once a second, it measures the disk, flushes the store if
+//! that is due, tells the replica which log entries are durable in the store, and asks the thread
+//! `reclaim` to free disk space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use crate::server::threads::spawn;
 use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Core does not compact by itself. If no sidecar has called for ten minutes, the log says so.
-const ALONE_MS: i64 = 10 * 60 * 1000;
+/// Core warns if no sidecar has called for this long, because core does not compact by itself.
+const NO_SIDECAR_MS: i64 = 10 * 60 * 1000;
 
 /// Wakes and stops the thread.
 #[derive(Debug, Default)]
@@ -71,7 +72,7 @@ pub(crate) fn start(
         reclamation: reclaim::start(context, store.clone(), freed, faults.clone())?,
         context: Arc::clone(context),
         store,
-        log_knows: 0,
+        reported_durable: 0,
         has_warned: false,
     };
     rounds.check_store()?;
@@ -92,8 +93,9 @@ struct Rounds {
     store: Store,
     flushes: Flushes,
     reclamation: Reclamation,
-    /// The raft log was told that it need not keep the entries up to here.
-    log_knows: u64,
+    /// The last durable index that was reported to the replica, which may truncate its log up to
+    /// there.
+    reported_durable: u64,
     has_warned: bool,
 }
 
@@ -101,28 +103,34 @@ impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
         self.check_store()?;
         self.store.engine().tune();
-        self.warn_if_alone();
+        self.warn_if_no_sidecar();
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.replica.status.space.note_reclaimable(reclaimable);
         self.reclamation.follow_compaction();
 
-        let mut reclaims = self.reclamation.is_due();
-        if self.flushes.are_due() || reclaims {
-            // New files are written before old ones can go.
+        let mut reclaims = self.reclamation.plan_round();
+        if self.flushes.check_due() || reclaims {
+            // A flush or a rewrite needs space for new files before old files are deleted, so the
+            // disk's reserve is released if necessary.
             self.context.replica.quota.make_space();
             // Without space for a flush, there is no space to rewrite files either.
-            reclaims &= self.flush()?;
+            let has_flushed = self.flush()?;
+            reclaims &= has_flushed;
         }
 
         let durable = self.store.durable()?;
         self.flushes.durable = durable.applied;
         let input = Input::Durable { index: durable.applied };
         let status = &self.context.replica.status;
+        // While a repair fetches a snapshot, the log must not be truncated, unless disk space is
+        // short.
         let is_held = status.state().holds_log && status.space.level() == Level::Ample;
-        let is_news = durable.applied > self.log_knows || status.stored_log.is_holding();
+        // The report is repeated if the last truncation kept entries that backups still needed.
+        let is_report_due =
+            durable.applied > self.reported_durable || status.stored_log.is_holding();
         // The inbox refuses this input only when the member is stopping.
-        if is_news && !is_held && self.context.replica.inbox.put(input).is_ok() {
-            self.log_knows = durable.applied;
+        if is_report_due && !is_held && self.context.replica.inbox.put(input).is_ok() {
+            self.reported_durable = durable.applied;
         }
         if reclaims {
             self.reclamation.begin(durable.compacted);
@@ -130,8 +138,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// Returns whether there was space. If not, the rows stay in memory, and the next round tries
-    /// again.
+    /// Flushes the store if the disk has free space, and returns whether it did. Otherwise the rows
+    /// stay in memory, and the next round tries again.
     fn flush(&self) -> Result<bool, Fault> {
         // A flush that fails ends the member, because RocksDB takes no writes after it.
         let has_space = self.context.replica.status.space.free() > 0;
@@ -155,9 +163,9 @@ impl Rounds {
         Ok(())
     }
 
-    fn warn_if_alone(&mut self) {
+    fn warn_if_no_sidecar(&mut self) {
         let silent_ms = clock::monotonic_ms() - self.context.replica.status.admin_called_at();
-        if !self.has_warned && silent_ms > ALONE_MS {
+        if !self.has_warned && silent_ms > NO_SIDECAR_MS {
             self.has_warned = true;
             tracing::warn!(
                 "no sidecar has called for ten minutes, so history is not compacted and grows; \
@@ -167,10 +175,11 @@ impl Rounds {
     }
 }
 
-/// Entries that a restart may have to apply again. It applies about 100,000 a second.
+/// The store is flushed when a restart would have to replay more entries than this. A restart
+/// applies about 100,000 entries a second.
 const REPLAY_MAX: u64 = 50_000;
-/// Bytes of the log that a restart may have to read again. Entries that change nothing fill no
-/// memory of the store.
+/// The store is flushed when a restart would have to read more bytes of the log than this. The
+/// limit is needed because entries that change nothing do not fill RocksDB's memtables.
 const REPLAY_BYTES_MAX: u64 = 256 << 20;
 /// The limit in place of [`REPLAY_BYTES_MAX`] while free space is low: the log frees its space
 /// only after a flush.
@@ -184,15 +193,16 @@ pub(super) struct Flushes {
     status: Arc<MemberStatus>,
     /// The index of the last entry whose rows are flushed. A restart replays the entries after it.
     pub durable: u64,
-    /// An earlier applied index. Once it is durable, its bytes count as flushed.
+    /// A sample of the applied index. When this index has become durable, `marked_bytes` becomes
+    /// `flushed_bytes`, and a new sample is taken.
     marked_index: u64,
     /// The bytes of all entries that were applied up to `marked_index`.
     marked_bytes: u64,
-    /// The bytes of entries whose rows are flushed, at least.
+    /// A lower bound for the bytes of the entries whose rows are flushed.
     flushed_bytes: u64,
-    /// Live keys in the last round.
+    /// The number of live keys in the last round.
     keys: i64,
-    /// By how much their number fell, summed over the rounds since a flush was last due.
+    /// The decrease in the number of keys, summed over the rounds since a flush was last due.
     deleted: u64,
     /// Whether the disk was low in the last round.
     was_low: bool,
@@ -213,13 +223,14 @@ impl Flushes {
         }
     }
 
-    /// Whether rows should be flushed now. To be called once in each round.
-    fn are_due(&mut self) -> bool {
-        let is_replay_long = self.is_replay_long();
+    /// Updates the counters, and returns whether the store should be flushed now. It must be called
+    /// once in each round.
+    fn check_due(&mut self) -> bool {
+        let is_replay_long = self.check_replay_length();
         if is_replay_long {
             self.deleted = 0;
         }
-        self.has_become_low() || is_replay_long
+        self.check_became_low() || is_replay_long
     }
 
     /// Bytes of the entries that the log must keep until the next flush.
@@ -227,9 +238,9 @@ impl Flushes {
         self.status.applied_bytes() - self.flushed_bytes
     }
 
-    /// Whether a replay would be long: over 50,000 entries or 256 MiB are not flushed, or the
-    /// number of keys fell by over 50,000.
-    fn is_replay_long(&mut self) -> bool {
+    /// Updates the counters, and returns whether a replay would be long: more than 50,000 entries
+    /// or 256 MiB are not flushed, or the number of keys fell by more than 50,000.
+    fn check_replay_length(&mut self) -> bool {
         let before = std::mem::replace(&mut self.keys, self.status.keys());
         self.deleted += before.saturating_sub(self.keys).max(0).cast_unsigned();
         let applied = self.status.applied_index();
@@ -246,9 +257,9 @@ impl Flushes {
             || self.replay_bytes() > bytes_max
     }
 
-    /// Whether the disk has become low since the last round. Rows are flushed while there is still
-    /// some space.
-    fn has_become_low(&mut self) -> bool {
+    /// Records whether disk space is low, and returns whether it has become low since the last
+    /// round. The store is then flushed while some space is left.
+    fn check_became_low(&mut self) -> bool {
         let is_low = self.status.space.level() == Level::Low;
         let was_low = std::mem::replace(&mut self.was_low, is_low);
         is_low && !was_low

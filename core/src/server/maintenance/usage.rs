@@ -1,6 +1,10 @@
-//! The thread `usage`: scans the store for the heaviest prefixes, and publishes them with their
-//! writes and watchers. It pauses after each slice, in proportion to the time that the slice took.
-//! The prefixes of new quotas are scanned first, and then the queries of single callers.
+//! The thread `usage`. It scans the store for the key prefixes that use the most space, and
+//! publishes them with their writes and watchers. A scan reads the store in slices, and pauses
+//! after each slice in proportion to the time that the slice took.
+//!
+//! There are three kinds of scans, in the order of their priority: the scan of a prefix that has a
+//! new quota, a query whose result goes only to its caller, and the scan for the published report,
+//! which is periodic or requested.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,13 +24,14 @@ use crate::server::threads::spawn;
 use crate::store::Store;
 use crate::store::read::usage::{Scanned, UsageScan, scan_prefix};
 
-/// A periodic scan works for 1 % of the time. One that is requested, or that runs under the alarm
-/// NOSPACE, works for half of it.
+/// A periodic scan pauses for this many times as long as it works, so it works for 1 % of the time.
+/// A scan that was requested, or that runs under the alarm NOSPACE, works for half of the time.
 const PAUSE_FACTOR: u32 = 99;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How often the settings and the interval are checked between scans.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Writes and watchers are counted this often, or for 0.2 % of the time if that is less.
+/// Writes and watchers are counted this often. If counting is slow, the interval grows to
+/// [`ACTIVITY_FACTOR`] times its duration, up to [`PAUSE_MAX`].
 const ACTIVITY_INTERVAL: Duration = Duration::from_secs(5);
 const ACTIVITY_FACTOR: u32 = 500;
 
@@ -37,7 +42,7 @@ struct Scanner {
     workers: Vec<Arc<Worker>>,
     running: Option<Running>,
     newest: Option<Measured>,
-    /// The number of the last request that a scan has taken.
+    /// The sequence number of the last request for a new report that a scan has covered.
     request: u64,
     /// When the last scan has ended or failed.
     ended: Option<Instant>,
@@ -87,7 +92,7 @@ impl Scanner {
                 self.serve(query);
             }
             let pause = self.step(pending.request).unwrap_or_else(|fault| {
-                self.fail(&fault);
+                self.record_failure(&fault);
                 POLL_INTERVAL
             });
             if self.next_activity <= Instant::now() {
@@ -97,6 +102,7 @@ impl Scanner {
         }
     }
 
+    /// Runs a caller's query, and sends the report or the error to that caller.
     fn serve(&mut self, (query, caller): OwnScan) {
         if let Some(report) = self.scan_for(query, &|| !caller.is_closed()).transpose() {
             // The caller may have left meanwhile.
@@ -104,16 +110,17 @@ impl Scanner {
         }
     }
 
-    /// Works for half of the time. `None` if core stops, or if the report is no longer wanted.
+    /// Runs a whole scan for `query`, and works for half of the time. Returns `None` if core stops,
+    /// or if `is_caller_waiting` becomes false.
     fn scan_for(
         &mut self,
         query: Query,
-        is_wanted: &dyn Fn() -> bool,
+        is_caller_waiting: &dyn Fn() -> bool,
     ) -> Result<Option<UsageReport>, Fault> {
         let began = Instant::now();
         let mut scan = UsageScan::new(&self.store.newest(), query)?;
         let mut pending = Pending::default();
-        while is_wanted() && !pending.is_stopped {
+        while is_caller_waiting() && !pending.is_stopped {
             let slice_began = Instant::now();
             if self.store.at_one_moment(|rows| scan.advance(rows))? {
                 return Ok(Some(self.report(&scan.finish(), began.elapsed())));
@@ -133,7 +140,7 @@ impl Scanner {
             let at = Instant::now();
             let took = running.began.elapsed();
             self.newest = Some(Measured { scanned: running.scan.finish(), at, took });
-            self.succeed();
+            self.record_success();
             return Ok(began.elapsed());
         }
         let (done, total) = running.scan.progress();
@@ -146,13 +153,15 @@ impl Scanner {
         Ok((began.elapsed() * factor).min(PAUSE_MAX))
     }
 
-    /// A request replaces a periodic scan, which is slow, and waits for the end of a requested one.
+    /// Starts a scan if one was requested or the interval has passed. A request cancels a running
+    /// periodic scan, which is slow, but waits for a running scan that was also requested.
     fn begin_if_due(&mut self, request: u64) -> Result<(), Fault> {
         let status = &self.context.replica.status;
         let interval = self.context.settings().usage.interval;
         let is_periodic =
             !interval.is_zero() && matches!(status.phase(), Phase::Serving | Phase::Draining);
-        // The writes of a replay, and those that a member has missed, are not new.
+        // Writes are sampled only after the member has caught up, because replayed and missed
+        // writes are not current activity.
         self.context.usage.set_sampling(is_periodic && status.state().has_caught_up);
         let is_requested = request > self.request;
         if is_requested || !is_periodic {
@@ -165,26 +174,28 @@ impl Scanner {
         }
         self.request = request;
         let scan = UsageScan::new(&self.store.newest(), Query::default())?;
+        // If the store has not changed since the last scan, that result is published again.
         match self.newest.as_mut().filter(|it| scan.would_repeat(&it.scanned)) {
             Some(newest) => {
                 newest.at = Instant::now();
-                self.succeed();
+                self.record_success();
             }
             None => self.running = Some(Running { scan, began: Instant::now(), is_requested }),
         }
         Ok(())
     }
 
-    fn succeed(&mut self) {
+    fn record_success(&mut self) {
         self.ended = Some(Instant::now());
         self.has_failed = false;
         self.publish();
         self.context.usage.end_requests(self.request, None);
     }
 
-    /// Damage does not stop the member here, because no client has asked for these rows. The
-    /// periodic verification of files repairs it.
-    fn fail(&mut self, fault: &Fault) {
+    /// Logs a failed scan, and reports the fault to the waiting requests. Damage does not stop the
+    /// member here, because no client has asked for these rows. The periodic verification of files
+    /// finds the damage, and starts a repair.
+    fn record_failure(&mut self, fault: &Fault) {
         if !self.has_failed {
             tracing::warn!(error = %fault, "cannot measure the usage by prefix");
         }
@@ -193,7 +204,7 @@ impl Scanner {
         self.context.usage.end_requests(self.request, Some(fault.to_string()));
     }
 
-    /// Adds the writes and the watchers.
+    /// Builds the report from the result of a scan, and adds the current writes and watchers.
     fn report(&self, scanned: &Scanned, took: Duration) -> UsageReport {
         let mut activity =
             Activity::new(scanned, self.context.usage.writes(), clock::monotonic_ms());
@@ -212,6 +223,7 @@ impl Scanner {
     }
 }
 
+/// The pause after a failed scan for a quota.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Measures the prefixes of new quotas. A scan works for half of the time, and no write waits for
@@ -247,22 +259,24 @@ impl QuotaScans {
     }
 }
 
-/// Returns `false` if core stops, or if the quota was removed meanwhile.
+/// Measures the prefix of one quota, and stores the result in `sum`. Returns `false` if core stops,
+/// or if the quota was removed meanwhile.
 fn scan(context: &Context, store: &Store, sum: &Arc<Sum>) -> Result<bool, Fault> {
     let quotas = &context.replica.status.quotas;
-    let is_wanted = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.sum, sum));
+    let quota_exists = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.sum, sum));
     let mut pending = Pending::default();
     let mut began = Instant::now();
-    let mut goes_on = || {
+    // Pauses for as long as the last slice took, and returns whether the scan should continue.
+    let mut pause_and_check = || {
         pending = context.usage.wait(pending, began.elapsed());
         began = Instant::now();
-        !pending.is_stopped && is_wanted()
+        !pending.is_stopped && quota_exists()
     };
-    if !goes_on() {
+    if !pause_and_check() {
         return Ok(false);
     }
     let snapshot = quotas.begin_scan(sum, || store.engine().snapshot());
-    let Some(scanned) = scan_prefix(snapshot.as_ref(), &sum.prefix, &mut goes_on)? else {
+    let Some(scanned) = scan_prefix(snapshot.as_ref(), &sum.prefix, &mut pause_and_check)? else {
         return Ok(false);
     };
     sum.end_scan(scanned);

@@ -259,7 +259,7 @@ impl Start {
         if fault.is_disk_full() {
             open::free_ballast(&self.opening);
         }
-        repair::after(fault, &self.opening).or_else(rejoin)
+        repair::prepare_restart(fault, &self.opening).or_else(rejoin)
     }
 }
 

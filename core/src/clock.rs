@@ -1,8 +1,10 @@
-//! The clocks of the process. `domain` never reads them: there the time is an argument.
+//! The clocks of the process. The `domain` crate never reads a clock: its callers pass the time as
+//! an argument.
 
 use std::sync::OnceLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+/// The zero point of the monotonic clock, which is the moment of its first use.
 fn start() -> Instant {
     static START: OnceLock<Instant> = OnceLock::new();
     *START.get_or_init(Instant::now)
@@ -23,8 +25,9 @@ pub fn monotonic_ms_at(moment: Instant) -> i64 {
     i64::try_from(moment.saturating_duration_since(start()).as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The time of day, in milliseconds since the epoch. It may be set while core runs, so only the
-/// first start of a store (`replica/timing/steady_time.rs`), certificates and backups use it.
+/// The wall-clock time, in milliseconds since the epoch. This clock may jump while core runs, so it
+/// is used only for certificates, for backups, and to initialize the clock of a new store
+/// (`replica/timing/steady_time.rs`).
 pub fn unix_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

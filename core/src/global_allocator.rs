@@ -1,7 +1,9 @@
-//! The allocator of the program's Rust code: mimalloc, except for blocks of a middle size.
+//! The allocator of the program's Rust code. It uses mimalloc, except for blocks between 64 KiB and
+//! 512 KiB, which come from the system allocator.
 //!
-//! For those, mimalloc keeps pages of up to 4 MiB for each size class and thread, and only that
-//! thread can free them. The threads that read parts of responses would keep more than 100 MiB.
+//! For blocks of that size, mimalloc keeps pages of up to 4 MiB for each size class and thread, and
+//! only the owning thread can free them. The threads that read large responses from the store would
+//! together retain more than 100 MiB.
 #![expect(unsafe_code, reason = "an allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -5,14 +5,14 @@
 //! - [`disk`]: how much space the disk has, and what its errors mean.
 //! - [`store`]: the rows on the disk.
 //! - [`raft`]: consensus, and its log.
-//! - [`replica`]: one member at work: applies what consensus has committed.
+//! - [`replica`]: the logic of one member, which applies the committed entries.
 //! - [`tls`]: certificates, and the connections of both ports.
-//! - [`rpc`]: the errors that clients know, and connections to other hosts.
+//! - [`rpc`]: the errors that are returned to clients, and connections to other hosts.
 //! - [`source`]: the client of another cluster, for a standby or a restore.
 //! - [`api`]: decodes and checks requests, and encodes responses.
 //!
-//! [`server`] puts them together and starts the threads. Before that, [`format1`] migrates old
-//! data.
+//! [`server`] connects the layers and starts the threads. Before that, [`format1`] migrates data of
+//! the old storage format.
 
 pub mod api;
 mod cgroup;

@@ -2,11 +2,12 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// When the next line may be written, and how many events had none since the last.
+/// Records when the next line may be written, and how many lines were suppressed since the last
+/// written line.
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle<const INTERVAL_MS: i64 = 1000> {
     next_ms: AtomicI64,
-    unlogged: AtomicU64,
+    suppressed: AtomicU64,
 }
 
 impl<const INTERVAL_MS: i64> LogThrottle<INTERVAL_MS> {
@@ -15,9 +16,9 @@ impl<const INTERVAL_MS: i64> LogThrottle<INTERVAL_MS> {
     pub(crate) fn allow(&self, now_ms: i64) -> Option<u64> {
         let postpone = |next: i64| (now_ms >= next).then_some(now_ms + INTERVAL_MS);
         if self.next_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok() {
-            return Some(self.unlogged.swap(0, Ordering::Relaxed));
+            return Some(self.suppressed.swap(0, Ordering::Relaxed));
         }
-        self.unlogged.fetch_add(1, Ordering::Relaxed);
+        self.suppressed.fetch_add(1, Ordering::Relaxed);
         None
     }
 }

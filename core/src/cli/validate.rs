@@ -1,6 +1,9 @@
-//! `metastore-core validate`: what core checks before it opens its data. It needs no sidecar, whose
-//! `validate` also looks at the disk and at ports in use. Here those are no error: etcd may still
-//! be running.
+//! `metastore-core validate`: runs the checks that core makes before it opens its data, and prints
+//! the errors and warnings.
+//!
+//! The sidecar has a `validate` command too, which also examines the disk and reports ports that
+//! are in use. This command works without a sidecar. It accepts a port that is in use, because the
+//! etcd that core will replace may still be running.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -21,15 +24,18 @@ use serde_json::json;
 use crate::cli::admin_call;
 use crate::cli::output::{EX_USAGE, print_line};
 
+/// How long to wait for a running core to respond.
 const CORE_DEADLINE: Duration = Duration::from_secs(2);
 
+/// Runs the command. With `explain`, the text output also lists the effective settings and the
+/// steps of the next start.
 pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
     let Review { settings, mut errors, mut warnings } = environment::review(None);
     let explains_start = explain && errors.is_empty();
     if errors.is_empty() {
         warnings.extend(server::start_warnings(&settings));
-        let of_follow = server::follow_warnings(&settings, || running_role(&settings));
-        warnings.extend(of_follow.unwrap_or_default());
+        let follow_warnings = server::follow_warnings(&settings, || running_role(&settings));
+        warnings.extend(follow_warnings.unwrap_or_default());
         errors.extend(missing_addresses(&settings));
         errors.extend(metastore_settings::predict_directory_error(&settings));
     }
@@ -82,30 +88,35 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
     code
 }
 
-/// Returns `None` unless core runs, and has opened its store.
+/// Asks the running core whether it is a standby, and for its revision. Returns `None` if core is
+/// not running or has not opened its store yet.
 fn running_role(settings: &Settings) -> Option<server::DataRole> {
     let observed = admin_call::observe(&settings.admin.socket, CORE_DEADLINE, "validate").ok()?;
-    observed.requests.as_ref()?;
-    Some(server::DataRole {
-        is_standby: observed.standby.is_some(),
-        revision: observed.history?.revision,
-    })
+    // Core reports its requests only after it has opened the store.
+    let is_store_open = observed.requests.is_some();
+    let revision = observed.history?.revision;
+    is_store_open.then_some(server::DataRole { is_standby: observed.standby.is_some(), revision })
 }
 
+/// A path that core needs, and to which the current user cannot write.
 struct Unwritable {
     finding: ConfigError,
-    /// It stops core, unless the data directory belongs to another user, as whom core may run.
+    /// Whether core is certain to fail too, which makes the finding an error. A denied permission
+    /// is only a warning unless the current user owns the data directory, because core may run as
+    /// another user.
     is_certain: bool,
 }
 
-/// The data directory, the log files and the Unix sockets to which this user cannot write.
+/// Checks that the current user can write to the data directory, the log files and the directories
+/// of the Unix sockets. Returns a finding for each path that fails.
 fn unwritable(settings: &Settings) -> Vec<Unwritable> {
     let directory = settings.member.data_dir.as_path();
-    let about = directory.metadata().ok().filter(Metadata::is_dir);
-    let is_cores_user = about.as_ref().is_some_and(|about| about.uid() == getuid().as_raw());
+    let metadata = directory.metadata().ok().filter(Metadata::is_dir);
+    let owns_data_dir =
+        metadata.as_ref().is_some_and(|metadata| metadata.uid() == getuid().as_raw());
 
     let mut paths = Vec::new();
-    if about.is_some() {
+    if metadata.is_some() {
         paths.push(("METASTORE_DATA_DIR", directory));
     }
     for (variable, url) in settings.listened() {
@@ -130,6 +141,7 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
         let search = if path.is_dir() { Access::EXEC_OK } else { Access::empty() };
         let error = access(path, Access::WRITE_OK | search).err()?;
         let remedy = match error {
+            // A path that does not exist is left to `missing_directories`, or is created by core.
             Errno::NOENT => return None,
             Errno::ROFS => "check the volume for errors, and mount it read-write",
             _ => "allow the user of core to write to it",
@@ -138,12 +150,12 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
             if path == directory { "the directory".to_owned() } else { path.display().to_string() };
         let finding =
             settings.finding(variable, format!("{what} is not writable: {error}"), remedy);
-        Some(Unwritable { finding, is_certain: error != Errno::ACCESS || is_cores_user })
+        Some(Unwritable { finding, is_certain: error != Errno::ACCESS || owns_data_dir })
     };
     paths.into_iter().filter_map(check).collect()
 }
 
-/// Listen URLs with an address that this machine does not have.
+/// Returns an error for each listen URL with an address that this machine does not have.
 fn missing_addresses(settings: &Settings) -> impl Iterator<Item = ConfigError> {
     settings.listened().filter_map(|(variable, url)| {
         let error = listen::obstacle(url.addresses(), &settings.listen)?;
@@ -153,7 +165,8 @@ fn missing_addresses(settings: &Settings) -> impl Iterator<Item = ConfigError> {
     })
 }
 
-/// Unix sockets and log files in a directory that does not exist.
+/// Returns an error for each Unix socket, and each log file without rotation, whose directory does
+/// not exist.
 fn missing_directories(settings: &Settings) -> impl Iterator<Item = ConfigError> {
     let sockets = settings.listened().filter_map(|(name, url)| Some((name, url.socket_path()?)));
     let logs = settings.log.outputs.iter().filter_map(|output| match output {
@@ -163,9 +176,13 @@ fn missing_directories(settings: &Settings) -> impl Iterator<Item = ConfigError>
         _ => None,
     });
     sockets.chain(logs).filter_map(|(variable, path)| {
-        let is_missing = |it: &&Path| *it != "" && it.try_exists().is_ok_and(|exists| !exists);
-        let reason =
-            format!("there is no directory {}", path.parent().filter(is_missing)?.display());
+        let parent = path.parent()?;
+        // The parent of a bare file name is empty, which means the current directory.
+        let is_missing = parent != "" && parent.try_exists().is_ok_and(|exists| !exists);
+        if !is_missing {
+            return None;
+        }
+        let reason = format!("there is no directory {}", parent.display());
         Some(settings.finding(variable, reason, "create it, or write another path"))
     })
 }

@@ -1,10 +1,10 @@
-//! Space reserved for a full disk: files without content that are deleted when something
-//! must be written and no other space is left. Deletes and compactions need space before they free
-//! any.
+//! The ballast: files that only reserve disk space. They are deleted when something must be written
+//! and no other space is left. This lets core recover from a full disk, because deletes and
+//! compactions need space before they free any.
 //!
-//! There are 64 files, because a disk can also run out of inodes, and RocksDB creates new files to
-//! write. The ballast is deleted as late as possible: another program that fills the disk would
-//! take that space, too.
+//! The ballast consists of 64 files, because a disk can also run out of inodes, and RocksDB needs
+//! new files in order to write. It is deleted as late as possible, because another program that is
+//! filling the disk would take the freed space too.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -27,10 +27,10 @@ pub const FILES: u64 = 64;
 #[derive(Debug)]
 pub struct Ballast {
     path: PathBuf,
-    /// The size of each file; 0: no ballast is wanted.
+    /// The size of each file, or 0 if no ballast is configured.
     file_bytes: u64,
-    /// The bytes of all files. Changes only while `changing` is locked.
-    held: AtomicU64,
+    /// The current total size of the files. It changes only while `changing` is locked.
+    held_bytes: AtomicU64,
     changing: Mutex<()>,
     /// Whether the next write deletes the ballast.
     is_due: AtomicBool,
@@ -39,11 +39,12 @@ pub struct Ballast {
 }
 
 impl Ballast {
-    /// Looks for the ballast of an earlier start. The data directory need not exist yet.
+    /// Describes a ballast of `wanted` bytes, and measures the files that an earlier start has
+    /// left. Creates nothing, so the data directory need not exist yet.
     pub fn new(directory: &Path, wanted: u64) -> Self {
         let path = directory.join(Name::Ballast);
         Self {
-            held: AtomicU64::new(found(&path)),
+            held_bytes: AtomicU64::new(directory_bytes(&path)),
             path,
             file_bytes: wanted.div_ceil(FILES),
             changing: Mutex::default(),
@@ -54,10 +55,10 @@ impl Ballast {
 
     /// The size of the ballast now, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.held.load(Ordering::Relaxed)
+        self.held_bytes.load(Ordering::Relaxed)
     }
 
-    /// The bytes that [`Self::fill`] would take from the disk.
+    /// The additional disk space that [`Self::fill`] would take, in bytes.
     pub fn missing(&self) -> u64 {
         if self.is_impossible.load(Ordering::Relaxed) {
             return 0;
@@ -65,7 +66,7 @@ impl Ballast {
         (self.file_bytes * FILES).saturating_sub(self.bytes())
     }
 
-    /// Says whether the disk is so full that the next write needs the space of the ballast.
+    /// Records whether the disk is so full that the next write needs the space of the ballast.
     pub fn set_due(&self, is_due: bool) {
         self.is_due.store(is_due, Ordering::Relaxed);
     }
@@ -89,19 +90,20 @@ impl Ballast {
     pub fn release(&self) -> Result<bool, Fault> {
         let _alone = self.changing.lock();
         self.remove().map_err(|error| io_fault(&self.path, "remove", &error))?;
-        Ok(self.held.swap(0, Ordering::Relaxed) > 0)
+        Ok(self.held_bytes.swap(0, Ordering::Relaxed) > 0)
     }
 
-    /// Creates the ballast. The caller has checked that the disk has space for it. If there is none
-    /// after all, there is no ballast until the next call.
+    /// Creates the ballast. The caller must have checked that the disk has space for it. If the
+    /// space runs out nevertheless, there is no ballast until the next call. After any other error,
+    /// [`Self::missing`] returns 0, so that the caller does not try again.
     pub fn fill(&self) {
         let _alone = self.changing.lock();
         match self.remove().and_then(|()| self.allocate()) {
-            Ok(()) => self.held.store(self.file_bytes * FILES, Ordering::Relaxed),
+            Ok(()) => self.held_bytes.store(self.file_bytes * FILES, Ordering::Relaxed),
             Err(error) => {
-                // A part of the ballast would take space without being enough.
+                // A partial ballast would take space without being large enough to help.
                 drop(self.remove());
-                self.held.store(found(&self.path), Ordering::Relaxed);
+                self.held_bytes.store(directory_bytes(&self.path), Ordering::Relaxed);
                 if error.raw_os_error() != Some(Errno::NOSPC.raw_os_error()) {
                     tracing::warn!(%error, "no ballast: the file system cannot reserve space for files");
                     self.is_impossible.store(true, Ordering::Relaxed);
@@ -134,8 +136,8 @@ impl Ballast {
     }
 }
 
-/// The bytes of the files in a directory.
-fn found(path: &Path) -> u64 {
+/// The total size of the files in a directory. A missing or unreadable directory counts as empty.
+fn directory_bytes(path: &Path) -> u64 {
     let files = std::fs::read_dir(path).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
@@ -153,7 +155,7 @@ mod tests {
         assert_eq!((ballast.bytes(), ballast.missing()), (0, BYTES));
         ballast.fill();
         assert_eq!((ballast.bytes(), ballast.missing()), (BYTES, 0));
-        assert_eq!(found(&dir.path().join("ballast")), BYTES);
+        assert_eq!(directory_bytes(&dir.path().join("ballast")), BYTES);
 
         ballast.before_write();
         assert_eq!(ballast.bytes(), BYTES, "there is space");
@@ -186,7 +188,7 @@ mod tests {
         std::fs::write(dir.path().join("ballast"), "aside").unwrap();
         let ballast = Ballast::new(dir.path(), BYTES);
         ballast.fill();
-        assert_eq!(found(&dir.path().join("ballast")), BYTES);
+        assert_eq!(directory_bytes(&dir.path().join("ballast")), BYTES);
     }
 
     #[test]

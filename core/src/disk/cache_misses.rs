@@ -1,7 +1,7 @@
 //! Tells whether reads have recently missed the page cache, and waited for the disk.
 //!
-//! RocksDB cannot tell beforehand whether a row is in the page cache. So the last reads stand for
-//! the next ones.
+//! RocksDB cannot tell in advance whether a row is in the page cache. So callers use recent misses
+//! to predict that the next read will block too.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -10,10 +10,12 @@ use metastore_messages::failpoints::Limit;
 
 use crate::clock;
 
-/// A faster read has not delayed other clients noticeably, so the kernel is not asked about it.
+/// Only a read that takes at least this long is checked for a miss, which costs a system call. A
+/// faster read has not delayed other clients noticeably.
 const SLOW_US: i64 = 200;
-/// How long a miss counts as recent. On a very slow disk, that lasts for several more reads.
+/// A miss counts as recent for at least this long.
 const RECENT_US: i64 = 1_000_000;
+/// On a very slow disk, a miss counts as recent for this many times the duration of the read.
 const RECENT_READS: i64 = 4;
 
 thread_local! {
@@ -21,7 +23,7 @@ thread_local! {
     static BLOCKS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The misses of some reads, such as those of one connection.
+/// Tracks the misses of a group of reads, such as the reads of one connection.
 #[derive(Debug, Default)]
 pub struct CacheMisses {
     recent_until_us: AtomicI64,
@@ -44,7 +46,7 @@ impl CacheMisses {
         let result = read();
         let ended_us = clock::monotonic_us();
         let took_us = ended_us - began_us;
-        if took_us >= SLOW_US && has_read_blocks() {
+        if took_us >= SLOW_US && update_blocks_read() {
             let until_us = ended_us + RECENT_US.max(RECENT_READS * took_us);
             if let Some(other) = other {
                 other.recent_until_us.fetch_max(until_us, Ordering::Relaxed);
@@ -55,14 +57,17 @@ impl CacheMisses {
     }
 }
 
-/// Tests with small stores would otherwise never miss.
+/// Whether a test has asked for a simulated miss at this time: during one second of each interval.
+/// Tests use small stores, which would otherwise never miss. `usize::MAX` means that no interval is
+/// set.
 fn is_simulated(now_us: i64) -> bool {
     let interval = Limit::MissIntervalSeconds.or(usize::MAX);
     interval != usize::MAX && ((now_us / 1_000_000) as usize).is_multiple_of(interval)
 }
 
-/// Whether this thread has read from a disk since the last call.
-fn has_read_blocks() -> bool {
+/// Updates this thread's count of read blocks, and returns whether the thread has read from a disk
+/// since the last call.
+fn update_blocks_read() -> bool {
     let blocks = blocks_read();
     BLOCKS.replace(blocks) != blocks
 }

@@ -9,19 +9,19 @@ use metastore_domain::Fault;
 
 use super::faults::io_fault;
 
-/// Permissions of a new directory: the sidecar may have another user of the same group, and other
-/// users of the machine read nothing.
+/// The permissions of a new directory. The group may read it, because the sidecar may run as
+/// another user of the same group. All other users have no access.
 const MODE: u32 = 0o750;
 
-/// Creates a directory and its missing parents. Their names are durable on return: a name is a part
-/// of the parent, so a sync of the directory itself is not enough.
+/// Creates a directory and its missing parents, durably. The name of a directory is stored in its
+/// parent, so the parent of each new directory is synced.
 pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|it| !it.exists()).count();
     DirBuilder::new().recursive(true).mode(MODE).create(&path)?;
     for parent in path.ancestors().skip(1).take(missing) {
         match File::open(parent) {
-            // A parent may allow new entries and no reading. It cannot be synced then.
+            // A parent that is writable but not readable cannot be opened, so it is not synced.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
             opened => opened?.sync_all()?,
         }

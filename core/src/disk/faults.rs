@@ -1,4 +1,5 @@
-//! Faults of the disk and of the data, in words that name the file and end with what to do.
+//! Builds the faults for I/O errors and damaged data. A fault is an error that stops the member.
+//! Its message names the file, and ends with a remedy for the operator.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -8,23 +9,24 @@ use metastore_domain::{Fault, FaultKind, Remedy};
 
 use super::volume::{free_bytes, inodes};
 
-/// A start creates fewer files than this.
+/// With fewer free inodes than this, a full disk is attributed to the inodes. A start of core
+/// creates fewer files than this.
 const INODES_FEW: u64 = 256;
-/// With fewer free bytes, they may be the cause too.
+/// With fewer free bytes than this, the message names both bytes and inodes as possible causes.
 const BYTES_FEW: u64 = 64 << 20;
 
-/// Data that is damaged or missing. `what` names the file or the row, and says what is wrong with
-/// it.
+/// Builds the fault for data that is damaged or missing. `what` names the file or the row, and says
+/// what is wrong with it.
 pub(crate) fn damaged(what: impl Display) -> Fault {
     Fault::corrupt(what.to_string()).with_remedy(Remedy::Restore)
 }
 
-/// Data that a newer version of this program has written.
+/// Builds the fault for data that a newer version of this program has written.
 pub(crate) fn newer(what: impl Display) -> Fault {
     Fault::corrupt(what.to_string()).with_remedy(Remedy::RunNewerVersion)
 }
 
-/// A file operation that has failed. `verb` completes "cannot …", for example "write".
+/// Builds the fault for a failed file operation. `verb` completes "cannot …", for example "write".
 pub fn io_fault(path: &Path, verb: &str, error: &io::Error) -> Fault {
     let path = path.display();
     let kind = error.kind();
@@ -34,7 +36,8 @@ pub fn io_fault(path: &Path, verb: &str, error: &io::Error) -> Fault {
     disk_fault(format!("{path}: cannot {verb}: {error}"), kind)
 }
 
-/// The data directory cannot be created. No data is damaged: the path is wrong.
+/// Builds the fault for a data directory that cannot be created. A wrong path is reported as a
+/// mistake in the settings, not as damaged data.
 pub(crate) fn directory_fault(path: &Path, error: &io::Error) -> Fault {
     let what = match error.kind() {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => "not a directory",
@@ -44,7 +47,8 @@ pub(crate) fn directory_fault(path: &Path, error: &io::Error) -> Fault {
     disk_fault(format!("{}: {what}", path.display()), ErrorKind::NotADirectory)
 }
 
-/// An error of the operating system. `what` names the file and has the text of the error.
+/// Builds the fault for an error of the operating system, with the remedy for its `kind`. `what`
+/// names the file and contains the text of the error.
 pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
     let (kind, remedy) = match kind {
         ErrorKind::NotFound | ErrorKind::InvalidData => return damaged(what),
@@ -64,8 +68,9 @@ pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
     Fault::new(kind, what).with_remedy(remedy)
 }
 
-/// The kernel reports the same error for a lack of bytes and of inodes. This names the inodes if
-/// the volume with `path` has few of them left.
+/// If `fault` reports a full disk and the volume with `path` has few free inodes, replaces the
+/// usual remedy with one that names the inodes. The kernel reports the same error for a lack of
+/// bytes and a lack of inodes.
 pub fn with_scarce_resource(mut fault: Fault, path: &Path) -> Fault {
     if !fault.is_disk_full() {
         return fault;

@@ -1,5 +1,6 @@
-//! The disk below the store and the raft log: its free space, its speed and how it is shared, the
-//! ballast, scratch files, and what its errors mean.
+//! Access to the disk that contains the store and the raft log: free space and the reserve for a
+//! full disk (the ballast), measurements of speed, the sharing of I/O with the log, permissions,
+//! scratch files, and the translation of I/O errors into faults.
 
 pub mod ballast;
 pub mod cache_misses;

@@ -1,4 +1,5 @@
-//! Lets lists and background work leave the raft log its share of the volume.
+//! Tells large range reads and background work when to limit their I/O, so that they do not delay
+//! the syncs of the raft log.
 //!
 //! A network volume serves a fixed number of requests a second, in the order of their arrival. A
 //! sync of the log therefore waits for every request that is in flight. A process has one log and
@@ -23,13 +24,14 @@ pub fn note_slow_sync() {
     IN_USE_UNTIL_MS.store(clock::monotonic_ms() + IN_USE_MS, Ordering::Relaxed);
 }
 
-/// Whether other requests would delay writes: the volume is slow, and the log is in use.
+/// Whether other I/O should be limited now, because the volume is slow and the log is in use.
 pub fn log_needs_share() -> bool {
     clock::monotonic_ms() < IN_USE_UNTIL_MS.load(Ordering::Relaxed)
 }
 
-/// Writes a scratch file. While the log needs its share, each piece is on the disk before the next
-/// one is written. The kernel would otherwise write many megabytes at once, ahead of a sync.
+/// Writes a scratch file in small pieces. While [`log_needs_share`] is true, each piece is written
+/// to the disk before the next one is accepted. The kernel would otherwise write many megabytes at
+/// once, and a sync of the log would have to wait for them.
 #[derive(Debug)]
 pub struct PieceWriter<'f>(pub &'f File);
 

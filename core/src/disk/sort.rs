@@ -1,7 +1,9 @@
-//! An external merge sort of records, each with a key and a body.
+//! An external merge sort of records. Each record has a body, and a key that is a `Revision`: the
+//! revision number `main`, and the position `sub` of a change within that revision.
 //!
-//! The caller decides when the records in memory become a sorted run in the scratch file, and what
-//! a lack of space means. One merge then reads all runs, and the records that are still in memory.
+//! The caller decides when the records in memory are written to the scratch file as a sorted run,
+//! and how to handle a lack of disk space. A single merge then reads all runs, and the records that
+//! are still in memory.
 //!
 //! In a run, a record is three varints and its body. The varints are the difference to the previous
 //! key's `main`, the key's `sub`, and the length of the body.
@@ -22,9 +24,9 @@ use prost::encoding::encode_varint;
 use super::sharing::PieceWriter;
 use super::unnamed;
 
-/// The most bytes that a record takes in the file beside its body.
+/// The maximum size of a record's three varints.
 pub const HEAD_BYTES_MAX: usize = 10 + 10 + 5;
-/// Longer reads and writes of the file are not faster.
+/// The maximum size of an I/O buffer. Larger reads and writes are not faster.
 const IO_BYTES: usize = 256 << 10;
 
 /// Collects records. No two may have the same key.
@@ -43,7 +45,8 @@ impl Sorter {
         Self { bodies: Vec::with_capacity(body_bytes), ..Self::default() }
     }
 
-    /// Adds a record whose body is `parts`, one after the other. Memory must stay below 4 GiB.
+    /// Adds a record whose body is the concatenation of `parts`. The caller must keep the bodies in
+    /// memory below 4 GiB.
     pub fn push(&mut self, key: Revision, parts: &[&[u8]]) {
         let start = self.bodies.len() as u32;
         for part in parts {
@@ -56,7 +59,8 @@ impl Sorter {
         self.records.len()
     }
 
-    /// The list of records counts twice, because it doubles when it grows.
+    /// Estimates the memory in use. The list of records counts twice, because its capacity doubles
+    /// when it grows.
     pub fn memory_bytes(&self) -> usize {
         self.bodies.len() + 2 * size_of_val(self.records.as_slice())
     }
@@ -70,7 +74,8 @@ impl Sorter {
         Ok(Arc::clone(self.file.insert(file)))
     }
 
-    /// Moves the records in memory to a file without a name. After an error, they are still there.
+    /// Moves the records in memory to the scratch file, as one sorted run. After an error, the
+    /// records are still in memory.
     pub fn spill(&mut self, directory: &Path) -> io::Result<()> {
         let file = self.create_file(directory)?;
         let start = self.runs.last().map_or(0, |run| run.end);
@@ -90,7 +95,8 @@ impl Sorter {
         self.records.clear();
     }
 
-    /// Drops the later half of the records in memory, and returns the first key that is dropped.
+    /// Drops the half of the records in memory with the higher keys, and returns the lowest dropped
+    /// key.
     pub fn discard_later_half(&mut self) -> Option<Revision> {
         let mut records = std::mem::take(&mut self.records);
         let bodies = std::mem::take(&mut self.bodies);
@@ -102,6 +108,7 @@ impl Sorter {
         later.first().map(|(key, _)| *key)
     }
 
+    /// Ends the input. The records that are still in memory become a run that stays in memory.
     pub fn finish(mut self) -> io::Result<Sorted> {
         let mut last_run = Vec::with_capacity(self.bodies.len() + 4 * self.records.len());
         self.write_run(&mut last_run)?;
@@ -164,19 +171,21 @@ impl Sorted {
         self.0.len()
     }
 
-    /// The runs share `buffer_bytes`, so more data only makes the reads shorter.
+    /// Starts a merge. The runs share `buffer_bytes` of read buffers, so more runs lead to shorter
+    /// reads rather than to more memory.
     pub fn merge(&self, buffer_bytes: usize) -> io::Result<Merge> {
         let capacity = (buffer_bytes / self.runs()).clamp(HEAD_BYTES_MAX, IO_BYTES);
+        // The limit of each reader is the length of its current body, and there is none yet.
         let body = |run: &Run| BufReader::with_capacity(capacity, run.clone()).take(0);
         let mut merge = Merge { bodies: self.0.iter().map(body).collect(), ..Merge::default() };
-        for number in 0..self.runs() {
-            merge.read_head(number, 0)?;
+        for run_index in 0..self.runs() {
+            merge.read_head(run_index, 0)?;
         }
         Ok(merge)
     }
 }
 
-/// The unread part of a record. It is read in pieces, so it may have any length.
+/// A reader of a record's body. The body is streamed, so it may have any length.
 pub type Body = io::Take<BufReader<Run>>;
 
 /// Visits the records in the order of their keys.
@@ -184,16 +193,17 @@ pub type Body = io::Take<BufReader<Run>>;
 pub struct Merge {
     /// The unread body of each run's current record.
     bodies: Vec<Body>,
-    /// The next key of each run, with the number of that run.
+    /// The next key of each run, with the index of that run in `bodies`.
     heads: BinaryHeap<Reverse<(Revision, usize)>>,
+    /// The key of the current record, and the index of its run.
     current: Option<(Revision, usize)>,
 }
 
 impl Merge {
     /// Moves to the next record, and returns its key.
     pub fn next_key(&mut self) -> io::Result<Option<Revision>> {
-        if let Some((key, number)) = self.current {
-            self.read_head(number, key.main)?;
+        if let Some((key, run_index)) = self.current {
+            self.read_head(run_index, key.main)?;
         }
         self.current = self.heads.pop().map(|Reverse(head)| head);
         Ok(self.current.map(|(key, _)| key))
@@ -201,20 +211,22 @@ impl Merge {
 
     /// The body of the current record.
     pub fn body(&mut self) -> io::Result<&mut Body> {
-        let body = self.current.and_then(|(_, number)| self.bodies.get_mut(number));
+        let body = self.current.and_then(|(_, run_index)| self.bodies.get_mut(run_index));
         body.ok_or_else(|| ErrorKind::InvalidData.into())
     }
 
-    /// Moves a run to its next record, if it has one.
-    fn read_head(&mut self, number: usize, previous: i64) -> io::Result<()> {
-        let body = self.bodies.get_mut(number).ok_or(ErrorKind::InvalidData)?;
+    /// Skips the rest of a run's current body, and adds the run's next key, if any, to `heads`.
+    /// `previous_main` is the `main` of the run's current key.
+    fn read_head(&mut self, run_index: usize, previous_main: i64) -> io::Result<()> {
+        let body = self.bodies.get_mut(run_index).ok_or(ErrorKind::InvalidData)?;
         if body.limit() > 0 {
             io::copy(body, &mut io::sink())?;
         }
         let run = body.get_mut();
         if !run.fill_buf()?.is_empty() {
-            let main = previous.wrapping_add(read_varint(run)?);
-            self.heads.push(Reverse((Revision { main, sub: read_varint(run)? }, number)));
+            let main = previous_main.wrapping_add(read_varint(run)?);
+            let sub = read_varint(run)?;
+            self.heads.push(Reverse((Revision { main, sub }, run_index)));
             let len = read_varint(run)?;
             body.set_limit(len.cast_unsigned());
         }

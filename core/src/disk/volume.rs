@@ -1,5 +1,5 @@
-//! What the operating system says of the volume with the data: size, free space, and whether it can
-//! be written.
+//! Queries the operating system about a volume: its size, its free space, and whether it is
+//! writable.
 
 use std::path::Path;
 
@@ -9,9 +9,10 @@ use metastore_messages::free_space::keep_free_bytes;
 /// Whether this process may write to `path`: it has the permission, and the volume is not
 /// read-only.
 pub fn is_writable(path: &Path) -> bool {
-    let may = rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
-    may && rustix::fs::statvfs(path)
-        .is_ok_and(|volume| !volume.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
+    let has_permission = rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
+    has_permission
+        && rustix::fs::statvfs(path)
+            .is_ok_and(|volume| !volume.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
 }
 
 /// The size in bytes of the volume with `path`; 0 when that is unknown.
@@ -24,12 +25,13 @@ pub fn free_bytes(path: &Path) -> u64 {
     rustix::fs::statvfs(path).map_or(0, |volume| volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 
-/// Refuses unless the volume with `path` has `bytes`, and the space that a running core keeps free.
+/// Returns an error unless the volume with `path` has `bytes` free, in addition to the reserve that
+/// a running core keeps free.
 pub fn check_space(path: &Path, bytes: u64) -> Result<(), Fault> {
     let volume = volume_bytes(path);
     let free = free_bytes(path);
     let needed = bytes.saturating_add(keep_free_bytes(volume));
-    // Some file systems report no size.
+    // Some file systems report no size. The check is then skipped.
     if volume == 0 || free >= needed {
         return Ok(());
     }
@@ -40,8 +42,8 @@ pub fn check_space(path: &Path, bytes: u64) -> Result<(), Fault> {
     )))
 }
 
-/// The inodes of the volume with `path`: all, and the free ones. `None` when the file system does
-/// not count them, or when that is unknown.
+/// Returns the total number of inodes and the number of free inodes of the volume with `path`.
+/// Returns `None` if the file system does not count inodes, or if the query fails.
 pub fn inodes(path: &Path) -> Option<(u64, u64)> {
     let volume = rustix::fs::statvfs(path).ok()?;
     (volume.f_files > 0).then_some((volume.f_files, volume.f_favail))

@@ -12,15 +12,15 @@ use metastore_messages::data_dir::Name;
 use super::faults::io_fault;
 use crate::clock;
 
-/// The size of one write: about that of a small group of requests.
+/// The size of one write, which is about the size of a small batch of requests.
 const BYTES: usize = 4096;
 /// The number of writes. It is odd, so that there is a median.
 const WRITES: usize = 9;
 /// After this time no further write begins, so that a very slow disk does not delay the start.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// The median time of a synced write. `None` on a full disk: core must start there, too. A
-/// directory that cannot be written is a fault.
+/// Returns the median duration of a synced write. On a full disk it returns `None`, because core
+/// must be able to start there. Any other write error is a fault.
 pub fn probe(directory: &Path) -> Result<Option<Duration>, Fault> {
     let path = directory.join(Name::Probe);
     let times = synced_writes(&path);
@@ -42,7 +42,7 @@ fn synced_writes(path: &Path) -> io::Result<Vec<Duration>> {
         let begun = clock::monotonic_us();
         file.write_all(&[0x5a; BYTES])?;
         file.sync_data()?;
-        // 0 would mean that nothing was measured.
+        // The result is at least 1 microsecond, because 0 is reserved for "not measured".
         let took = (clock::monotonic_us() - begun).max(1).cast_unsigned();
         times.push(Duration::from_micros(took));
         spent += Duration::from_micros(took);
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn a_directory_that_cannot_be_written_is_a_fault() {
         let dir = tempfile::tempdir().unwrap();
-        // A directory of that name is in the way of every user, of root too.
+        // A directory in place of the probe file makes the write fail for every user, even root.
         std::fs::create_dir(dir.path().join("PROBE")).unwrap();
         let fault = probe(dir.path()).unwrap_err();
         assert_eq!(fault.kind, FaultKind::Disk);

@@ -1,7 +1,9 @@
-//! Opens the two RocksDB databases of format 1, `state/` and `log/`, for reading.
+//! Opens the two RocksDB databases of the old storage format 1, `state/` and `log/`, so that they
+//! can be migrated.
 //!
-//! No byte of them changes, so the release that wrote them opens them after a failed migration.
-//! RocksDB reads their write-ahead logs into memory. Format 1 kept these below 64 MiB.
+//! They are opened read-only, so the release that wrote them can still open them after a failed
+//! migration. In this mode RocksDB reads their write-ahead logs into memory, which is acceptable
+//! because format 1 kept those logs below 64 MiB.
 
 use std::path::Path;
 
@@ -15,17 +17,18 @@ use crate::store::engine::rocks::{RocksEngine, fault};
 
 /// Format 1 has the columns up to `meta`, with the same names as now.
 const COLUMNS: usize = Column::Meta as usize + 1;
-/// For blocks and their indexes. Each event looks up one row of `history`.
+/// The size of the cache for blocks and their indexes. The migration needs it because it looks up a
+/// row of the column `history` for each event.
 const CACHE_BYTES: usize = 64 << 20;
 const OPEN_FILES_MAX: i32 = 256;
 
-/// The rows. A write to the result is an error.
+/// Opens the database of the key-value data. A write to the returned engine is an error.
 pub(super) fn state(path: &Path) -> Result<RocksEngine, Fault> {
     let names = Column::ALL.iter().take(COLUMNS).map(|column| column.name());
     open(path, names).map(RocksEngine::read_only)
 }
 
-/// The raft log, which is in the default column family.
+/// Opens the database of the raft log, which uses only the default column family.
 pub(super) fn log(path: &Path) -> Result<DB, Fault> {
     open(path, [rocksdb::DEFAULT_COLUMN_FAMILY_NAME].into_iter())
 }

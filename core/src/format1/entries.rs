@@ -1,4 +1,5 @@
-//! The entries of the old raft log that the old rows do not include.
+//! Copies the unapplied entries from a raft log of the old storage format 1 to a new log. The old
+//! log is a RocksDB database with these rows:
 //!
 //! | key | value |
 //! |---|---|
@@ -6,8 +7,9 @@
 //! | `e`, index | term, kind (1 byte), data |
 //! | `v` | term, vote, commit |
 //!
-//! The data of an entry has the same bytes and the same meaning as now. So entries are copied, and
-//! the usual replay applies them. Format 1 had one member: each entry of its log gets committed.
+//! The data of an entry has the same encoding and meaning as in the current format. So the entries
+//! are copied unchanged, and the usual replay at startup applies them. Format 1 supported only one
+//! member, so every entry of its log will be committed.
 
 use std::path::Path;
 
@@ -42,25 +44,28 @@ pub(super) struct Unapplied {
 }
 
 impl OldLog {
-    /// Refuses a log that does not continue the rows, whose newest entry is `applied`.
+    /// Opens the log. `applied` is the newest entry that the old store has applied. Returns an
+    /// error unless the log contains that entry or begins directly after it.
     pub(super) fn open(path: &Path, applied: Applied) -> Result<Self, Fault> {
         let db = databases::log(path)?;
         let get = |key: &[u8]| db.get(key).map_err(|error| fault(path, &error));
         let base = get(BASE)?.and_then(|row| decode_numbers(&row));
-        let [index, term] = base.ok_or_else(|| refuse(path, "has no beginning"))?;
+        let [index, term] = base.ok_or_else(|| damaged_log(path, "has no beginning"))?;
+        let begins_after_applied = applied == Applied { index, term };
         let key = entry_key(applied.index);
         let entry = get(&key)?.and_then(|row| decode_entry(&key, &row));
         let has_applied = entry.is_some_and(|entry| entry.term == applied.term);
-        if !has_applied && applied != (Applied { index, term }) {
+        if !has_applied && !begins_after_applied {
             let why = format!("lacks entry {}, with which the rows end", applied.index);
-            return Err(refuse(path, &why));
+            return Err(damaged_log(path, &why));
         }
         let hard_state = get(HARD_STATE)?.and_then(|row| decode_numbers(&row));
-        let [term, vote, commit] = hard_state.ok_or_else(|| refuse(path, "has no term"))?;
+        let [term, vote, commit] = hard_state.ok_or_else(|| damaged_log(path, "has no term"))?;
         Ok(Self { db, applied, hard_state: HardState { term, vote, commit } })
     }
 
-    /// Also decodes each entry. The replay would find a bad one only when the old files are gone.
+    /// Counts the unapplied entries and their bytes, and verifies that each entry decodes.
+    /// Otherwise the replay would find a bad entry only after the old files are deleted.
     pub(super) fn measure(&self) -> Result<Unapplied, Fault> {
         let mut found = Unapplied::default();
         self.visit(&mut |entry| {
@@ -76,6 +81,8 @@ impl OldLog {
 
     /// Appends the entries to `new`, which ends with the applied entry. Durable on return.
     pub(super) fn copy_to(&self, new: &mut dyn LogStore) -> Result<(), Fault> {
+        // The hard state for a log that ends at `last`. Its commit index must lie between the
+        // applied entry and the end of the log.
         let state_until = |last: u64| {
             let commit = self.hard_state.commit.min(last).max(self.applied.index);
             HardState { commit, ..self.hard_state }
@@ -87,6 +94,8 @@ impl OldLog {
         new.sync()
     }
 
+    /// Calls `visit` for each unapplied entry, in order. Returns an error if an entry is missing,
+    /// or if the entries contradict the hard state.
     fn visit(&self, visit: &mut dyn FnMut(LogEntry) -> Result<(), Fault>) -> Result<(), Fault> {
         let path = self.db.path();
         let mut last = self.applied;
@@ -95,9 +104,9 @@ impl OldLog {
         while let Some((key, row)) = rows.item().filter(|(key, _)| key.first() == Some(&ENTRY)) {
             let index = last.index.saturating_add(1);
             let entry = decode_entry(key, row).filter(|entry| entry.index == index);
-            let entry = entry.ok_or_else(|| refuse(path, &format!("lacks entry {index}")))?;
+            let entry = entry.ok_or_else(|| damaged_log(path, &format!("lacks entry {index}")))?;
             if !(last.term..=self.hard_state.term).contains(&entry.term) {
-                return Err(refuse(path, &format!("has an impossible term in entry {index}")));
+                return Err(damaged_log(path, &format!("has an impossible term in entry {index}")));
             }
             last = Applied { index, term: entry.term };
             visit(entry)?;
@@ -108,13 +117,13 @@ impl OldLog {
         if commit > last.index || term < last.term {
             let why =
                 format!("ends with entry {}, which contradicts its term or its commit", last.index);
-            return Err(refuse(path, &why));
+            return Err(damaged_log(path, &why));
         }
         Ok(())
     }
 }
 
-fn refuse(path: &Path, why: &str) -> Fault {
+fn damaged_log(path: &Path, why: &str) -> Fault {
     damaged(format!("{}: the raft log {why}", path.display()))
 }
 
@@ -122,7 +131,7 @@ fn entry_key(index: u64) -> Vec<u8> {
     [&[ENTRY][..], &index.to_be_bytes()].concat()
 }
 
-/// Decodes a row `e`.
+/// Decodes the row of an entry, whose key begins with `e`.
 pub fn decode_entry(key: &[u8], row: &[u8]) -> Option<LogEntry> {
     let [index] = decode_numbers(key.strip_prefix(&[ENTRY])?)?;
     let (term, rest) = row.split_first_chunk()?;

@@ -1,8 +1,8 @@
 //! Migrates a data directory of storage format 1 to the format of this program.
 //!
-//! [`is_due`] and [`migrate`] are the only entries, and `server/start/` calls them.
-//! No other module knows format 1. `docs/reference/storage-format.md` has its bytes.
-//! `steps.rs` has the order of the steps, and what a crash leaves.
+//! [`is_due`] and [`migrate`] are the only entry points, and `server/start/` calls them. No other
+//! module reads format 1, which `docs/reference/storage-format.md` specifies. `steps.rs` describes
+//! the steps of a migration, and the recovery from a crash in each step.
 
 mod databases;
 pub mod entries;

@@ -1,14 +1,19 @@
-//! Converts the rows of format 1, column by column, in batches of a bounded size.
+//! Converts the rows of the old storage format 1 to the current format, column by column, in
+//! batches of a bounded size.
+//!
+//! An event (a put or a delete) *ends* the previous version of its key. `end_bytes` is the space
+//! that would be needed to delete all keys.
 //!
 //! | column | format 1 | what changes |
 //! |---|---|---|
 //! | `latest` | each value is in its row | a large value moves to `values` |
-//! | `history` | has the ended row | the row moves to the event that ended it |
-//! | `events` | flags (1 delete, 2 created), dead rows, dead bytes, user key | gets the ended row |
-//! | `meta/state` | has no bytes to end | they are counted |
+//! | `history` | contains the ended versions | each version moves into the event that ended it |
+//! | `events` | flags (1 delete, 2 created), dead rows, dead bytes, user key | the ended version is added |
+//! | `meta/state` | lacks `end_bytes` | `end_bytes` is computed from `latest` |
 //!
-//! All other rows keep their bytes. Only rows of `history` that an event names are copied. The
-//! others are compacted, or belong to a large change whose entry is not applied yet.
+//! All other rows are copied unchanged. A row of `history` is copied only if an event refers to it.
+//! The other rows of `history` are compacted, or belong to a large change whose log entry is not
+//! applied yet.
 
 use bytes::Bytes;
 use metastore_domain::effects::LoggedEvent;
@@ -42,12 +47,12 @@ const UNCHANGED: [Column; 6] = [
 /// The rows of a directory of format 1.
 pub struct OldRows<'r> {
     reads: &'r dyn Reads,
-    /// Its `end_bytes` are 0.
+    /// The row `meta/state`. Its `end_bytes` is 0, because format 1 did not store that total.
     pub(super) state: StateRow,
 }
 
-/// Is called after each batch with the number of old rows that are converted. An error ends the
-/// conversion.
+/// A callback that is called after each batch, with the number of old rows converted so far. An
+/// error ends the conversion.
 pub type Written<'w> = &'w mut dyn FnMut(u64) -> Result<(), Fault>;
 
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<(), Fault>;
@@ -62,8 +67,8 @@ impl<'r> OldRows<'r> {
         Ok(Self { reads, state: state.ok_or_else(|| damaged_row(Column::Meta, META_STATE))? })
     }
 
-    /// The number of rows that [`Self::convert`] goes through. Reads only the columns without
-    /// values.
+    /// Returns the number of rows that [`Self::convert`] will process. The count of the large
+    /// column `latest` is taken from the stored totals, so that column is not read.
     pub fn count(&self) -> Result<u64, Fault> {
         let mut count = self.state.totals.live_rows.cast_unsigned();
         for column in UNCHANGED.into_iter().chain([Column::Events]) {
@@ -105,7 +110,8 @@ impl<'r> OldRows<'r> {
         self.visit(Column::Latest, &mut |key, row| {
             let version = decode_version(Bytes::copy_from_slice(row));
             let version = version.filter(|version| version.modified.main <= self.state.revision);
-            let version = output.stored(&version.ok_or_else(|| damaged_row(Column::Latest, key))?);
+            let version =
+                output.split_off_value(&version.ok_or_else(|| damaged_row(Column::Latest, key))?);
             keys += 1;
             bytes_to_end += end_bytes(key, &version.fields).cast_signed();
             output.batch.add(&Mutation::SetLive { key: Bytes::copy_from_slice(key), version });
@@ -118,13 +124,17 @@ impl<'r> OldRows<'r> {
         Ok(bytes_to_end)
     }
 
+    /// Converts the events, and verifies that they form a sequence without gaps up to the store's
+    /// revision.
     fn convert_events(&self, output: &mut Output<'_>) -> Result<(), Fault> {
         let StateRow { revision, compacted, .. } = self.state;
         let missing = |after: Revision| {
             let Revision { main, sub } = after;
             damaged(format!("the column events has a gap after change {sub} of revision {main}"))
         };
-        // Revision 1 has no event. Those of the compacted revision stay: a watch may start there.
+        // The first event is expected at the compacted revision, whose events are kept because a
+        // watch may start there. If nothing is compacted, it is expected at revision 2, because
+        // revision 1 has no event.
         let mut last = Revision::start_of((compacted - 1).max(Revision::FIRST));
         self.visit(Column::Events, &mut |position, row| {
             let event = decode_event(position, row).filter(|(event, _)| event.at.main <= revision);
@@ -136,7 +146,8 @@ impl<'r> OldRows<'r> {
             }
             last = event.at;
             if !is_created {
-                event.ended = self.ended_by(&event)?.map(|version| output.stored(&version));
+                event.ended =
+                    self.ended_by(&event)?.map(|version| output.split_off_value(&version));
             }
             output.batch.add(&Mutation::LogEvent(event));
             output.end_row()
@@ -144,7 +155,8 @@ impl<'r> OldRows<'r> {
         if last.main == revision { Ok(()) } else { Err(missing(last)) }
     }
 
-    /// The version that an event has ended. `None`: it is compacted and gone.
+    /// Looks up the version that `event` has replaced or deleted. Returns `None` if a compaction
+    /// has removed that version.
     fn ended_by(&self, event: &LoggedEvent) -> Result<Option<Version>, Fault> {
         let key = [&codec::escape_key(&event.key)[..], &encode_position(event.at)].concat();
         let revision = event.at.main;
@@ -178,14 +190,15 @@ impl<'r> OldRows<'r> {
 struct Output<'o> {
     store: &'o Store,
     batch: Batch,
-    /// The old rows so far.
+    /// The number of old rows converted so far.
     rows: u64,
     written: Written<'o>,
 }
 
 impl Output<'_> {
-    /// The version as its new row has it. Adds a large value to `values`.
-    fn stored(&mut self, version: &Version) -> Version {
+    /// Returns the version in the form in which its new row stores it. A large value is removed
+    /// from the version, and added to the batch as a row of `values`.
+    fn split_off_value(&mut self, version: &Version) -> Version {
         let (stored, value) = version.stored(APART_BYTES);
         if let Some(value) = value {
             self.batch.add(&Mutation::SetValue { at: version.modified, value });
@@ -193,6 +206,7 @@ impl Output<'_> {
         stored
     }
 
+    /// Counts one converted row, and writes the batch if it is full.
     fn end_row(&mut self) -> Result<(), Fault> {
         self.rows += 1;
         if self.batch.encoded_bytes() < BATCH_BYTES {
@@ -205,12 +219,14 @@ impl Output<'_> {
     }
 }
 
-/// A row of `latest` or `history`. Format 1 stored no value apart.
+/// Decodes a row of `latest` or `history`. A reference to a value in another row is invalid,
+/// because format 1 stored every value inline.
 fn decode_version(row: Bytes) -> Option<Version> {
     codec::decode_version(row).filter(|version| version.fields().apart.is_none())
 }
 
-/// An event without its ended version, and whether it has created its key.
+/// Decodes a row of `events`. Returns the event without its ended version, and whether the event
+/// created its key.
 fn decode_event(position: &[u8], row: &[u8]) -> Option<(LoggedEvent, bool)> {
     let (&flags, rest) = row.split_first().filter(|(flags, _)| **flags <= CREATED_FLAG)?;
     let (dead_rows, rest) = rest.split_at_checked(8)?;
@@ -230,7 +246,8 @@ fn decode_state(row: &[u8]) -> Option<StateRow> {
     let [applied_index, applied_term, signed @ ..] =
         decode_numbers::<10>(row.strip_prefix(&[STATE_LAYOUT])?)?;
     let [revision, compacted, totals @ ..] = signed.map(u64::cast_signed);
-    // Far above any store, and low enough that sums of these numbers do not overflow.
+    // The bound is far above the totals of any real store, and low enough that their sums do not
+    // overflow.
     let is_possible = |number: &i64| (0..1 << 60).contains(number);
     let [live_rows, live_bytes, dead_rows, dead_bytes, forgotten_rows, forgotten_bytes] = totals;
     let is_valid = (Revision::FIRST..i64::MAX).contains(&revision)

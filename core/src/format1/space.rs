@@ -1,4 +1,5 @@
-//! Whether the volume has space for the new files beside the old ones.
+//! Checks that the volume has enough space to migrate from the old storage format 1. The new files
+//! are written while the old files still exist.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +8,8 @@ use metastore_domain::Fault;
 use crate::disk::ballast::Ballast;
 use crate::disk::volume::free_bytes;
 
-/// RocksDB does not compress its newest files, and keeps them while it merges them.
+/// The limit of the estimate for RocksDB's newest files. RocksDB does not compress these files, and
+/// keeps them while it merges them.
 const UNCOMPRESSED_BYTES_MAX: u64 = 128 << 20;
 /// RocksDB and the raft log allocate the space of their first files in advance.
 const ALLOCATED_BYTES: u64 = 8 << 20;
@@ -15,18 +17,19 @@ const ALLOCATED_BYTES: u64 = 8 << 20;
 /// The sizes of the old data.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
-    /// The files of `state/`. They may still hold compacted history.
+    /// The size of the files in `state/`, which may still contain compacted history.
     pub file_bytes: u64,
-    /// Live rows and readable history, not compressed.
+    /// The uncompressed size of the current keys and the uncompacted history.
     pub logical_bytes: u64,
-    /// The entries that only the log has.
+    /// The size of the log entries that are not applied yet.
     pub entry_bytes: u64,
 }
 
 impl Sizes {
-    /// An estimate: the compression of the new files is known only when they are written.
+    /// Estimates the size of the new files. Their compression is known only after they are written.
     fn needed_bytes(self) -> u64 {
-        // Events, births and the keys of leases repeat a key. They take less than the rows again.
+        // Some columns repeat each key, but those copies together are smaller than the data itself.
+        // So twice the logical size is an upper bound.
         let rows = self.file_bytes.min(2 * self.logical_bytes);
         let uncompressed = self.logical_bytes.min(UNCOMPRESSED_BYTES_MAX);
         rows + rows / 4 + uncompressed + self.entry_bytes + ALLOCATED_BYTES
@@ -42,8 +45,10 @@ pub(super) struct Space {
 }
 
 impl Space {
-    /// Refuses if too little is free. Deletes the ballast only if that is enough. `capacity_bytes`
-    /// is the most that the directory may take; 0: the whole volume.
+    /// Returns an error if the volume has too little free space for the migration. Deletes the
+    /// ballast (the files that reserve space for a full disk) if its space is both needed and
+    /// sufficient. `capacity_bytes` limits the size of the directory; 0 means that it may use the
+    /// whole volume.
     pub(super) fn reserve(
         directory: &Path,
         sizes: Sizes,
@@ -59,7 +64,9 @@ impl Space {
         let with_ballast = free_bytes + ballast.bytes();
         let space = Self { directory, needed_bytes, free_bytes: with_ballast };
         if needed_bytes > with_ballast {
-            return Err(space.refuse(&format!("needs {} MiB", needed_bytes.div_ceil(1 << 20))));
+            return Err(
+                space.no_space_fault(&format!("needs {} MiB", needed_bytes.div_ceil(1 << 20)))
+            );
         }
         if needed_bytes <= free_bytes {
             return Ok(Self { free_bytes, ..space });
@@ -68,8 +75,8 @@ impl Space {
         Ok(space)
     }
 
-    /// Ends a migration whose files have outgrown the estimate and the free space. The disk itself
-    /// does not enforce `METASTORE_DISK_CAPACITY_BYTES`.
+    /// Returns an error if the new files have outgrown the space that was free at the start. This
+    /// check is needed because the disk itself does not enforce `METASTORE_DISK_CAPACITY_BYTES`.
     pub(super) fn check(&self, written_bytes: u64) -> Result<(), Fault> {
         if written_bytes <= self.free_bytes {
             return Ok(());
@@ -77,14 +84,16 @@ impl Space {
         Err(Fault::full(format!("the new files have {} MiB", written_bytes >> 20)))
     }
 
-    /// The fault for a disk that has become full during the migration.
-    pub(super) fn ran_out(&self, cause: &Fault) -> Fault {
+    /// Logs `cause`, and builds the fault for a disk that has become full during the migration.
+    pub(super) fn report_full_disk(&self, cause: &Fault) -> Fault {
         tracing::warn!("the migration has run out of space: {cause}");
         let estimate = self.needed_bytes.div_ceil(1 << 20);
-        self.refuse(&format!("ran out of space or inodes: it was estimated at {estimate} MiB"))
+        self.no_space_fault(&format!(
+            "ran out of space or inodes: it was estimated at {estimate} MiB"
+        ))
     }
 
-    fn refuse(&self, what: &str) -> Fault {
+    fn no_space_fault(&self, what: &str) -> Fault {
         Fault::full(format!(
             "{}: the migration from storage format 1 {what}, and {} MiB were free at its start; the \
              data is unchanged: free space, enlarge the volume or raise \

@@ -1,14 +1,16 @@
-//! The order of a migration. Writing `IDENTITY` decides it: before that step the old files are the
-//! data, and after it the new ones.
+//! The steps of a migration from the old storage format 1. The commit point is the replacement of
+//! the file `IDENTITY`, which records the format. Before that step the old files are the valid
+//! data, and after it the new files are.
 //!
 //! | step | after a crash in it |
 //! |---|---|
 //! | the new `state/` and `log/` are written to `migration/`, then the marker `COMPLETE` | the next start deletes `migration/` and begins again; the earlier release ignores it |
-//! | `IDENTITY` is replaced by one with the new format | one of the two files is there |
+//! | `IDENTITY` is replaced by one with the new format | either the old or the new `IDENTITY` exists |
 //! | each old directory is deleted, and the new one takes its name | the next start continues |
 //! | `COMPLETE` is deleted, and then `migration/` if it is empty | the next start continues, or an empty directory stays |
 //!
-//! An operator may have a directory of this name, too. Core removes only what it has written.
+//! An operator may have created a directory named `migration/` too, so core removes only what it
+//! has written itself.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,10 +32,11 @@ use crate::store::directory::{Directory, Identity, Name, Stage, identity_of_any_
 use crate::store::engine::rocks::{OpenMode, RocksEngine};
 use crate::store::{Applied, Engine, Store};
 
-/// The new rows are written, and few of them are read.
+/// The block cache of the new store. It is small, because the migration reads few of the new rows.
 const CACHE_BYTES: usize = 8 << 20;
 
-/// Whether data of this format must be migrated, or a crash has interrupted its migration.
+/// Whether [`migrate`] must run: the data has format 1, or a crash has interrupted a migration
+/// after its commit point. `format` is the format that `IDENTITY` records.
 pub fn is_due(data_dir: &Path, format: u32) -> bool {
     let new = Stage::of(data_dir, Name::Migration);
     let marker = new.record(Name::Complete).path().symlink_metadata();
@@ -44,7 +47,8 @@ pub fn is_due(data_dir: &Path, format: u32) -> bool {
     format == rows::FORMAT || is_interrupted
 }
 
-/// To be called if [`is_due`]. Blocks for as long as copying the data takes.
+/// Migrates the data, or completes an interrupted migration. Call it only if [`is_due`] returns
+/// true. It blocks while the data is copied.
 pub fn migrate(
     settings: &Settings,
     directory: &Directory,
@@ -55,10 +59,12 @@ pub fn migrate(
     if let Some(identity) = old {
         let began_ms = monotonic_ms();
         new.refuse_foreign()?;
-        // The earlier release may have written to the old files since an interrupted attempt.
+        // The files of an interrupted attempt are discarded, because the earlier release may have
+        // changed the old data since then.
         new.remove()?;
         if let Err(fault) = write_new(settings, directory, &new, status) {
-            // The earlier release needs the space. The next start tries again if this fails.
+            // The partial files are removed, so that the earlier release has space to run. If the
+            // removal fails, the next start repeats it.
             drop(new.remove());
             return Err(fault);
         }
@@ -66,7 +72,8 @@ pub fn migrate(
         let took_ms = monotonic_ms() - began_ms;
         tracing::info!(format = FORMAT, took_ms, "the data is migrated");
     }
-    // `state/` comes last: no release opens the directory while it has the old one.
+    // `state/` is replaced last. No release opens the data while the old `state/` is in place, so
+    // none can see a mixture of old and new directories.
     new.swap_in([Name::Log, Name::State])?;
     new.remove()
 }
@@ -106,7 +113,7 @@ fn write_new(
         new.create()?;
         let base = LogPosition { index: applied.index, term: applied.term };
         log.copy_to(&mut FileLog::create(&new.path().join(Name::Log), base, ballast)?)?;
-        // Frees its memory before the rows need theirs.
+        // Frees the memory of the old log before the rows are converted.
         drop(log);
         let state_path = new.path().join(Name::State);
         let engine = Arc::new(RocksEngine::open(&state_path, OpenMode::Create, CACHE_BYTES)?);
@@ -116,11 +123,12 @@ fn write_new(
             space.check(files + unapplied.bytes)
         })?;
         drop(engine);
-        // Format 1 had no file `VOLUME`. This call makes it.
+        // This call creates the file `VOLUME`, which format 1 did not have.
         directory.incarnation()?;
         new.record(Name::Complete).mark()
     };
-    write().map_err(|fault| if fault.is_disk_full() { space.ran_out(&fault) } else { fault })
+    write()
+        .map_err(|fault| if fault.is_disk_full() { space.report_full_disk(&fault) } else { fault })
 }
 
 const LOG_INTERVAL_MS: i64 = 5000;

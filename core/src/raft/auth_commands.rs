@@ -22,7 +22,7 @@ const GRANT_PERMISSION: u32 = 12;
 const REVOKE_PERMISSION: u32 = 13;
 
 pub(super) fn change_to_wire(change: &AuthChange) -> wire::ChangeAuth {
-    let of = |kind, user: &str, role: &str| wire::ChangeAuth {
+    let message = |kind, user: &str, role: &str| wire::ChangeAuth {
         kind,
         user: user.to_owned(),
         role: role.to_owned(),
@@ -30,27 +30,27 @@ pub(super) fn change_to_wire(change: &AuthChange) -> wire::ChangeAuth {
     };
     let with_password = |kind, user, password: Option<&PasswordHash>| wire::ChangeAuth {
         password: password.map(|hash| hash.0.clone()),
-        ..of(kind, user, "")
+        ..message(kind, user, "")
     };
     let with_range = |kind, role, range: &KeyRange| wire::ChangeAuth {
         key: range.start().clone(),
         range_end: range.wire_end(),
-        ..of(kind, "", role)
+        ..message(kind, "", role)
     };
     match change {
-        AuthChange::Enable => of(ENABLE, "", ""),
-        AuthChange::Disable => of(DISABLE, "", ""),
+        AuthChange::Enable => message(ENABLE, "", ""),
+        AuthChange::Disable => message(DISABLE, "", ""),
         AuthChange::AddRoot { password } => with_password(ADD_ROOT, "", Some(password)),
         AuthChange::ResetRoot { password } => with_password(RESET_ROOT, "", Some(password)),
         AuthChange::AddUser { name, password } => with_password(ADD_USER, name, password.as_ref()),
-        AuthChange::DeleteUser { name } => of(DELETE_USER, name, ""),
+        AuthChange::DeleteUser { name } => message(DELETE_USER, name, ""),
         AuthChange::SetPassword { name, password } => {
             with_password(SET_PASSWORD, name, Some(password))
         }
-        AuthChange::GrantRole { user, role } => of(GRANT_ROLE, user, role),
-        AuthChange::RevokeRole { user, role } => of(REVOKE_ROLE, user, role),
-        AuthChange::AddRole { name } => of(ADD_ROLE, "", name),
-        AuthChange::DeleteRole { name } => of(DELETE_ROLE, "", name),
+        AuthChange::GrantRole { user, role } => message(GRANT_ROLE, user, role),
+        AuthChange::RevokeRole { user, role } => message(REVOKE_ROLE, user, role),
+        AuthChange::AddRole { name } => message(ADD_ROLE, "", name),
+        AuthChange::DeleteRole { name } => message(DELETE_ROLE, "", name),
         AuthChange::Grant { role, permission: Permission { access, range } } => {
             wire::ChangeAuth { access: *access as i32, ..with_range(GRANT_PERMISSION, role, range) }
         }
@@ -58,9 +58,11 @@ pub(super) fn change_to_wire(change: &AuthChange) -> wire::ChangeAuth {
     }
 }
 
+/// Returns `None` if the kind or the access type is unknown, or if a required password is missing.
 pub(super) fn change_from_wire(change: wire::ChangeAuth) -> Option<AuthChange> {
     let wire::ChangeAuth { kind, user, role, password, access, key, range_end } = change;
-    // The bytes are copied: the tables keep them, and would keep the entry's whole buffer too.
+    // The bytes are copied, because the auth tables keep them for a long time. A shared slice would
+    // keep the whole buffer of the log entry in memory.
     let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
     let password = password.map(copy).map(PasswordHash);
     let range = KeyRange::from_wire(copy(key), copy(range_end));
@@ -102,6 +104,7 @@ pub(super) fn tokens_to_wire(change: &TokenChange) -> Wire {
     }
 }
 
+/// Returns `None` if the hash has the wrong length, or if the user or the auth revision is missing.
 pub(super) fn issue_from_wire(issue: wire::IssueToken) -> Option<TokenChange> {
     let wire::IssueToken { hash, user, auth_revision: issued_at } = issue;
     let hash = hash.as_ref().try_into().ok()?;

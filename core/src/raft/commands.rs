@@ -1,4 +1,6 @@
-//! Converts commands to the messages of `proto/metastore/raft/v1/command.proto`, and back.
+//! Converts commands to the messages of `proto/metastore/raft/v1/command.proto`, which the raft log
+//! stores, and back. A conversion from a message returns `None` if the message contains an unknown
+//! or invalid value.
 
 use metastore_domain::KeyRange;
 use metastore_domain::alarm::{AlarmCause, AlarmKind};
@@ -70,7 +72,7 @@ pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
 pub(super) fn from_wire(command: wire::envelope::Command) -> Option<Command> {
     use wire::envelope::Command as Wire;
     Some(match command {
-        Wire::ChangeMember(it) => Command::ChangeMember(member_change(it)?),
+        Wire::ChangeMember(it) => Command::ChangeMember(member_change_from_wire(it)?),
         Wire::Put(put) => Command::Put(put_from_wire(put)),
         Wire::DeleteRange(delete) => Command::DeleteRange(delete_from_wire(delete)),
         Wire::Txn(txn) => Command::Txn(txn_from_wire(txn, TXN_DEPTH_MAX)?),
@@ -95,27 +97,27 @@ pub(super) fn from_wire(command: wire::envelope::Command) -> Option<Command> {
 }
 
 fn member_change_to_wire(change: &MemberChange) -> wire::ChangeMember {
-    let of = |kind, id| wire::ChangeMember { kind, id, ..wire::ChangeMember::default() };
+    let message = |kind, id| wire::ChangeMember { kind, id, ..wire::ChangeMember::default() };
     match change {
         MemberChange::Add(member) => wire::ChangeMember {
             peer_urls: member.peer_urls.clone(),
             is_learner: member.is_learner,
             is_joining: member.is_joining,
             volume: member.incarnation,
-            ..of(ADD_MEMBER, member.id)
+            ..message(ADD_MEMBER, member.id)
         },
-        MemberChange::Promote { id } => of(PROMOTE_MEMBER, *id),
-        MemberChange::Remove { id } => of(REMOVE_MEMBER, *id),
+        MemberChange::Promote { id } => message(PROMOTE_MEMBER, *id),
+        MemberChange::Remove { id } => message(REMOVE_MEMBER, *id),
         MemberChange::Update { id, peer_urls } => {
-            wire::ChangeMember { peer_urls: peer_urls.clone(), ..of(UPDATE_MEMBER, *id) }
+            wire::ChangeMember { peer_urls: peer_urls.clone(), ..message(UPDATE_MEMBER, *id) }
         }
         MemberChange::Take { id, incarnation } => {
-            wire::ChangeMember { volume: *incarnation, ..of(TAKE_MEMBER, *id) }
+            wire::ChangeMember { volume: *incarnation, ..message(TAKE_MEMBER, *id) }
         }
     }
 }
 
-fn member_change(change: wire::ChangeMember) -> Option<MemberChange> {
+fn member_change_from_wire(change: wire::ChangeMember) -> Option<MemberChange> {
     let wire::ChangeMember { kind, id, peer_urls, is_learner, is_joining, volume: incarnation } =
         change;
     Some(match kind {
@@ -200,6 +202,7 @@ fn txn_to_wire(txn: &Txn) -> wire::Txn {
     }
 }
 
+/// `depth` is the number of nesting levels that are still allowed, including this transaction.
 fn txn_from_wire(txn: wire::Txn, depth: usize) -> Option<Txn> {
     let depth = depth.checked_sub(1)?;
     let branch = |operations: Vec<wire::Operation>| {

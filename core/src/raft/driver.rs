@@ -1,11 +1,14 @@
-//! Consensus of one member, one step at a time.
+//! Drives the raft library for one member.
 //!
 //! `raft/mod.rs` says in which order a caller must use a [`Driver`], and why.
 //!
-//! One step is an iteration, which handles one `Ready` of the raft library. It appends all that was
-//! proposed since the last iteration, and one sync of the log is for all of it. An iteration has
-//! two halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can apply committed
-//! entries while the disk syncs.
+//! An *iteration* handles one `Ready` of the raft library. It appends everything that was proposed
+//! since the last iteration, so that those entries share one sync of the log. An iteration has two
+//! halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can apply committed entries
+//! while the disk syncs.
+//!
+//! The labels I4 and I7 in assertions name invariants in ARCHITECTURE.md: "durable before visible"
+//! and "bounded".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -37,7 +40,7 @@ const READY_BYTES_MAX: u64 = 16 << 20;
 /// refuses proposals.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
-/// What does not change while a driver lives.
+/// The settings of a driver.
 #[derive(Debug, Clone, Copy)]
 pub struct DriverConfig {
     pub member: u64,
@@ -46,14 +49,15 @@ pub struct DriverConfig {
     pub election_ticks: usize,
 }
 
-/// What the store has of consensus.
+/// The consensus state that the store keeps with its data.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Stored<'s> {
     /// The newest entry whose changes are in the store.
     pub applied: u64,
     /// The list of members at that entry.
     pub configuration: &'s [u8],
-    /// The stored form of the lineage. Empty in the data of earlier releases.
+    /// The encoded lineage, which identifies the leaders that wrote the log (`log/lineage.rs`). It
+    /// is empty in the data of earlier releases.
     pub lineage: &'s [u8],
 }
 
@@ -70,8 +74,8 @@ pub struct Committed {
 #[derive(Debug, Default)]
 pub struct Iteration {
     pub committed: Vec<Committed>,
-    /// For each completed [`Driver::read_index`] its context, and the index that must be applied
-    /// before the read may run.
+    /// The completed [`Driver::read_index`] requests. Each pair is the request's context, and the
+    /// index that must be applied before the read may run.
     pub reads: Vec<(u64, u64)>,
     /// Messages for other members, by receiver.
     pub messages: Vec<(u64, WireMessage)>,
@@ -91,15 +95,17 @@ pub struct Driver {
     /// On the leader: the tick of each member's newest response. The library's `recent_active`
     /// cannot be used, because each check of the quorum clears it.
     pub(super) responded_at: BTreeMap<u64, usize>,
-    /// The leader's request to campaign at once, and the tick at which it came. It waits until this
-    /// member has applied all committed entries. The library refuses to campaign while a change of
-    /// members is not applied, but it checks only the first entries.
+    /// A deferred `MsgTimeoutNow` (the leader's request to campaign at once), and the tick at which
+    /// it arrived. It is deferred until this member has applied all committed entries. A member
+    /// must not campaign with an unapplied membership change, and the library's own check for that
+    /// examines only the first unapplied entries.
     pub(super) timeout_now: Option<(Message, usize)>,
-    /// See [`Self::transfer`].
+    /// How many more times a leadership transfer is restarted after a timeout ([`Self::transfer`]).
     pub(super) transfer_repeats: u32,
     /// For how many ticks this member's vote has waited for its sync.
     pub(super) vote_ticks: usize,
-    /// The last tick at which a vote of this member, or for it, waited for a sync.
+    /// The last tick at which a vote was waiting for a sync: either this member's own vote, or
+    /// another member's vote for this member.
     pub(super) voting_at: Option<usize>,
     /// See [`Self::withhold_committed`].
     withholds_committed: bool,
@@ -112,18 +118,19 @@ impl std::fmt::Debug for Driver {
 }
 
 impl Driver {
-    /// Opens the log.
+    /// Opens the log and starts the raft library. A sole voter campaigns as soon as it can.
     pub fn open(
         config: DriverConfig,
         log: Box<dyn LogStore>,
         stored: Stored<'_>,
     ) -> Result<Self, Fault> {
         let Stored { applied, configuration, lineage } = stored;
-        let view = CachedLog::open(log, members::decode(configuration)?, lineage, applied)?;
+        let cached_log = CachedLog::open(log, members::decode(configuration)?, lineage, applied)?;
         let raft = Config {
             id: config.member,
             election_tick: config.election_ticks,
-            // `tick` chooses the timeout in this range: the library would draw it without a seed.
+            // `tick` sets a deterministic timeout in this range, because the library's random
+            // choice cannot be seeded.
             min_election_tick: config.election_ticks,
             max_election_tick: 2 * config.election_ticks,
             heartbeat_tick: HEARTBEAT_TICKS,
@@ -136,7 +143,7 @@ impl Driver {
             pre_vote: true,
             ..Config::default()
         };
-        let node = RawNode::new(&raft, view, &slog_bridge::logger())
+        let node = RawNode::new(&raft, cached_log, &slog_bridge::logger())
             .map_err(|error| damaged(format!("the raft library refuses the raft log: {error}")))?;
         let mut driver = Self {
             node,
@@ -154,8 +161,8 @@ impl Driver {
         Ok(driver)
     }
 
-    /// Proposes entries, all or none. Each comes back in an [`Iteration`] when it is committed, or
-    /// never. To be called only on the leader.
+    /// Proposes all of the entries, or none. An entry is returned in an [`Iteration`] when it is
+    /// committed, which may never happen. Call this only on the leader.
     pub fn propose(&mut self, entries: Vec<EntryData>) -> Result<(), NotAppended> {
         let entry = |data: EntryData| {
             let mut entry = Entry::default();
@@ -187,7 +194,8 @@ impl Driver {
         self.node.read_index(context.to_be_bytes().to_vec());
     }
 
-    /// Takes a message of another member. The raft library counts a follower's response here.
+    /// Validates a message from another member, and passes it to the raft library unless it has to
+    /// be ignored or deferred.
     pub fn step(&mut self, from: u64, message: WireMessage) -> Result<(), Refused> {
         self.check_history(from, &message)?;
         let raft = &self.node.raft;
@@ -200,7 +208,7 @@ impl Driver {
         };
         let Some(mut message) = wire::from_wire(from, message, known)? else { return Ok(()) };
         // A stale rejection must not move the follower's next index below its matched index.
-        let is_outdated = message.reject
+        let is_stale_rejection = message.reject
             && message.get_msg_type() == MessageType::MsgAppendResponse
             && raft.prs().get(from).is_some_and(|follower| message.index <= follower.matched);
         let kind = message.get_msg_type();
@@ -209,22 +217,25 @@ impl Driver {
             && raft.prs().get(from).is_some()
         {
             self.responded_at.insert(from, self.ticks);
+            // A voter sends heartbeat responses to a candidate while it syncs its vote.
             if raft.state == StateRole::Candidate && kind == MessageType::MsgHeartbeatResponse {
-                self.wait_for_vote();
+                self.extend_election_for_vote();
             }
         }
-        let is_untimely = kind == MessageType::MsgRequestPreVote && self.is_voting();
-        if is_untimely || !self.unsynced.has_room_for(kind) {
+        // A pre-vote is ignored while the current election may still succeed.
+        let disrupts_election = kind == MessageType::MsgRequestPreVote && self.is_voting();
+        if disrupts_election || !self.unsynced.has_room_for(kind) {
             return Ok(());
         }
-        // The leader sends these entries again. Waiting for the disk instead would delay the
-        // responses to its heartbeats.
+        // If too many entries already wait for the disk, the new entries are dropped, and the
+        // leader sends them again. Waiting for the disk instead would delay the heartbeat
+        // responses.
         if self.node.store().store.is_congested() {
             message.entries.clear();
         }
         if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
             self.timeout_now = Some((message, self.ticks));
-        } else if !is_outdated {
+        } else if !is_stale_rejection {
             // The library counts a follower's response towards the quorum here. An error means that
             // the sender is no member any more.
             drop(self.node.step(message));
@@ -232,8 +243,9 @@ impl Driver {
         Ok(())
     }
 
-    /// An unsolicited append response with the newest entry that is committed and durable here. A
-    /// leader cannot probe for that index once it has truncated the entries that it would send.
+    /// Builds an unsolicited append response that names the newest entry that is committed and
+    /// durable here. The leader needs it if it has truncated its log so far that it cannot find
+    /// this member's position by sending appends.
     pub fn acknowledge(&self) -> WireMessage {
         let log = &self.node.raft.raft_log;
         let mut message = Message::default();
@@ -257,8 +269,8 @@ impl Driver {
         self.withholds_committed = withholds;
     }
 
-    /// On the leader: the bytes of the entries that it has appended, and that no iteration has
-    /// returned as committed.
+    /// On the leader: the size of the appended entries that no iteration has returned as committed
+    /// yet.
     pub fn unreturned_bytes(&self) -> usize {
         self.node.raft.uncommitted_size()
     }
@@ -299,7 +311,7 @@ impl Driver {
             Failpoint::AfterAppend.reach();
             let is_vote_new =
                 (log.hard_state.term, log.hard_state.vote) != (before.term, before.vote);
-            self.unsynced.appended(number, is_vote_new, log.hard_state.commit);
+            self.unsynced.record_append(number, is_vote_new, log.hard_state.commit);
         } else if let Some(state) = ready.hs() {
             // The next append writes the commit index. If a crash loses it, a quorum determines it
             // again.
@@ -327,12 +339,14 @@ impl Driver {
         } else {
             self.unsynced.count_iteration();
         }
-        // The library has a `Ready` for as long as entries are withheld.
+        // While committed entries are withheld, the library always reports a `Ready`. An empty
+        // iteration then returns `None`, so that the caller does not spin.
         let is_empty = !must_sync && iteration.messages.is_empty() && iteration.reads.is_empty();
         if self.withholds_committed && is_empty { Ok(None) } else { Ok(Some(iteration)) }
     }
 
-    /// Checks a message that does not wait for a sync.
+    /// Asserts that a message which is sent without waiting for a sync acknowledges only durable
+    /// entries.
     fn assert_may_send(&self, kind: MessageType, message: &WireMessage) {
         let acknowledges = kind == MessageType::MsgAppendResponse && !message.reject;
         debug_assert!(
@@ -341,9 +355,9 @@ impl Driver {
         );
     }
 
-    /// Whether it is durable that the entries up to `index` are committed. If not, later iterations
-    /// make it so. A change of members must wait for that: the quorum that could commit it again
-    /// after a crash may be gone by then.
+    /// Returns whether a commit index of at least `index` is durable. If it is not, requests that
+    /// later iterations write and sync it. A membership change must not be applied before then,
+    /// because after a crash the quorum that could commit the change again may no longer exist.
     pub fn sync_commit(&mut self, index: u64) -> bool {
         let commit = self.node.store().hard_state.commit;
         debug_assert!(index <= commit, "I4: an uncommitted entry changes members");
@@ -357,7 +371,8 @@ impl Driver {
         self.campaign_if_alone();
     }
 
-    /// For a planted bug: campaigns as if the entries up to `index` were applied.
+    /// Campaigns as if the entries up to `index` were applied. This is a deliberate bug, which the
+    /// simulation tests must detect.
     #[cfg(debug_assertions)]
     pub fn pretend_applied_to(&mut self, index: u64) {
         let applied = self.node.raft.raft_log.applied;
@@ -381,27 +396,29 @@ impl Driver {
             .apply_conf_change(&change)
             .map_err(|error| damaged(format!("the raft library refuses the members: {error}")))?;
         if Members::of(&changed) != *members {
-            // With another list this member would take a wrong number of responses for a quorum.
+            // With a different list, this member would compute the wrong quorum.
             return Err(damaged(format!("the raft library has other members: {changed:?}")));
         }
         self.node.mut_store().configuration = changed;
         Ok(())
     }
 
-    /// On the leader: the members found since the last call to need entries that are truncated.
+    /// On the leader: returns the members that have needed truncated entries since the last call.
+    /// These members need a snapshot.
     pub fn take_behind(&mut self) -> BTreeSet<u64> {
         self.node.mut_store().take_behind()
     }
 
-    /// Removes entries up to `index` from the log; their changes must be durable in the store. The
-    /// newest `keep` of them stay, as far as they are in memory, for followers that are behind.
+    /// Removes entries up to `index` from the log; their changes must be durable in the store. Up
+    /// to `keep` of the newest of these entries are retained for lagging followers, but only those
+    /// that are cached in memory.
     pub fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
         debug_assert!(index <= self.raft_status().commit, "I4: an uncommitted entry is truncated");
         self.node.mut_store().truncate(index, keep)
     }
 
-    /// Entries from `index` on, committed or not: at least one if there is any, and about 16 MiB at
-    /// most.
+    /// Returns entries from `index` on, whether or not they are committed. The result is limited to
+    /// about 16 MiB, but contains at least one entry if any exists.
     pub fn entries_from(&mut self, index: u64) -> Result<Vec<Committed>, Fault> {
         let log = &self.node.raft.raft_log;
         let entries = log.entries(index, READY_BYTES_MAX, GetEntriesContext::empty(false));
@@ -411,8 +428,9 @@ impl Driver {
         entries.into_iter().map(committed).collect()
     }
 
-    /// The term of the entry before `indexes`, and their first entries: at least one, and at most
-    /// `bytes_max` of them. All must be in the log. After a fault the driver can still be used.
+    /// Returns the term of the entry before `indexes`, and the first entries of that range: at
+    /// least one entry, and otherwise at most `bytes_max` bytes. The log must contain the whole
+    /// range. The driver remains usable after an error.
     pub fn read(
         &mut self,
         indexes: Range<u64>,

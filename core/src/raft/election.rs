@@ -9,19 +9,22 @@ use raft::eraftpb::{Message, MessageType};
 use super::driver::Driver;
 use super::status::Role;
 
-/// A sync that takes this many election timeouts hangs, so the other members stop waiting for it.
+/// A sync counts as hung after this many election timeouts. The other members then stop waiting for
+/// it.
 pub(crate) const HANG_TIMEOUTS: u8 = 5;
 
 impl Driver {
-    /// Counts one tick of the clock, of which [`DriverConfig::election_ticks`](super::DriverConfig)
-    /// make a timeout. Returns the target of a transfer that this member has given up.
+    /// Advances the clock by one tick. An election timeout lasts
+    /// [`DriverConfig::election_ticks`](super::DriverConfig) ticks. If this tick ends a leadership
+    /// transfer that has no repeats left, returns the target of that transfer.
     pub fn tick(&mut self) -> Option<u64> {
         self.ticks += 1;
-        let since = self.ticks.saturating_sub(self.election_ticks);
-        self.responded_at.retain(|_, tick| *tick >= since);
-        // The leader has given the transfer up by now, and takes writes again.
-        self.timeout_now.take_if(|(_, tick)| *tick < since);
-        self.follow_own_vote();
+        let one_timeout_ago = self.ticks.saturating_sub(self.election_ticks);
+        self.responded_at.retain(|_, tick| *tick >= one_timeout_ago);
+        // A deferred request to campaign expires after an election timeout. By then the leader has
+        // aborted the transfer, and accepts writes again.
+        self.timeout_now.take_if(|(_, tick)| *tick < one_timeout_ago);
+        self.tick_unsynced_vote();
         // This member must not campaign before it has applied all committed entries and synced its
         // log: the library would read all entries to look for a change of members, and a sole voter
         // wins at once, also with a log that is not durable. Until then the tick that would start a
@@ -40,15 +43,21 @@ impl Driver {
         if self.is_transferring() {
             return None;
         }
-        let to = successor?;
-        let Some(repeats) = self.transfer_repeats.checked_sub(1) else { return Some(to) };
-        self.transfer(to, repeats);
+        // If a transfer was under way before this tick, the library has just aborted it. It is
+        // restarted while repeats are left.
+        let target = successor?;
+        if self.transfer_repeats == 0 {
+            return Some(target);
+        }
+        self.transfer(target, self.transfer_repeats - 1);
         None
     }
 
-    /// While this member syncs its vote, it asks the candidate to wait. It does so with heartbeat
-    /// responses, which promise nothing, and which candidates of earlier releases ignore.
-    fn follow_own_vote(&mut self) {
+    /// While this member syncs its vote and knows no leader, restarts its election timeout and asks
+    /// the candidate to wait. The request is a heartbeat response, because that message promises
+    /// nothing, and candidates of earlier releases ignore it. The requests stop when the sync
+    /// counts as hung.
+    fn tick_unsynced_vote(&mut self) {
         let raft = &mut self.node.raft;
         if !self.unsynced.has_vote() || raft.leader_id != 0 {
             self.vote_ticks = 0;
@@ -63,16 +72,18 @@ impl Driver {
             message.term = raft.term;
             raft.msgs.push(message);
         }
-        self.wait_for_vote();
+        self.extend_election_for_vote();
     }
 
-    /// Restarts the election timeout, because a vote of this member, or for it, is being synced.
-    pub(super) fn wait_for_vote(&mut self) {
+    /// Restarts the election timeout, because this member's vote, or a vote for this member, is
+    /// being synced.
+    pub(super) fn extend_election_for_vote(&mut self) {
         self.node.raft.election_elapsed = 0;
         self.voting_at = Some(self.ticks);
     }
 
-    /// Whether the election of this term may still succeed. This member then supports no later one.
+    /// Whether the election of this term may still succeed, because a vote is being synced or was
+    /// synced recently. During that time, this member ignores requests for pre-votes.
     pub(super) fn is_voting(&self) -> bool {
         let is_recent = |tick| self.ticks - tick <= self.election_ticks / 2;
         self.unsynced.has_vote() || self.voting_at.is_some_and(is_recent)
@@ -84,8 +95,9 @@ impl Driver {
     fn election_timeout(&self) -> usize {
         let raft = &self.node.raft;
         let voters = &self.node.store().configuration.voters;
-        // All members must compute the same order, also with different versions of a library. So
-        // the mixing function of SplitMix64 is written out.
+        // The voters are put in a pseudo-random order for each term, and their timeouts are spread
+        // evenly in that order. All members must compute the same order, whatever their library
+        // versions, so the SplitMix64 mixing function is written out here.
         let order = |id: u64| {
             let mixed = (id ^ raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15))
                 .wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -93,13 +105,13 @@ impl Driver {
         };
         let rank = voters.iter().filter(|id| order(**id) < order(raft.id)).count();
         let rank = rank.min(voters.len().saturating_sub(1));
-        let first = self.election_ticks + 1;
-        first + rank * (self.election_ticks - 1) / voters.len().max(1)
+        let shortest = self.election_ticks + 1;
+        shortest + rank * (self.election_ticks - 1) / voters.len().max(1)
     }
 
-    /// Elects this member at once when it is the only one that votes. Otherwise it would wait for
-    /// an election timeout. First it applies all committed entries: one of them may have made other
-    /// members voters.
+    /// Campaigns at once if this member is the only voter, instead of waiting for an election
+    /// timeout. All committed entries must be applied first, because one of them may add another
+    /// voter.
     pub(super) fn campaign_if_alone(&mut self) {
         let raft_status = self.raft_status();
         if raft_status.is_sole_voter && raft_status.role == Role::Follower && self.is_settled() {
@@ -108,9 +120,12 @@ impl Driver {
         }
     }
 
-    /// Transfers the leadership to a voter. The library aborts the transfer after an election
-    /// timeout, and it then begins again, `repeats` times. If the leader took writes while a slow
-    /// successor syncs its vote, that one would depose it, and then lose with its shorter log.
+    /// Transfers the leadership to the voter `to`. The library aborts a transfer after an election
+    /// timeout, and [`Self::tick`] then restarts it up to `repeats` times.
+    ///
+    /// The repeats keep writes blocked while a slow successor syncs its vote. If the leader
+    /// accepted writes in that time, the successor would depose the leader, and then lose the
+    /// election because of its shorter log.
     pub fn transfer(&mut self, to: u64, repeats: u32) {
         self.transfer_repeats = repeats;
         // A follower would send the request to the leader, which refuses it.
@@ -124,8 +139,8 @@ impl Driver {
         self.node.raft.lead_transferee.is_some()
     }
 
-    /// Follows the leader's request to campaign, which has waited until all committed entries are
-    /// applied.
+    /// Executes the leader's deferred request to campaign, if there is one, once all committed
+    /// entries are applied and the log is synced.
     pub(super) fn campaign_if_requested(&mut self) {
         // A member that has become the sole voter wins at once, so its log must be durable first.
         if self.is_settled()

@@ -1,4 +1,6 @@
-//! Converts the commands of a standby to the messages of the raft log, and back.
+//! Converts the `Follow` commands to the messages of the raft log, and back. A standby cluster uses
+//! these commands to copy the changes of its source cluster, and to take over from that source. A
+//! conversion from a message returns `None` if the message contains an unknown or invalid value.
 
 use bytes::Bytes;
 use metastore_domain::KeyRange;
@@ -46,14 +48,14 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
             Wire::Stop(wire::StopFollowing { revision, reason: reason as u32 })
         }
         Follow::TakeOver { attempt, change } => {
-            let of = |kind| wire::TakeOver { attempt: *attempt, kind, ..Default::default() };
+            let message = |kind| wire::TakeOver { attempt: *attempt, kind, ..Default::default() };
             Wire::TakeOver(match change {
-                Change::Begin(SourceKind::Etcd) => of(BEGIN_FROM_ETCD),
-                Change::Begin(SourceKind::Metastore) => of(BEGIN_FROM_METASTORE),
-                &Change::Undo(cause) => wire::TakeOver { cause: cause as u32, ..of(UNDO) },
-                &Change::Serve { revision } => wire::TakeOver { revision, ..of(SERVE) },
+                Change::Begin(SourceKind::Etcd) => message(BEGIN_FROM_ETCD),
+                Change::Begin(SourceKind::Metastore) => message(BEGIN_FROM_METASTORE),
+                &Change::Undo(cause) => wire::TakeOver { cause: cause as u32, ..message(UNDO) },
+                &Change::Serve { revision } => wire::TakeOver { revision, ..message(SERVE) },
                 &Change::Finish { ref leases, may_renew } => {
-                    wire::TakeOver { leases: grants(leases), may_renew, ..of(FINISH) }
+                    wire::TakeOver { leases: grants(leases), may_renew, ..message(FINISH) }
                 }
             })
         }
@@ -112,17 +114,17 @@ pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
 }
 
 fn change_to_wire(change: &KeyChange) -> wire::KeyChange {
-    let of = |kind| wire::KeyChange { kind, ..wire::KeyChange::default() };
+    let message = |kind| wire::KeyChange { kind, ..wire::KeyChange::default() };
     match change.clone() {
         KeyChange::Put(SourcePut { key, value, lease, create, version }) => {
-            wire::KeyChange { key, value, lease, create_revision: create, version, ..of(PUT) }
+            wire::KeyChange { key, value, lease, create_revision: create, version, ..message(PUT) }
         }
-        KeyChange::Delete { key } => wire::KeyChange { key, ..of(DELETE) },
+        KeyChange::Delete { key } => wire::KeyChange { key, ..message(DELETE) },
         KeyChange::DeleteRange { first, last } => {
-            wire::KeyChange { key: first, last, ..of(DELETE_RANGE) }
+            wire::KeyChange { key: first, last, ..message(DELETE_RANGE) }
         }
         KeyChange::DeleteLeased { lease, count } => {
-            wire::KeyChange { lease, count, ..of(DELETE_LEASED) }
+            wire::KeyChange { lease, count, ..message(DELETE_LEASED) }
         }
     }
 }
@@ -165,9 +167,10 @@ fn users_to_wire(users: &SourceUsers) -> wire::SourceUsers {
     }
 }
 
-/// Refuses what the stored rows could not contain: an empty name or key.
+/// Returns `None` for an empty name or key, which the stored rows cannot represent.
 fn users_from_wire(users: wire::SourceUsers) -> Option<SourceUsers> {
-    // The bytes are copied: the tables keep them, and would keep the entry's whole buffer too.
+    // The bytes are copied, because the auth tables keep them for a long time. A shared slice would
+    // keep the whole buffer of the log entry in memory.
     let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
     let user = |wire::SourceUser { name, is_removed, password, roles }| {
         let user = SourceUser { password: password.map(copy).map(PasswordHash), roles };

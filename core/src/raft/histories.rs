@@ -1,9 +1,12 @@
-//! How members prove to each other that they have the same history. `log/lineage.rs` compares two
-//! of them.
+//! Detects members whose logs belong to different histories, although their indexes and terms
+//! match. That can happen after volumes are restored from old copies. Members compare their
+//! *lineages*: lists of their logs' newest terms, each with a checksum of the term's second entry
+//! (`log/lineage.rs`).
 //!
-//! A leader sends its lineage until a follower has accepted an entry, and a candidate with each
-//! request for a vote. The receiver takes no message that comes with another history. So the
-//! history of the majority wins. Members of earlier releases send no lineage, and ignore it.
+//! A leader attaches its lineage to appends until the follower has accepted one, and to ordinary
+//! heartbeats. A candidate attaches its lineage to each request for a vote. The receiver refuses a
+//! message from another history, so the history of the majority wins. Members of earlier releases
+//! neither send nor check a lineage.
 
 use metastore_messages::peer as wire;
 use raft::eraftpb::{Message, MessageType};
@@ -14,23 +17,24 @@ use super::log::lineage::{Lineage, TENURES_MAX};
 use super::wire::{Refused, is_append};
 
 impl Driver {
-    /// Whether this member leads, and its term has only its first entry, which is empty. The caller
-    /// must propose any command before the next iteration: its entry names this leadership.
+    /// Whether this member leads, and its term contains only the empty first entry. The caller must
+    /// then propose some command before the next iteration, because the checksum of the second
+    /// entry identifies the term in the lineage.
     pub fn lacks_second_entry(&self) -> bool {
         let raft = &self.node.raft;
         let before_last = raft.raft_log.last_index().saturating_sub(1);
         raft.state == StateRole::Leader && !raft.raft_log.match_term(before_last, raft.term)
     }
 
-    /// The lineage, if the store needs another one when it goes from the entry `before` to
-    /// `applied`.
+    /// Returns the lineage if its stored copy must be updated when the applied index advances from
+    /// `before` to `applied`.
     pub(crate) fn changed_lineage(&self, before: u64, applied: u64) -> Option<Lineage> {
         let lineage = &self.node.store().lineage;
         let has_changed = lineage.changed(before, applied).is_some();
         has_changed.then(|| lineage.clone())
     }
 
-    /// The lineage that goes with a message of this member.
+    /// Returns the lineage to attach to an outgoing message, if the message needs one.
     pub(super) fn lineage_for(&self, message: &Message) -> Option<wire::Lineage> {
         let raft = &self.node.raft;
         let is_probed =
@@ -42,14 +46,16 @@ impl Driver {
             MessageType::MsgHeartbeat => message.context.is_empty() || is_probed(),
             _ => false,
         };
-        // A message of an earlier term may leave after entries of that term were replaced.
+        // A message of an earlier term gets no lineage, because the entries of that term may have
+        // been replaced since the message was created.
         if !is_due || message.term < raft.term {
             return None;
         }
         Some(self.node.store().lineage.to_wire(raft.raft_log.committed))
     }
 
-    /// Refuses a leader or a candidate of another history.
+    /// Returns an error if the message comes from a leader or a candidate with another history. If
+    /// that sender is the current leader, this member stops following it.
     pub(super) fn check_history(
         &mut self,
         from: u64,
@@ -64,22 +70,25 @@ impl Driver {
         if other.tenures.len() > TENURES_MAX {
             return Err(Refused::Field("lineage"));
         }
-        let leads = is_append(message) || message.kind == MessageType::MsgHeartbeat as u32;
-        // A candidate that lags may have a stale end of its log. The library does not vote for it.
-        let counts = leads || raft.raft_log.is_up_to_date(message.index, message.log_term);
-        // The lineage lacks the entries that have come since the last iteration.
+        let sender_leads = is_append(message) || message.kind == MessageType::MsgHeartbeat as u32;
+        // A lagging candidate is not compared: its log may legitimately end in stale entries, and
+        // the library does not vote for it anyway.
+        let must_compare =
+            sender_leads || raft.raft_log.is_up_to_date(message.index, message.log_term);
+        // The comparison excludes the entries that have arrived since the last iteration, because
+        // the lineage does not include them yet.
         let committed = raft.raft_log.committed.min(raft.raft_log.unstable.offset - 1);
-        if !counts || !raft.store().lineage.contradicts(&other.tenures, committed) {
+        if !must_compare || !raft.store().lineage.contradicts(&other.tenures, committed) {
             return Ok(());
         }
         if raft.leader_id == from {
             let term = raft.term;
             raft.become_follower(term, 0);
         }
-        // Until it has committed an entry of its term, a leader may be a deposed one whose log
-        // lacks a committed entry.
+        // A majority has accepted the sender's history only if the sender has committed an entry of
+        // its own term. Otherwise it may be a deposed leader whose log lacks a committed entry.
         let newest = other.tenures.last().filter(|it| it.term == message.term);
-        let has_majority = leads && newest.is_some_and(|it| it.first <= other.commit);
+        let has_majority = sender_leads && newest.is_some_and(|it| it.first <= other.commit);
         Err(Refused::OtherHistory { has_majority })
     }
 }

@@ -1,8 +1,8 @@
 //! The members that take part in consensus: the stored list, and the log entries that change it.
 //!
-//! The list follows from the store's table of members, so it has no rules of its own. One entry
-//! changes one member. Its payload is a command like that of any other entry: the raft library only
-//! has to see that there is a change.
+//! The list is derived from the store's table of members, so membership changes are validated there
+//! and not here. One entry changes one member. The entry is a raft `ConfChangeV2`, so that the
+//! library recognizes the change, and its context contains an ordinary command.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::disk::faults::{damaged, newer};
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members {
     pub voters: Vec<u64>,
-    /// They get all entries, and do not vote.
+    /// Members that receive all entries, but do not vote.
     pub learners: Vec<u64>,
 }
 
@@ -57,8 +57,9 @@ impl Change {
         change
     }
 
-    /// The data of an entry that makes this change by the command in `payload`.
+    /// Encodes the data of a log entry that makes this change. `payload` is the encoded command.
     pub fn entry(self, payload: Bytes) -> Bytes {
+        // Encoding into memory cannot fail.
         self.encode(payload).write_to_bytes().unwrap_or_default().into()
     }
 }
@@ -66,10 +67,11 @@ impl Change {
 /// The stored form of the list.
 pub fn encode(members: &Members) -> Bytes {
     let configuration = ConfState::from((members.voters.clone(), members.learners.clone()));
+    // Encoding into memory cannot fail.
     configuration.write_to_bytes().unwrap_or_default().into()
 }
 
-/// Decodes the stored list of members. The library would panic on each of the errors
+/// Decodes and validates the stored list of members. The library would panic on each of the errors
 /// that are refused here.
 pub(crate) fn decode(bytes: &[u8]) -> Result<ConfState, Fault> {
     let refuse = |why: &str| damaged(format!("the stored list of members {why}"));
@@ -79,6 +81,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<ConfState, Fault> {
         return Err(refuse("has no voters"));
     }
     let ConfState { voters_outgoing, learners_next, auto_leave, .. } = &configuration;
+    // These fields describe joint consensus, which this version never uses.
     if *auto_leave || !voters_outgoing.is_empty() || !learners_next.is_empty() {
         return Err(newer("the stored list of members is being changed"));
     }
@@ -90,7 +93,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<ConfState, Fault> {
     Ok(configuration)
 }
 
-/// The command of an entry that changes members, from the entry's data.
+/// Extracts the encoded command from the data of an entry that changes members. `index` is used
+/// only in the error message.
 pub fn payload(index: u64, data: &[u8]) -> Result<Bytes, Fault> {
     let change = ConfChangeV2::parse_from_bytes(data).map_err(|error| {
         damaged(format!("entry {index} of the raft log does not decode: {error}"))

@@ -1,6 +1,6 @@
 //! Consensus: which entries of the log are committed, and where the log is kept.
 //!
-//! This is the only module that names the raft library (`raft-rs`).
+//! This is the only module that uses the raft library (`raft-rs`).
 //!
 //! # How to use a [`Driver`]
 //!
@@ -15,18 +15,18 @@
 //! 3. Send the messages, and apply the committed entries. The disks of all members sync meanwhile.
 //! 4. [`Driver::finish`] takes the results of the syncs that have ended. It need not wait: a later
 //!    iteration takes the others.
-//! 5. [`Driver::applied_to`] names the newest entry whose changes are written to the store. It may
-//!    be from an earlier iteration.
+//! 5. [`Driver::applied_to`] reports the newest entry whose changes are written to the store. It
+//!    may be from an earlier iteration.
 //!
 //! # What is promised
 //!
 //! * **A member acknowledges only what is durable.** Its votes and acknowledgements leave after the
-//!   sync of its log. `unsynced.rs` keeps these messages back. A leader counts its own log in the
-//!   same way.
+//!   sync of its log. `unsynced.rs` holds these messages back. Likewise, a leader counts its own
+//!   log towards a quorum only after the sync.
 //! * **Entries are applied in order, each once.** After a restart, entries whose changes were not
 //!   flushed are applied again. [`Driver::open`] is given the index of the last flushed entry.
 //! * **A change of members takes effect when it is applied** ([`Driver::follow_members`]), and no
-//!   crash takes it back ([`Driver::sync_commit`]).
+//!   crash reverts it ([`Driver::sync_commit`]).
 //! * **Messages of other members never cause a panic.** `wire.rs` checks each before the library
 //!   sees it.
 //!
@@ -38,7 +38,7 @@
 //!   before it uses what was read.
 //! * The library drops a read without an error until the leader has committed an entry of its own
 //!   term. So the caller waits for that commit, and repeats a request that gets no response.
-//! * [`Driver::truncate`] may only name entries whose changes are *durable* in the store. Applied
+//! * [`Driver::truncate`] may remove only entries whose changes are *durable* in the store. Applied
 //!   is not enough: the store has no write-ahead log of its own, and a crash loses its unflushed
 //!   rows.
 //! * The library never sends a snapshot here. [`Driver::take_behind`] names the members that need

@@ -17,6 +17,7 @@ use super::log::EntryData;
 use super::members::{self, Change};
 use crate::disk::faults::{damaged, newer};
 
+/// The version of the encoding. An entry with another version is refused.
 const FORMAT: u32 = 1;
 
 /// The bytes of a log entry.
@@ -40,7 +41,8 @@ pub fn encode(proposal: &Proposal) -> Vec<u8> {
     envelope.encode_to_vec()
 }
 
-/// The entry of a proposal.
+/// Builds the log entry for a proposal. A command that changes the voters or the learners is
+/// wrapped so that the raft library recognizes the change.
 pub fn entry(proposal: &Proposal) -> EntryData {
     let payload = encode(proposal).into();
     let change = match &proposal.command {
@@ -56,9 +58,10 @@ pub fn entry(proposal: &Proposal) -> EntryData {
     EntryData { changes_members: true, payload: change.entry(payload) }
 }
 
-/// Adds to a payload the time at which the leader takes the proposal: only the clock of the leader
-/// counts.
+/// Sets `proposed_at` in an encoded proposal, without decoding it. The leader does this when it
+/// accepts the proposal, because only the leader's clock is used.
 pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
+    // The field number in `Envelope`. Its tag and its value take at most 11 bytes.
     const PROPOSED_AT: u32 = 5;
     let mut stamped = Vec::with_capacity(payload.len() + 11);
     stamped.extend_from_slice(payload);
@@ -67,15 +70,17 @@ pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
     stamped.into()
 }
 
-/// The entry of a leader's own proposal. It may still be forwarded to the next leader, where
-/// [`check`] would refuse a change of members with a time of day.
+/// Builds the entry for a leader's own proposal, with the time of day. A membership change gets no
+/// time: the entry may later be forwarded to a new leader, whose [`check`] would refuse it.
 pub fn dated_entry(proposal: &Proposal, time: Option<Reading>) -> EntryData {
     let is_change = matches!(proposal.command, Command::ChangeMember(_));
     if is_change { entry(proposal) } else { with_time_of_day(entry(proposal), time) }
 }
 
-/// Adds the leader's time of day to an entry, for a restore to a time.
+/// Adds the leader's time of day to an entry, for point-in-time recovery. An entry that changes
+/// members is returned unchanged.
 pub fn with_time_of_day(entry: EntryData, time: Option<Reading>) -> EntryData {
+    // The field numbers in `Envelope`.
     const UNIX_MS: u32 = 10;
     const SKEW_MS: u32 = 11;
     let Some(time) = time else { return entry };
@@ -91,7 +96,7 @@ pub fn with_time_of_day(entry: EntryData, time: Option<Reading>) -> EntryData {
     EntryData { payload: payload.into(), ..entry }
 }
 
-/// What [`with_time_of_day`] has added. The command is not decoded.
+/// Returns the time that [`with_time_of_day`] has added, if any, without decoding the command.
 pub fn time_of_day(payload: &[u8]) -> Option<i64> {
     #[derive(Message)]
     struct Dated {
@@ -101,16 +106,18 @@ pub fn time_of_day(payload: &[u8]) -> Option<i64> {
     Dated::decode(payload).ok().map(|it| it.unix_ms).filter(|unix_ms| *unix_ms != 0)
 }
 
-/// The no-op that takes the place of a proposal whose call has ended. It has the proposal's id.
+/// Builds a no-op entry with the id of the proposal in `data`. It replaces a proposal whose call
+/// has expired.
 pub fn no_op_for(data: &EntryData) -> EntryData {
-    // The data of a proposal is checked when it arrives.
+    // Decoding does not fail, because the proposal was validated when it arrived.
     let id = read(data).map(|proposal| proposal.id).unwrap_or_default();
     let caller = Caller::Member;
     let command = Command::NO_OP;
     entry(&Proposal { id, proposed_at: 0, trace: None, caller, command })
 }
 
-/// The lease that an entry revokes. No other command is decoded.
+/// Returns the id of the lease that an entry revokes, or `None` for any other command. Other
+/// commands are not decoded.
 pub fn revoked_lease(entry: &EntryData) -> Option<i64> {
     #[derive(Message)]
     struct Revoking {
@@ -147,8 +154,9 @@ pub fn decode(payload: Bytes) -> Result<Proposal, Fault> {
     })
 }
 
-/// Decodes the data of an entry that another member has sent. What does not decode must not get
-/// into the log: it would stop the member when it is applied, again after each restart.
+/// Decodes the proposal in an entry that is not in the log yet, such as one from another member. An
+/// entry that does not decode must never enter the log, because applying it would stop the member,
+/// again after each restart.
 pub fn read(data: &EntryData) -> Result<Proposal, Fault> {
     decode(match data.changes_members {
         true => members::payload(0, &data.payload)?,
@@ -156,7 +164,8 @@ pub fn read(data: &EntryData) -> Result<Proposal, Fault> {
     })
 }
 
-/// Refuses a proposal that no member could apply.
+/// Refuses a proposal that no member could apply: one that does not decode, or a membership change
+/// whose entry differs from the entry that its command produces.
 pub fn check(data: &EntryData) -> Result<(), Fault> {
     let proposal = read(data)?;
     let is_change = data.changes_members || matches!(proposal.command, Command::ChangeMember(_));
@@ -166,8 +175,9 @@ pub fn check(data: &EntryData) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Names a proposal. The member that proposed it finds the waiting client by this id when the entry
-/// is committed; other members, and the same member after a restart, answer no client.
+/// Identifies a proposal. When the entry is committed, the proposing member uses this id to find
+/// the waiting client. Other members, and the same member after a restart, have no client to
+/// answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct ProposalId {
     pub member: u64,
@@ -176,20 +186,22 @@ pub struct ProposalId {
     pub counter: u64,
 }
 
-/// Names the trace of a request, so that every member can add its part: trace id, span id and
-/// flags.
+/// Identifies the trace of a request, so that every member can add its spans. It contains the trace
+/// id, the span id and the flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext(pub [u8; 25]);
 
-/// A command with all that is decided once, so that each member applies it alike.
+/// A command, together with every input that is decided only once, so that all members apply it
+/// identically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
     pub id: ProposalId,
-    /// The steady time of the leader that has appended it, in milliseconds since the epoch.
+    /// The time at which the leader appended the proposal, in milliseconds since the epoch. It
+    /// comes from the store's own clock ("steady time"), which is independent of the wall clock.
     pub proposed_at: i64,
     /// Set only if the request is traced. It never affects the result of the command.
     pub trace: Option<TraceContext>,
-    /// Its rights are checked when the command is applied.
+    /// The identity whose permissions are checked when the command is applied.
     pub caller: Caller,
     pub command: Command,
 }

@@ -1,5 +1,5 @@
-//! Passes the log messages of the raft library on to our log. The library logs each election and
-//! each change of its role as "info"; here these are "debug".
+//! Forwards the raft library's `slog` messages to `tracing`. The library logs each election and
+//! each change of role at the level "info", which is lowered to "debug" here.
 
 use slog::{Drain, Level, Logger, OwnedKVList, Record, o};
 

@@ -35,9 +35,9 @@ pub struct RaftStatus {
 pub struct Follower {
     pub id: u64,
     pub votes: bool,
-    /// The newest entry that is durable there.
+    /// The newest entry that is durable at that member.
     pub matched: u64,
-    /// It has responded within the last election timeout.
+    /// Whether the member has responded within the last election timeout.
     pub is_active: bool,
 }
 
@@ -61,7 +61,7 @@ impl Driver {
         }
     }
 
-    /// Whether this member and another one are a majority of the voters.
+    /// Whether this member and `other` together form a majority of the voters.
     pub fn is_majority_with(&self, other: u64) -> bool {
         let voters = &self.node.store().configuration.voters;
         voters.len() <= 3 && voters.contains(&self.node.raft.id) && voters.contains(&other)
@@ -73,7 +73,7 @@ impl Driver {
         configuration.voters == [self.node.raft.id] && configuration.learners.is_empty()
     }
 
-    /// The other members, by id. Only the leader knows how far they are.
+    /// Returns the other members, sorted by id. Their progress is meaningful only on the leader.
     pub fn followers(&self) -> Vec<Follower> {
         let raft = &self.node.raft;
         let voters = &self.node.store().configuration.voters;
@@ -127,7 +127,7 @@ impl Driver {
         self.node.raft.raft_log.last_term()
     }
 
-    /// About the bytes of the log on the disk.
+    /// The approximate size of the log in bytes, without compression.
     pub fn log_bytes(&self) -> u64 {
         self.node.store().store.bytes()
     }

@@ -1,4 +1,5 @@
-//! The syncs of the log: when one starts, and what is durable when it has ended.
+//! The part of [`Driver`] that starts syncs of the log, and tells the raft library what has become
+//! durable. An *iteration* is the handling of one `Ready` of the library.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use super::driver::Driver;
 use super::log::interface::SYNCS_MAX;
 
 impl Driver {
-    /// Starts to sync in the background what no sync covers yet, if the log takes another sync now.
+    /// Starts a background sync, if some appended data is not covered by a sync yet and the log
+    /// allows another sync now.
     pub fn start_sync(&mut self) -> Result<(), Fault> {
         if self.unsynced.needs_sync() && self.sync_delay() == Some(Duration::ZERO) {
             self.unsynced.cover_all();
@@ -18,7 +20,8 @@ impl Driver {
         Ok(())
     }
 
-    /// The time until the log takes another sync. `None`: not before one has ended.
+    /// Returns the time until the log allows another sync, or `None` if a running sync must end
+    /// first.
     pub fn sync_delay(&self) -> Option<Duration> {
         self.node.store().store.sync_delay()
     }
@@ -33,12 +36,14 @@ impl Driver {
         self.node.raft.raft_log.term(self.durable()).unwrap_or_default()
     }
 
-    /// Whether [`Self::sync_commit`] needs another iteration.
+    /// Whether the commit index that [`Self::sync_commit`] has requested still has to be appended,
+    /// which requires another iteration.
     pub fn owes_commit(&self) -> bool {
         self.unsynced.owes_commit()
     }
 
-    /// See [`LogStore::rollover_stages`](super::LogStore::rollover_stages).
+    /// The number of completed steps in switching to a new log file. See
+    /// [`LogStore::rollover_stages`](super::LogStore::rollover_stages).
     pub fn rollover_stages(&self) -> u64 {
         self.node.store().store.rollover_stages()
     }
@@ -53,12 +58,13 @@ impl Driver {
         self.unsynced.under_way() == 0 && !self.node.store().store.is_slow()
     }
 
-    /// The second half of an iteration: takes the results of syncs. `None`: nothing has become
-    /// durable. Otherwise the microseconds that the newest sync took; the next iteration returns
-    /// what is committed by it.
+    /// The second half of an iteration: collects the results of syncs. Returns the duration of the
+    /// newest sync in microseconds, or `None` if nothing has become durable. The next iteration
+    /// returns the entries that are committed as a result.
     ///
-    /// With `wait` it returns when all is durable. Then it calls `syncing(true)` before the sync
-    /// and `syncing(false)` after it, so that the caller can publish what the thread waits for.
+    /// If `wait` is set, the call blocks until everything is durable. In that case it calls
+    /// `syncing(true)` before the sync and `syncing(false)` after it, so that the caller can report
+    /// what the thread is waiting for.
     pub fn finish(
         &mut self,
         wait: bool,
@@ -79,9 +85,11 @@ impl Driver {
         };
         debug_assert!(under_way <= SYNCS_MAX, "I7: too many syncs are under way");
         let took_us = store.last_sync_us();
-        let Some(number) = self.unsynced.synced(under_way) else { return Ok(None) };
+        let Some(ready_number) = self.unsynced.record_ended_syncs(under_way) else {
+            return Ok(None);
+        };
         Failpoint::AfterSync.reach();
-        self.node.on_persist_ready(number);
+        self.node.on_persist_ready(ready_number);
         Ok(Some(took_us))
     }
 }

@@ -1,4 +1,6 @@
-//! What is in the log and not known to be durable, and the messages that must wait until it is.
+//! Tracks the writes to the raft log that are not known to be durable, and holds back the messages
+//! that must wait for them. Writes are identified by their *iteration*, which is the driver's
+//! handling of one `Ready` of the raft library.
 
 use std::collections::VecDeque;
 
@@ -7,9 +9,10 @@ use raft::eraftpb::MessageType;
 
 /// While this many messages wait for a sync, the member ignores appends. The leader repeats them.
 pub(super) const HELD_MAX: usize = 4096;
-/// The raft library keeps a record of each iteration until a sync ends. After this many, the member
-/// ignores all messages, so that only its ticks and its own clients add more. Only a sync that
-/// hangs for about a minute or more gets there.
+/// The raft library keeps a record of each iteration until a sync ends. To bound that memory, the
+/// member ignores all messages after this many iterations, so that only its ticks and its own
+/// clients cause further ones. The limit is reached only if a sync hangs for about a minute or
+/// more.
 const ITERATIONS_MAX: u32 = 250_000;
 
 /// A message with its receiver.
@@ -24,6 +27,7 @@ pub(super) struct Unsynced {
     voted: u64,
     /// For each sync under way, the oldest first: the newest iteration that it makes durable.
     covered: VecDeque<u64>,
+    /// The newest iteration that is durable.
     synced: u64,
     /// The commit index that has to become durable.
     wanted_commit: u64,
@@ -33,7 +37,7 @@ pub(super) struct Unsynced {
     iterations: u32,
 }
 
-/// A wanted commit index that is in the log.
+/// The commit index that was last appended to satisfy [`Unsynced::request_commit`].
 #[derive(Debug, Default)]
 struct AppendedCommit {
     /// The iteration that has appended it.
@@ -51,11 +55,13 @@ struct Held {
 }
 
 impl Unsynced {
+    /// Whether everything that was appended is durable.
     pub(super) fn is_empty(&self) -> bool {
         self.appended <= self.synced
     }
 
-    pub(super) fn appended(&mut self, iteration: u64, is_vote_new: bool, commit: u64) {
+    /// Records that `iteration` has written to the log, with the commit index `commit`.
+    pub(super) fn record_append(&mut self, iteration: u64, is_vote_new: bool, commit: u64) {
         self.appended = iteration;
         if self.owes_commit() {
             self.appended_commit = AppendedCommit { iteration, index: commit };
@@ -84,10 +90,11 @@ impl Unsynced {
     /// Whether a message must wait. A message reports this member's vote or log, and the report
     /// must still be true after a power cut. There are two exceptions:
     ///
-    /// * A leader sends its entries while it syncs them itself: it counts itself only after that.
-    ///   But its term and vote must be durable, or the same term could have two leaders.
-    /// * A heartbeat response says only that this member follows, or is syncing its vote. Otherwise
-    ///   a slow disk would look like a lost member.
+    /// * A leader sends its entries while it syncs them, because it counts itself towards the
+    ///   quorum only after the sync. But its term and vote must be durable, or the same term could
+    ///   have two leaders.
+    /// * A heartbeat response says only that this member follows, or is syncing its vote. If it
+    ///   waited, a slow disk would look like a lost member.
     pub(super) fn must_hold(&self, leads: bool, kind: MessageType) -> bool {
         if leads { self.has_vote() } else { !self.is_empty() && !is_heartbeat_response(kind) }
     }
@@ -96,8 +103,8 @@ impl Unsynced {
         self.held.push_back(Held { iteration: self.appended, to, message });
     }
 
-    /// Drops the pre-votes that still wait, if `iteration` has a new term or vote. Their receivers
-    /// would campaign too, and a split vote costs several syncs.
+    /// If `iteration` has changed the term or the vote, drops the granted pre-votes that are still
+    /// held. Their receivers would otherwise campaign too, and a split vote costs several syncs.
     pub(super) fn withdraw_pre_votes(&mut self, iteration: u64) {
         if self.voted == iteration {
             let pre_vote = MessageType::MsgRequestPreVoteResponse as u32;
@@ -110,7 +117,8 @@ impl Unsynced {
         self.iterations = self.iterations.saturating_add(1);
     }
 
-    /// Whether the member may take such a message, although more will then wait for a sync.
+    /// Whether an incoming message of this kind may be processed. It must be ignored if too many
+    /// iterations or held messages already wait for a sync.
     pub(super) fn has_room_for(&self, kind: MessageType) -> bool {
         self.iterations < ITERATIONS_MAX
             && (self.held.len() < HELD_MAX || kind != MessageType::MsgAppend)
@@ -136,9 +144,9 @@ impl Unsynced {
         self.covered.len()
     }
 
-    /// All syncs but the newest `under_way` have ended. Returns the newest iteration that has
-    /// become durable by that.
-    pub(super) fn synced(&mut self, under_way: usize) -> Option<u64> {
+    /// Records that all syncs except the newest `under_way` have ended. Returns the newest
+    /// iteration that has become durable, or `None` if no sync has ended since the last call.
+    pub(super) fn record_ended_syncs(&mut self, under_way: usize) -> Option<u64> {
         let ended = self.covered.len().saturating_sub(under_way);
         self.synced = self.covered.drain(..ended).next_back()?;
         self.iterations = 0;
@@ -157,15 +165,15 @@ mod tests {
     #[test]
     fn a_member_ignores_heartbeats_at_the_limit_of_iterations_until_a_sync_ends() {
         let mut unsynced = Unsynced::default();
-        unsynced.appended(1, false, 0);
+        unsynced.record_append(1, false, 0);
         unsynced.cover_all();
         for _ in 0..ITERATIONS_MAX {
             assert!(unsynced.has_room_for(MessageType::MsgHeartbeat));
             unsynced.count_iteration();
         }
-        assert_eq!(unsynced.synced(1), None);
+        assert_eq!(unsynced.record_ended_syncs(1), None);
         assert!(!unsynced.has_room_for(MessageType::MsgHeartbeat));
-        assert_eq!(unsynced.synced(0), Some(1));
+        assert_eq!(unsynced.record_ended_syncs(0), Some(1));
         assert!(unsynced.has_room_for(MessageType::MsgHeartbeat));
     }
 }

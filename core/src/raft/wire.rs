@@ -1,8 +1,8 @@
-//! Messages of the raft library as bytes for other members, and back.
+//! Converts the raft library's messages to the protobuf messages that members exchange, and back.
 //!
-//! The library trusts what it is given: with wrong numbers it panics, or wrongly counts
-//! an entry as replicated. So [`from_wire`] checks every field that a peer can set. What does not
-//! pass is the fault of the peer, whose connection is closed.
+//! The library trusts its input: wrong numbers make it panic, or count an entry as replicated when
+//! it is not. So [`from_wire`] validates every field that a peer can set. If a message is invalid,
+//! the connection to that peer is closed.
 
 use metastore_messages::peer as wire;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -16,7 +16,7 @@ const TERMS_AHEAD: u64 = 1 << 24;
 /// The context of a vote request in a leadership transfer: voters grant it despite a live leader.
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// What the checks need to know of this member.
+/// The state of the receiving member, against which a message is validated.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Known {
     pub member: u64,
@@ -34,7 +34,8 @@ pub enum Refused {
     Kind(u32),
     #[error("the field {0} of a raft message has an impossible value")]
     Field(&'static str),
-    /// The leader knows that this member had entries which are gone.
+    /// The leader's commit index for this member is beyond the end of this member's log. The member
+    /// has therefore lost entries that it had acknowledged.
     #[error(
         "the leader knows of entry {commit} in this member's log, which ends at {last_index}: \
          the disk has lost entries that were synced"
@@ -74,8 +75,8 @@ pub(super) fn to_wire(message: Message) -> wire::Message {
     }
 }
 
-/// The message of member `from` as the library takes it. `None`: it is late, and means nothing any
-/// more.
+/// Validates a message from the member `from`, and converts it for the library. Returns `None` for
+/// an obsolete message that should be ignored.
 pub(super) fn from_wire(
     from: u64,
     message: wire::Message,
@@ -96,11 +97,12 @@ pub(super) fn from_wire(
         MessageType::MsgAppendResponse => {
             // A follower cannot acknowledge more than the leader has in the same term: a leader
             // that loses the end of its log in a crash never leads in that term again.
-            let is_known = message.index <= known.last_index || message.term != known.term;
+            let is_index_possible = message.index <= known.last_index || message.term != known.term;
             if known.leads {
-                require(is_known && message.reject_hint <= message.index, "index")?;
+                require(is_index_possible && message.reject_hint <= message.index, "index")?;
             }
         }
+        // Only the current leader may ask this member to campaign.
         MessageType::MsgTimeoutNow if from != known.leader => return Ok(None),
         _ => {}
     }
@@ -135,8 +137,9 @@ fn require(holds: bool, field: &'static str) -> Result<(), Refused> {
     if holds { Ok(()) } else { Err(Refused::Field(field)) }
 }
 
-/// The nine kinds that members send. The others are for the library alone, or for snapshots, which
-/// are not sent as raft messages.
+/// Returns the kind of the message, and checks that its context and its entries fit that kind.
+/// Members send only nine kinds. The others are internal to the library, or concern snapshots,
+/// which are not sent as raft messages.
 fn checked_kind(message: &wire::Message) -> Result<MessageType, Refused> {
     use MessageType::{
         MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse, MsgRequestPreVote,
@@ -158,6 +161,7 @@ fn checked_kind(message: &wire::Message) -> Result<MessageType, Refused> {
     let context = message.context.as_ref();
     let fits = match kind {
         MsgRequestVote | MsgRequestPreVote => context.is_empty() || context == TRANSFER,
+        // The context of a heartbeat is the 8-byte number of a ReadIndex request, if any.
         MsgHeartbeat | MsgHeartbeatResponse => matches!(context.len(), 0 | 8),
         _ => context.is_empty(),
     };
@@ -167,7 +171,7 @@ fn checked_kind(message: &wire::Message) -> Result<MessageType, Refused> {
 }
 
 fn check_numbers(message: &wire::Message) -> Result<(), Refused> {
-    // The term 0 stands for messages of the member itself.
+    // The library treats a message with term 0 as a local message.
     require((1..NUMBER_MAX).contains(&message.term), "term")?;
     for (number, field) in [
         (message.index, "index"),
@@ -188,6 +192,7 @@ fn check_append(message: &wire::Message) -> Result<(), Refused> {
     let mut newest = message.log_term;
     for entry in &message.entries {
         require((newest..=message.term).contains(&entry.term), "entries")?;
+        // 0 is `EntryNormal`, and 2 is `EntryConfChangeV2`.
         require(matches!(entry.kind, 0 | 2), "entries")?;
         newest = entry.term;
     }

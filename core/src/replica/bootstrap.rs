@@ -7,18 +7,19 @@ use crate::raft::members::{self, Members};
 use crate::store::snapshot::undo_unfinished_change;
 use crate::store::{Applied, Batch, Recovered, Store};
 
-/// The index of the entry before the first one. It is above 0, so that a member that joins later
-/// must take a snapshot, and does not replay a log from before the first voter.
+/// The position of the entry before the first entry of a new cluster. Its index is above 0, so that
+/// a member that joins later must fetch a snapshot. The log alone would not be enough, because the
+/// initial voters are not recorded in it.
 pub const FIRST_BASE: Applied = Applied { index: 1, term: 1 };
 
 /// Writes the initial state of a cluster with these voters. Every voter must write the same state.
-pub fn bootstrap(store: &Store, first: Vec<Member>) -> Result<(), Fault> {
+pub fn bootstrap(store: &Store, initial: Vec<Member>) -> Result<(), Fault> {
     let mut machine = Machine::default();
     let mut batch = Batch::default();
-    let mut voters: Vec<_> = first.iter().map(|member| member.id).collect();
+    let mut voters: Vec<_> = initial.iter().map(|member| member.id).collect();
     voters.sort_unstable();
     batch.set_configuration(&members::encode(&Members { voters, learners: Vec::new() }));
-    for member in first {
+    for member in initial {
         batch.add(&Mutation::SetMember(member.clone()));
         machine.membership.members.insert(member.id, member);
     }
@@ -38,8 +39,9 @@ pub fn remain_alone(store: &Store, member: u64, added: Vec<u64>) -> Result<usize
         ));
     };
 
-    // No other member can supply the entry of an unfinished change any more. If this member's log
-    // contains it, it is applied again.
+    // A large delete is written in several parts, so the store may contain a partial one. It is
+    // rolled back, because no other member can supply its log entry any more. If this member's log
+    // contains the entry, the delete is applied again.
     let events = undo_unfinished_change(store)?;
     if events > 0 {
         tracing::info!(events, "the unfinished part of a large delete was removed");

@@ -1,4 +1,6 @@
-//! The result of an undo, as JSON and as text. Keys are escaped in both.
+//! The report of `metastore-core undo`, which returns a prefix to its state at an earlier revision.
+//! The report lists the keys that differ from that state, and what was written. It is printed as
+//! JSON or as text, with escaped keys in both forms.
 
 use metastore_domain::undo::{Difference, Key, Selection};
 use metastore_domain::usage::names::shown;
@@ -19,24 +21,28 @@ See docs/operations/undo-kubernetes.md.";
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
+    /// The prefix that is compared, escaped.
     prefix: String,
+    /// The revision of the earlier state.
     pub to_revision: i64,
     pub applied: bool,
     deleted: Keys,
     changed: Keys,
     created: Keys,
     leased: Keys,
-    /// Written by clients between the comparison and the undo's write.
+    /// Keys that clients wrote between the comparison and the undo's write. They are kept.
     pub conflicts: Keys,
-    /// Deleted, or marked for deletion, after the undo's write.
+    /// Keys that were deleted, or marked for deletion, after the undo had written them.
     pub deleted_again: Keys,
     /// Kubernetes objects that had a `deletionTimestamp` in the earlier state.
     was_terminating: Keys,
-    /// Those that have got one since, and are not overwritten.
+    /// Kubernetes objects that have received a `deletionTimestamp` since the earlier state, and
+    /// that the undo does not overwrite.
     is_terminating: Keys,
-    /// Whether a key that was deleted or changed is one of Kubernetes.
+    /// Whether any deleted or changed key belongs to Kubernetes.
     pub is_kubernetes: bool,
-    /// Whether core has not reported the revisions of some puts.
+    /// Whether core did not report the revisions of some puts. The command cannot check whether
+    /// those keys are deleted again.
     #[serde(skip)]
     pub is_unconfirmed: bool,
     pub unchanged: u64,
@@ -46,10 +52,11 @@ pub(super) struct Report {
     pub revision: i64,
 }
 
+/// The keys of one category of the report.
 #[derive(Debug, Serialize)]
 pub(super) struct Keys {
     count: u64,
-    /// The first ones.
+    /// The first `limit` keys, escaped.
     keys: Vec<String>,
     /// Whether `--apply` writes them.
     selected: bool,
@@ -65,7 +72,8 @@ impl Keys {
         }
     }
 
-    /// The first key and the number of the others, for a sentence. `None` if there are none.
+    /// Describes the keys for use in a sentence, such as "/a and 3 more". Returns `None` if there
+    /// are no keys.
     fn summary(&self) -> Option<String> {
         match (self.keys.first(), self.count) {
             (_, 0) => None,
@@ -75,7 +83,8 @@ impl Keys {
         }
     }
 
-    /// The number of keys with `heading`, and the first keys. Empty if there are none.
+    /// Returns a line with the number of keys and `heading`, then one line for each listed key.
+    /// Returns no lines if there are no keys.
     fn lines(&self, heading: &str) -> Vec<String> {
         if self.count == 0 {
             return Vec::new();
@@ -91,7 +100,7 @@ impl Keys {
 }
 
 impl Report {
-    /// It lists up to `limit` keys of each kind.
+    /// Creates an empty report that lists up to `limit` keys of each category.
     pub(super) fn new(prefix: &[u8], selection: Selection, limit: usize) -> Self {
         let keys = |selected| Keys { count: 0, keys: Vec::new(), selected, limit };
         Self {
@@ -128,7 +137,8 @@ impl Report {
         }
     }
 
-    /// Notes what Kubernetes will do with a key of the earlier state.
+    /// Records whether a key belongs to Kubernetes, and whether Kubernetes was or is deleting its
+    /// object. `then` is the key in the earlier state, and `now` is the current key, if it exists.
     pub(super) fn add_object(&mut self, then: &Key, now: Option<&Key>) {
         let object = Object::of(&then.value);
         if now.is_none_or(|now| now.value != then.value) {
@@ -143,7 +153,7 @@ impl Report {
         }
     }
 
-    /// To be shown before the first write.
+    /// Returns the warnings that are shown before the first write.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Some(keys) = self.was_terminating.summary() {
@@ -161,7 +171,8 @@ impl Report {
         warnings
     }
 
-    /// Why the command fails although all writes were made.
+    /// Returns an error message if written keys were deleted again. The command then fails,
+    /// although all writes succeeded.
     pub(super) fn failure(&self) -> Option<String> {
         let remedy = if self.is_kubernetes {
             "stop every kube-controller-manager, and follow docs/operations/undo-kubernetes.md"
@@ -176,7 +187,8 @@ impl Report {
         [&self.deleted, &self.changed].iter().any(|it| it.selected && it.count > 0)
     }
 
-    /// Whether there are keys to write, and none of them is in the earlier state.
+    /// Whether the undo would only delete keys, because the earlier state contains no key that is
+    /// unchanged, changed or deleted now.
     pub(super) fn only_deletes_everything(&self) -> bool {
         self.to_write > 0 && self.unchanged + self.deleted.count + self.changed.count == 0
     }

@@ -1,4 +1,5 @@
-//! The sources of `undo` other than the running store's history.
+//! Finds the backups or the snapshot file from which `undo` reads the earlier state, if it does not
+//! read the history of the running store. Such a source is first copied to a scratch directory.
 
 use std::path::PathBuf;
 
@@ -11,15 +12,16 @@ use crate::cli::restore::SourceArguments;
 use crate::cli::scratch;
 
 impl Undo {
-    /// The directory for the copy of a source.
+    /// Returns the directory to which a source is copied: `--scratch`, or else the default.
     pub(super) fn copy_directory(&self) -> Result<PathBuf, Fault> {
         match &self.scratch {
             Some(directory) => Ok(directory.clone()),
-            None => scratch::default_directory().map_err(naming_the_chart),
+            None => scratch::default_directory().map_err(with_chart_advice),
         }
     }
 
-    /// The source in `--from`, or else `own_backups`, and the directory for its copy.
+    /// Returns the source, and the temporary location for its copy. The source is `--from` if that
+    /// is given, and otherwise the URL `own_backups`.
     pub(super) fn source(
         &self,
         own_backups: Option<String>,
@@ -33,15 +35,18 @@ impl Undo {
             identity: self.identity.clone(),
             skip_hash_check: self.skip_hash_check,
         };
+        // The words of this command line before and after the source, for commands that are
+        // suggested to the operator.
         let (mut before, rest) = self.words();
         before.push("--from".to_owned());
         let source = arguments.into_source(before, rest)?;
-        let temporary = scratch::temporary_for(&source, &directory).map_err(naming_the_chart)?;
+        let temporary = scratch::temporary_for(&source, &directory).map_err(with_chart_advice)?;
         Ok((source, temporary))
     }
 
-    /// For a fault of a source that the operator has not named.
-    pub(super) fn naming_other_backups(&self, fault: Fault) -> Fault {
+    /// Adds the advice to use `--from` if the cluster's own backups were used by default, and they
+    /// are missing or corrupt.
+    pub(super) fn with_advice_to_use_from(&self, fault: Fault) -> Fault {
         if self.from.is_none() && matches!(fault.kind, FaultKind::Corrupt | FaultKind::NoBackup) {
             return fault
                 .with_remedy("for other backups, such as those before a restore, use --from");
@@ -50,8 +55,9 @@ impl Undo {
     }
 }
 
-/// By default, the chart gives core neither access to the backups nor space for a copy.
-pub(super) fn naming_the_chart(fault: Fault) -> Fault {
+/// In a pod, adds advice about the Helm chart to `fault`. By default, the chart gives core neither
+/// access to the backups nor space for a copy.
+pub(super) fn with_chart_advice(fault: Fault) -> Fault {
     if scratch::is_in_pod() {
         return fault
             .with_remedy("with the chart, set backup.allowUndo=true and use --scratch /scratch");
@@ -59,7 +65,8 @@ pub(super) fn naming_the_chart(fault: Fault) -> Fault {
     fault
 }
 
-/// After a restore, the URL also contains the backups of earlier clusters.
+/// Returns the URL of this cluster's backups, if backups are configured. It ends with the cluster
+/// id, because after a restore the configured URL also contains the backups of earlier clusters.
 pub(super) fn own_backups(settings: &Settings, cluster_id: u64) -> Option<String> {
     let url = settings.backup.url.as_ref()?.to_string();
     Some(format!("{}/{cluster_id:x}", url.trim_end_matches('/')))

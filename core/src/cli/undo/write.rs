@@ -1,5 +1,5 @@
-//! Sends the writes of a plan to core, in batches, and checks that the keys which it has put are
-//! not deleted again.
+//! The last step of `undo --apply`: sends the planned writes to core in batches, and then checks
+//! that no client has deleted the restored keys again.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
@@ -17,42 +17,46 @@ use super::plan::{Plan, failed};
 use super::report::Report;
 use super::running::Running;
 
-/// A batch takes no further write when it has this many bytes.
+/// A batch is full when it reaches this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Each batch is a request like `empty`. Adds the puts that were made to `puts`.
+/// Sends all writes of `plan`, and records the results in `report`. `template` supplies every field
+/// of a request except its writes. The successful puts are added to `puts`, to be checked later.
 pub(super) fn write(
     core: &Running<'_>,
     plan: &mut Plan,
-    empty: &UndoWriteRequest,
+    template: &UndoWriteRequest,
     puts: &mut Puts,
     report: &mut Report,
     progress: &dyn Fn(Progress),
 ) -> Result<(), Fault> {
     loop {
         let (done, total) = plan.progress();
-        let writes = batch(plan)?;
+        let writes = take_batch(plan)?;
         if writes.is_empty() {
             return Ok(());
         }
         progress(Progress { stage: Stage::Writing, done, total });
         let are_puts = writes.iter().any(|write| write.value.is_some());
-        let response = core.write(UndoWriteRequest { writes, ..empty.clone() });
-        let response = response.map_err(|fault| unfinished(&fault.message(), report))?;
+        let response = core.write(UndoWriteRequest { writes, ..template.clone() });
+        let response = response.map_err(|fault| unfinished_fault(&fault.message(), report))?;
         response.conflicts.iter().for_each(|key| report.conflicts.add(key));
         report.written += response.written;
         report.revision = response.revision;
         if let Some(failure) = response.failure {
-            let describe = if response.has_no_space { out_of_space } else { unfinished };
+            let describe =
+                if response.has_no_space { out_of_space_fault } else { unfinished_fault };
             return Err(describe(&failure, report));
         }
+        // If core does not list every put that it has written, those puts cannot be checked.
         report.is_unconfirmed |= are_puts && response.written > response.puts.len() as u64;
-        puts.add(response.puts).map_err(|fault| unfinished(&fault.message(), report))?;
+        puts.add(response.puts).map_err(|fault| unfinished_fault(&fault.message(), report))?;
     }
 }
 
-/// The first put begins a new batch, because it may need the space that the deletes free.
-fn batch(plan: &mut Plan) -> Result<Vec<UndoWrite>, Fault> {
+/// Takes the next batch from `plan`. A batch contains only deletes or only puts, because the puts
+/// may need the space that the earlier deletes free.
+fn take_batch(plan: &mut Plan) -> Result<Vec<UndoWrite>, Fault> {
     let mut writes = Vec::new();
     let mut bytes = 0;
     let are_deletes = plan.is_delete_next();
@@ -67,7 +71,7 @@ fn batch(plan: &mut Plan) -> Result<Vec<UndoWrite>, Fault> {
     Ok(writes)
 }
 
-fn out_of_space(why: &str, report: &Report) -> Fault {
+fn out_of_space_fault(why: &str, report: &Report) -> Fault {
     let written = count(report.written);
     let all = count(report.to_write);
     Fault::unavailable(format!(
@@ -76,7 +80,7 @@ fn out_of_space(why: &str, report: &Report) -> Fault {
     ))
 }
 
-fn unfinished(why: &str, report: &Report) -> Fault {
+fn unfinished_fault(why: &str, report: &Report) -> Fault {
     let written = count(report.written);
     let all = count(report.to_write);
     Fault::unavailable(format!(
@@ -85,12 +89,13 @@ fn unfinished(why: &str, report: &Report) -> Fault {
     ))
 }
 
-/// A Kubernetes API server may replace a restored object of these resources with its own, if it
-/// sees the object before the Service or the CRD that it belongs to.
+/// Kubernetes resources whose objects are not reported as deleted again. An API server may replace
+/// such a restored object with one of its own, if it sees the object before the Service or the CRD
+/// that the object belongs to.
 const REPLACED_BY_API_SERVER: [&[u8]; 2] = [b"ipaddresses", b"apiservices"];
 
-/// The keys and revisions of the puts, in a file without a name. Each record is a length of 4
-/// bytes, and the request that checks one batch.
+/// The keys and revisions of the successful puts, kept in an unnamed scratch file. The file
+/// contains one record for each batch: a length of 4 bytes, then an encoded `UndoCheckRequest`.
 pub(super) struct Puts {
     file: File,
     directory: PathBuf,
@@ -121,9 +126,11 @@ impl Puts {
     pub(super) fn check(mut self, core: &Running<'_>, report: &mut Report) -> Result<(), Fault> {
         self.file.rewind().map_err(|error| failed(&self.directory, &error))?;
         for _ in 0..self.batches {
-            let request = self.read().map_err(|error| failed(&self.directory, &error))?;
+            let request = self.read_record().map_err(|error| failed(&self.directory, &error))?;
             for key in core.check(request)?.deleted {
-                if !(report.is_kubernetes && REPLACED_BY_API_SERVER.contains(&resource(&key))) {
+                let is_expected =
+                    report.is_kubernetes && REPLACED_BY_API_SERVER.contains(&resource(&key));
+                if !is_expected {
                     report.deleted_again.add(&key);
                 }
             }
@@ -131,7 +138,7 @@ impl Puts {
         Ok(())
     }
 
-    fn read(&mut self) -> io::Result<UndoCheckRequest> {
+    fn read_record(&mut self) -> io::Result<UndoCheckRequest> {
         let mut len = [0; 4];
         self.file.read_exact(&mut len)?;
         let mut request = vec![0; u32::from_be_bytes(len) as usize];

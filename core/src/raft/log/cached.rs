@@ -1,7 +1,10 @@
 //! The log as the raft library reads it: the newest entries from memory, older ones from the disk.
 //!
-//! The library panics when its storage returns an error. So a read that fails returns no
-//! entries, and [`CachedLog::check_reads`] returns the fault to the driver.
+//! The library panics when its storage returns an error. So a read that fails returns no entries,
+//! and [`CachedLog::check_reads`] returns the fault to the driver.
+//!
+//! An *iteration* is the driver's handling of one `Ready`. The labels I4 and I7 in assertions name
+//! invariants in ARCHITECTURE.md: "durable before visible" and "bounded".
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
@@ -18,11 +21,12 @@ use crate::disk::faults::damaged;
 
 /// Bytes of entries in memory. Older entries are read from the disk.
 const CACHE_BYTES_MAX: usize = 8 << 20;
-/// Committed entries in memory, unless [`CachedLog::truncate`] is asked to keep more. Followers are
-/// seldom further behind, and a small entry takes several times its bytes.
+/// The number of committed entries that stay in memory, unless [`CachedLog::truncate`] is asked to
+/// keep more. Followers are seldom further behind. A limit in bytes is not enough, because a small
+/// entry takes several times its size in memory.
 const COMMITTED_MIN: u64 = 5000;
-/// Bytes of entries for a read without a limit of its own. The library makes such a read before a
-/// campaign, when it looks for a change of members.
+/// The limit, in bytes, for a read for which the library gives no limit. The library makes such a
+/// read before a campaign, when it looks for a membership change.
 const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
 /// Bytes that one iteration reads from the disk for followers. Without this bound, a follower that
 /// is far behind would delay the heartbeats. Its acknowledgement triggers the next read.
@@ -31,11 +35,12 @@ const ITERATION_READ_MAX: u64 = 4 << 20;
 /// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.
 pub(crate) struct CachedLog {
     pub(crate) store: Box<dyn LogStore>,
-    /// The newest state. Its commit may be ahead of what is written.
+    /// The newest hard state. Its commit index may be ahead of the written one.
     pub(crate) hard_state: HardState,
     /// The members of the cluster.
     pub(crate) configuration: ConfState,
     terms: Terms,
+    /// Checksums of the newest terms, by which members detect that their histories differ.
     pub(crate) lineage: Lineage,
     /// The newest entries since the log was opened, without gaps, the newest one last.
     cache: VecDeque<Entry>,
@@ -48,13 +53,14 @@ pub(crate) struct CachedLog {
     read_fault: RefCell<Option<Fault>>,
     /// Members that need entries which are not in the log any more.
     behind: RefCell<BTreeSet<u64>>,
-    /// Reads return no entries. The library has no other way to pause its committed entries.
+    /// While this is set, reads return no entries. This is the only way to stop the library from
+    /// returning committed entries.
     pub(crate) reads_nothing: bool,
 }
 
 impl CachedLog {
-    /// Reads what the log holds, and refuses a log that contradicts itself or the store. `applied`
-    /// is the newest entry whose changes are in the store.
+    /// Loads the log's hard state and terms, and refuses a log that contradicts itself or the
+    /// store. `applied` is the newest entry whose changes are in the store.
     pub(crate) fn open(
         mut store: Box<dyn LogStore>,
         configuration: ConfState,
@@ -79,7 +85,7 @@ impl CachedLog {
         }
         check_terms(hard_state, &terms)
             .map_err(|why| refuse(format!("contradicts itself: {why}")))?;
-        // A crash may have lost the newest commit. What is applied was committed.
+        // A crash may have lost the newest commit index, but every applied entry was committed.
         let commit = hard_state.commit.max(applied).min(last);
         Ok(Self {
             lineage: Lineage::open(lineage, &terms, &*store)?,
@@ -107,9 +113,9 @@ impl CachedLog {
             entries.first().is_none_or(|first| first.index > self.hard_state.commit),
             "I4: a committed entry is replaced"
         );
-        // This uses the commit index before this write: entries that the write commits are about to
-        // be applied.
-        self.drop_until(self.hard_state.commit.saturating_sub(self.committed_max));
+        // Old entries are evicted according to the commit index before this write. The entries that
+        // this write commits are about to be applied, so they must stay cached.
+        self.evict_until(self.hard_state.commit.saturating_sub(self.committed_max));
         if let Some(state) = changed {
             self.assert_may_follow(state);
             let &eraftpb::HardState { term, vote, commit, .. } = state;
@@ -120,7 +126,7 @@ impl CachedLog {
             hard_state: self.hard_state,
         };
         self.store.append(&write)?;
-        self.cache(entries);
+        self.record_appended(entries);
         self.assert_consistent();
         Ok(())
     }
@@ -142,7 +148,8 @@ impl CachedLog {
         let cached = self.cache.len() as u64;
         debug_assert!(self.hard_state.commit <= last, "I4: the log lacks a committed entry");
         debug_assert!(
-            self.terms.step_back().is_none() && self.terms.last().term <= self.hard_state.term,
+            self.terms.first_term_decrease().is_none()
+                && self.terms.last().term <= self.hard_state.term,
             "I4: the log contains terms that a restart would refuse"
         );
         debug_assert!(
@@ -155,18 +162,20 @@ impl CachedLog {
         );
     }
 
-    /// Removes entries up to `index`. The newest `keep` of them stay, as far as they are in memory.
+    /// Removes entries up to `index`. Up to `keep` of the newest of these entries are retained, but
+    /// only those that are cached.
     pub(crate) fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
         self.committed_max = keep.max(COMMITTED_MIN);
-        let not_cached = self.cache.front().map_or(index, |first| first.index.saturating_sub(1));
-        let index = index.saturating_sub(keep).max(not_cached.min(index));
-        self.drop_until(index);
-        let gone = self.store.truncate(index)?;
+        let last_uncached = self.cache.front().map_or(index, |first| first.index.saturating_sub(1));
+        let before_retained = index.saturating_sub(keep);
+        let index = before_retained.max(last_uncached.min(index));
+        self.evict_until(index);
+        let last_removed = self.store.truncate(index)?;
         debug_assert!(
-            gone <= index.max(self.terms.base().index),
+            last_removed <= index.max(self.terms.base().index),
             "I4: the log has removed entries that are still needed"
         );
-        self.terms.truncate(gone);
+        self.terms.truncate(last_removed);
         Ok(())
     }
 
@@ -188,7 +197,9 @@ impl CachedLog {
         }
     }
 
-    fn cache(&mut self, entries: Vec<Entry>) {
+    /// Adds appended entries to the cache, the terms and the lineage. Then evicts the oldest
+    /// entries while the cache is too large.
+    fn record_appended(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             while self.cache.back().is_some_and(|last| last.index >= entry.index) {
                 if let Some(replaced) = self.cache.pop_back() {
@@ -202,17 +213,17 @@ impl CachedLog {
             self.cache.push_back(entry);
         }
         while self.cache_bytes > Limit::LogCacheBytes.or(CACHE_BYTES_MAX) && self.cache.len() > 1 {
-            self.drop_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn drop_until(&mut self, index: u64) {
+    fn evict_until(&mut self, index: u64) {
         while self.cache.front().is_some_and(|first| first.index <= index) {
-            self.drop_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn drop_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some(dropped) = self.cache.pop_front() {
             self.cache_bytes -= dropped.data.len();
         }
@@ -223,7 +234,8 @@ impl CachedLog {
         self.cache.get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// Reads from the disk. Returns nothing when that fails, and keeps the fault.
+    /// Reads entries from the disk. If that fails, returns no entries, and saves the fault for
+    /// [`Self::check_reads`].
     fn read(&self, low: u64, high: u64, bytes_max: u64) -> Vec<Entry> {
         let read = self.store.read(low, high, bytes_max).unwrap_or_else(|fault| {
             self.read_fault.borrow_mut().get_or_insert(fault);
@@ -236,7 +248,7 @@ impl CachedLog {
 /// Refuses terms and indexes that the raft library assumes cannot occur: it would panic or
 /// overflow.
 fn check_terms(hard_state: HardState, terms: &Terms) -> Result<(), String> {
-    if let Some(LogPosition { index, term }) = terms.step_back() {
+    if let Some(LogPosition { index, term }) = terms.first_term_decrease() {
         return Err(format!("entry {index} has term {term}, and the entry before it a later one"));
     }
     let LogPosition { index, term } = terms.last();
@@ -313,7 +325,8 @@ impl Storage for CachedLog {
         Ok(self.terms.last().index)
     }
 
-    /// The library never sends a snapshot: a member that is behind fetches one itself.
+    /// Records that the member `to` needs a snapshot, and tells the library that none is available.
+    /// That member fetches a snapshot itself, outside raft.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         self.behind.borrow_mut().insert(to);
         Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))

@@ -8,10 +8,10 @@ use metastore_domain::Fault;
 
 use super::terms::{LogPosition, Terms};
 
-/// The most syncs that are under way at once.
+/// The maximum number of concurrent syncs.
 pub const SYNCS_MAX: usize = 4;
 
-/// What an entry is made of, before it has an index in the log.
+/// The content of an entry that has no index in the log yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryData {
     /// Whether the entry changes which members take part in consensus (`raft/members.rs`).
@@ -48,9 +48,10 @@ pub struct HardState {
 }
 
 impl HardState {
-    /// The hard state of a log that restarts after `base`. Term and vote stay, unless the term of
-    /// `base` is newer: then that term is adopted, without a vote.
-    pub fn behind(self, base: LogPosition) -> Self {
+    /// Returns the hard state for a log that is reset to begin after `base`. The term and the vote
+    /// are kept, unless the term of `base` is newer. In that case the newer term is adopted,
+    /// without a vote.
+    pub fn after_reset_to(self, base: LogPosition) -> Self {
         if self.term < base.term { Self { term: base.term, vote: 0, ..self } } else { self }
     }
 }
@@ -61,8 +62,8 @@ pub struct LogWrite {
     /// In order and without gaps. They replace the entry with the index of the first one, and every
     /// entry after it.
     pub entries: Vec<LogEntry>,
-    /// The newest state, also when it has not changed. A member that forgot what is committed could
-    /// campaign with a list of members that is two changes old.
+    /// The current hard state, even if it has not changed. The commit index must be stored too: a
+    /// member that forgot it could campaign with a member list that is two changes old.
     pub hard_state: HardState,
 }
 
@@ -75,10 +76,11 @@ pub struct LogStart {
 
 /// Keeps the log of one member. One thread calls it.
 ///
-/// After a crash the log holds at least what it held when [`Self::sync`] returned for the last
-/// time. Of what was appended since then it holds a prefix: of one [`LogWrite`], for example, the
-/// hard state and the first three entries. A crash never keeps a hard state without the first entry
-/// of the same write. Otherwise its commit could mean an older entry at that index.
+/// After a crash, the log contains at least what it contained when [`Self::sync`] last returned,
+/// plus a prefix of what was appended later. That prefix may end inside a [`LogWrite`], for example
+/// after its hard state and its first three entries. However, a hard state never survives without
+/// the first entry of the same write. Otherwise its commit index could refer to an older entry that
+/// the write replaces.
 ///
 /// An error is a [`Fault`]: the member stops, and the log is not used again before it is opened
 /// again.
@@ -94,18 +96,20 @@ pub trait LogStore: Send {
         false
     }
 
-    /// Starts to sync in the background all that was appended. [`Self::sync_delay`] must not be
-    /// `None`.
+    /// Starts a background sync of everything that was appended. Call this only if
+    /// [`Self::sync_delay`] returns `Some`.
     fn start_sync(&mut self) -> Result<(), Fault>;
 
-    /// Takes the results of background syncs, and returns how many of the newest have not ended. A
-    /// sync counts as ended only when all earlier ones have.
+    /// Collects the results of background syncs, and returns how many syncs are still under way. A
+    /// sync counts as ended only when all earlier syncs have ended too.
     fn syncs_under_way(&mut self) -> Result<usize, Fault>;
 
-    /// The time until another sync is worth starting. `None`: not before one has ended.
+    /// Returns the time until another sync is worth starting, or `None` if a running sync must end
+    /// first.
     fn sync_delay(&self) -> Option<Duration>;
 
-    /// Whether a sync takes so long that a single member should go on meanwhile.
+    /// Whether syncs are so slow that even a single-member cluster should sync in the background
+    /// instead of blocking.
     fn is_slow(&self) -> bool;
 
     /// Returns when everything that was appended is durable.
@@ -126,14 +130,14 @@ pub trait LogStore: Send {
         0
     }
 
-    /// Counts the stages of changes to a new file. They make no entry durable, but show that the
-    /// disk works.
+    /// The number of completed steps in switching to a new log file. These steps make no entry
+    /// durable, but a rising count shows that the disk still works.
     fn rollover_stages(&self) -> u64 {
         0
     }
 
-    /// Returns entries from index `low` on and below `high`: at least one, and not more than
-    /// `bytes_max` bytes of them. All entries of that range must be in the log.
+    /// Returns the first entries of the range `low..high`: at least one entry, and otherwise at
+    /// most `bytes_max` bytes. The log must contain the whole range.
     fn read(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>, Fault>;
 
     /// Reports that the entries up to `index` are not needed any more: their changes are durable in

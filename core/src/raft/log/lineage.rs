@@ -1,13 +1,16 @@
-//! Which leaders wrote a log, so that two members can tell whether they have the same history.
+//! The *lineage* of a log identifies the leaders that wrote it, so that two members can tell
+//! whether they have the same history. It contains one *tenure* for each recent term: the term, the
+//! index of its first entry, and a checksum of its second entry (0 if unknown).
 //!
-//! Raft takes two logs for equal if an entry has the same index and term in both. That fails when
-//! several volumes go back to old copies: the cluster then uses indexes and terms a second time.
-//! But the second entry of a term is never the same twice, because it has the random boot id of its
-//! proposer. So its checksum names the leadership, and a list of these names does what a checksum
-//! over all entries would do. Unlike that checksum, the list needs no common beginning, which the
-//! data of earlier releases does not have.
+//! Raft assumes that two logs are equal up to an entry that has the same index and term in both.
+//! That assumption fails if several volumes are restored from old copies, because the cluster then
+//! uses indexes and terms a second time. The first entry of a term is empty, but the second entry
+//! is unique: it contains the random boot id of its proposer. So its checksum identifies the
+//! leadership, and a list of these checksums serves the same purpose as a checksum over all
+//! entries. Unlike that checksum, the list needs no common starting point, which the data of
+//! earlier releases lacks.
 //!
-//! The list is kept in the store, too, because the log loses its old entries
+//! The store keeps a copy of the list, because the log is truncated
 //! (`docs/reference/storage-format.md`).
 
 use metastore_domain::Fault;
@@ -17,8 +20,8 @@ use super::interface::LogStore;
 use super::terms::{LogPosition, Terms};
 use crate::disk::faults::damaged;
 
-/// The newest terms that are kept. A copy that is older by more elections needs a snapshot in any
-/// case, unless the cluster has written next to nothing.
+/// The number of newest terms that are kept. A member whose data is more elections behind needs a
+/// snapshot anyway, unless the cluster has written almost nothing.
 pub(crate) const TENURES_MAX: usize = 64;
 /// The stored bytes of one tenure: term, first index, checksum.
 const TENURE_BYTES: usize = 20;
@@ -29,7 +32,7 @@ pub(crate) struct Lineage {
     tenures: Vec<Tenure>,
     /// The index of the second entry of the newest term, if that term is known from its first entry
     /// on.
-    second: Option<u64>,
+    second_index: Option<u64>,
 }
 
 impl Lineage {
@@ -42,7 +45,7 @@ impl Lineage {
             // An earlier release has applied entries, and has not recorded their terms.
             tenures = vec![Tenure { term: base.term, first: base.index, checksum: 0 }];
         }
-        let mut lineage = Self { tenures, second: None };
+        let mut lineage = Self { tenures, second_index: None };
         let firsts = terms.firsts();
         for first in firsts.iter().skip(firsts.len().saturating_sub(TENURES_MAX)) {
             lineage.append(*first, &[]);
@@ -56,26 +59,30 @@ impl Lineage {
         Ok(lineage)
     }
 
-    /// Follows an entry that is appended. It replaces the entry with its index, and all later ones.
+    /// Updates the lineage for an appended entry, which replaces the entry with its index and all
+    /// later entries.
     pub(crate) fn append(&mut self, entry: LogPosition, data: &[u8]) {
         while self.tenures.pop_if(|it| it.first >= entry.index).is_some() {
-            self.second = None;
+            self.second_index = None;
         }
         match self.tenures.last_mut() {
             Some(newest) if newest.term == entry.term => {
-                if self.second == Some(entry.index) {
+                if self.second_index == Some(entry.index) {
                     let sum =
                         crc32c::crc32c_append(crc32c::crc32c(data), &entry.index.to_be_bytes());
+                    // 0 is reserved for an unknown checksum.
                     newest.checksum = sum.max(1);
                 }
             }
-            before => {
-                if let Some(before) = before.filter(|it| it.first + 1 == entry.index) {
-                    before.checksum = 0;
+            previous => {
+                // A new term begins. If it replaces the second entry of the previous term, the
+                // checksum of that term is no longer valid.
+                if let Some(previous) = previous.filter(|it| it.first + 1 == entry.index) {
+                    previous.checksum = 0;
                 }
                 self.tenures.push(Tenure { term: entry.term, first: entry.index, checksum: 0 });
                 self.tenures.drain(..self.tenures.len().saturating_sub(TENURES_MAX));
-                self.second = Some(entry.index + 1);
+                self.second_index = Some(entry.index + 1);
             }
         }
     }
@@ -84,8 +91,8 @@ impl Lineage {
         wire::Lineage { tenures: self.tenures.clone(), commit }
     }
 
-    /// The stored form of the lineage up to the entry `applied`, if it differs from that up to the
-    /// entry `before`.
+    /// Encodes the lineage up to the entry `applied`, for the store. Returns `None` if the stored
+    /// lineage cannot have changed since the entry `before` was applied.
     pub(crate) fn changed(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
         let known = || self.tenures.iter().filter(|it| it.first <= applied);
         let newest = known().next_back()?;
@@ -94,7 +101,8 @@ impl Lineage {
         }
         let mut bytes = Vec::new();
         for Tenure { term, first, checksum } in known() {
-            // An entry that is not applied may yet be replaced.
+            // The checksum is stored only once the term's second entry is applied, because until
+            // then that entry may be replaced.
             let checksum = if *first < applied { *checksum } else { 0 };
             bytes.extend(term.to_be_bytes());
             bytes.extend(first.to_be_bytes());
@@ -103,20 +111,22 @@ impl Lineage {
         Some(bytes)
     }
 
-    /// Whether a log with the tenures `other` belongs to another history than this one, in which
-    /// the entries up to `committed` are committed.
+    /// Whether `other` belongs to a different history than this log, whose commit index is
+    /// `committed`. That is the case if a term has different checksums in the two logs, or if the
+    /// logs have different terms at an index where they must be equal.
     pub(crate) fn contradicts(&self, other: &[Tenure], committed: u64) -> bool {
-        // Up to here both logs must be equal.
-        let mut agreed = committed;
+        // The logs must be equal up to this index. It is at least the commit index, and at least
+        // the start of any term that both logs contain.
+        let mut equal_until = committed;
         for own in &self.tenures {
             let Some(same) = other.iter().find(|it| it.term == own.term) else { continue };
             if own.checksum != same.checksum && own.checksum != 0 && same.checksum != 0 {
                 return true;
             }
-            agreed = agreed.max(own.first.min(same.first));
+            equal_until = equal_until.max(own.first.min(same.first));
         }
         let firsts = self.tenures.iter().chain(other).map(|it| it.first);
-        firsts.filter(|index| *index <= agreed).any(|index| {
+        firsts.filter(|index| *index <= equal_until).any(|index| {
             match (term_at(&self.tenures, index), term_at(other, index)) {
                 (Some(own_term), Some(other_term)) => own_term != other_term,
                 _ => false,

@@ -12,7 +12,7 @@ use super::terms::{LogPosition, Terms};
 
 /// [`LogStore::truncate`] removes groups of four entries, as the log on disk removes whole files.
 const FILE_ENTRIES: u64 = 4;
-/// On a slow disk a sync ends at each third poll.
+/// On a slow disk, a sync ends at every third call of [`LogStore::syncs_under_way`].
 const SLOW_POLLS: usize = 3;
 
 /// A handle on the log. The simulator keeps one and gives the driver another.
@@ -25,13 +25,13 @@ pub struct MemoryLog {
 struct Disk {
     newest: Contents,
     synced: Contents,
-    /// What was written since the last sync, in order. A crash keeps the first of these writes.
+    /// The writes since the last sync, in order. A crash keeps a prefix of this list.
     unsynced: Vec<Write>,
     /// Whether a sync does nothing.
     skips_syncs: bool,
     /// For each sync in the background, the oldest first: how many unsynced writes it covers.
     covered: VecDeque<usize>,
-    /// Whether syncs in the background do not end.
+    /// Whether background syncs are stalled.
     is_held: bool,
     /// Whether syncs overlap. Then each takes several calls of [`LogStore::syncs_under_way`].
     is_slow: bool,
@@ -47,7 +47,8 @@ struct Contents {
 /// The smallest change that is lost or kept as a whole.
 #[derive(Debug, Clone)]
 enum Write {
-    /// A hard state with the first entry of its write: its commit may count on that entry.
+    /// A hard state and the first entry of its write. They survive a crash together, because the
+    /// commit index may refer to that entry.
     Head(HardState, Option<LogEntry>),
     Entry(LogEntry),
     Truncate {
@@ -65,17 +66,17 @@ impl MemoryLog {
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
 
-    /// Another log with what is durable in this one.
+    /// Returns an independent log that contains the durable part of this log.
     pub fn copy(&self) -> Self {
         let synced = self.disk.lock().synced.clone();
         let disk = Disk { newest: synced.clone(), synced, ..Disk::default() };
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
 
-    /// Removes every entry, for good. The next one follows `base`.
+    /// Removes every entry, durably. The next entry follows `base`.
     pub fn reset(&self, base: LogPosition) {
         let mut disk = self.disk.lock();
-        let hard_state = disk.newest.start.hard_state.behind(base);
+        let hard_state = disk.newest.start.hard_state.after_reset_to(base);
         let start = LogStart { hard_state, terms: Terms::after(base) };
         let contents = Contents { start, entries: Vec::new() };
         *disk = Disk { newest: contents.clone(), synced: contents, ..std::mem::take(&mut *disk) };
@@ -83,8 +84,8 @@ impl MemoryLog {
         disk.covered.clear();
     }
 
-    /// From now on [`LogStore::sync`] does nothing. This is a planted bug, which the simulation
-    /// must find.
+    /// Makes all later syncs do nothing. This is a deliberate bug, which the simulation must
+    /// detect.
     #[cfg(debug_assertions)]
     pub fn skip_syncs(&self) {
         self.disk.lock().skips_syncs = true;
@@ -95,7 +96,7 @@ impl MemoryLog {
         self.disk.lock().is_held = is_held;
     }
 
-    /// Makes this a disk on which syncs overlap, or a fast one.
+    /// Selects a slow disk, on which syncs overlap, or a fast disk.
     pub fn set_slow(&self, is_slow: bool) {
         self.disk.lock().is_slow = is_slow;
     }
@@ -182,8 +183,8 @@ impl LogStore for MemoryLog {
     fn syncs_under_way(&mut self) -> Result<usize, Fault> {
         let disk = &mut *self.disk.lock();
         disk.polls += 1;
-        if !disk.is_held
-            && (!disk.is_slow || disk.polls.is_multiple_of(SLOW_POLLS))
+        let may_end = !disk.is_held && (!disk.is_slow || disk.polls.is_multiple_of(SLOW_POLLS));
+        if may_end
             && let Some(covered) = disk.covered.pop_front()
             && !disk.skips_syncs
         {

@@ -1,4 +1,5 @@
-//! The raft log: its interface, files for production, and memory for tests.
+//! The raft log: its interface, an implementation on files for production, and an implementation in
+//! memory for tests.
 
 pub(super) mod cached;
 pub mod files;

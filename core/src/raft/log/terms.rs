@@ -1,9 +1,10 @@
-//! The term of each entry, without reading the entry. The raft library asks for the terms of many
-//! entries when it compares the logs of two members.
+//! Keeps the term of each log entry in memory, so that no entry has to be read for it. The raft
+//! library asks for the terms of many entries when it compares the logs of two members.
 //!
 //! Terms change only at elections. So it is enough to keep the first entry of each term.
 
-/// Terms and indexes are below this: the library adds 1 to them.
+/// The upper bound of terms and indexes. It leaves room for the library to add to them without
+/// overflow.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
 
 /// The position of an entry in the log. Raft compares logs by index and term.
@@ -29,24 +30,29 @@ pub struct Terms {
 /// What becomes of a log when a snapshot is installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Continuation {
-    /// The log has the snapshot's entry, and stays: this member may have acknowledged later
-    /// entries.
+    /// The log contains the snapshot's last entry. It is kept, because this member may have
+    /// acknowledged later entries.
     Keep,
-    /// The log begins again after the snapshot's entry. Term and vote stay.
+    /// The log is emptied, and begins again after the snapshot's last entry. The term and the vote
+    /// are kept.
     Reset,
     /// The snapshot is older than the start of the log, and cannot be used.
     TooOld,
 }
 
 impl Terms {
-    /// How this log continues after a snapshot with the entries up to `snapshot`. `has_diverged`:
-    /// the log belongs to another history, so equal terms prove nothing.
-    pub fn behind(&self, snapshot: LogPosition, has_diverged: bool) -> Continuation {
-        match self.of(snapshot.index) {
-            _ if has_diverged => Continuation::Reset,
-            Some(term) if term == snapshot.term => Continuation::Keep,
-            _ if snapshot.index < self.base.index => Continuation::TooOld,
-            _ => Continuation::Reset,
+    /// Decides what happens to this log when a snapshot that ends with the entry `snapshot` is
+    /// installed. `has_diverged` means that the log belongs to another history than the snapshot,
+    /// so that equal terms do not imply equal entries.
+    pub fn continuation_after(&self, snapshot: LogPosition, has_diverged: bool) -> Continuation {
+        if has_diverged {
+            Continuation::Reset
+        } else if self.of(snapshot.index) == Some(snapshot.term) {
+            Continuation::Keep
+        } else if snapshot.index < self.base.index {
+            Continuation::TooOld
+        } else {
+            Continuation::Reset
         }
     }
 
@@ -100,7 +106,7 @@ impl Terms {
     }
 
     /// The first entry with a lower term than the entry before it. No valid log has one.
-    pub fn step_back(&self) -> Option<LogPosition> {
+    pub fn first_term_decrease(&self) -> Option<LogPosition> {
         let terms = std::iter::once(&self.base).chain(&self.changes);
         let mut steps = terms.zip(&self.changes);
         steps.find(|(before, entry)| entry.term < before.term).map(|(_, entry)| *entry)
@@ -152,7 +158,10 @@ mod tests {
 
     #[test]
     fn terms_never_go_back() {
-        assert_eq!(terms(&[1, 2, 2, 5]).step_back(), None);
-        assert_eq!(terms(&[3, 3, 2]).step_back(), Some(LogPosition { index: 13, term: 2 }));
+        assert_eq!(terms(&[1, 2, 2, 5]).first_term_decrease(), None);
+        assert_eq!(
+            terms(&[3, 3, 2]).first_term_decrease(),
+            Some(LogPosition { index: 13, term: 2 })
+        );
     }
 }

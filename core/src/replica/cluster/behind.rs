@@ -1,11 +1,11 @@
-//! Whether the leader still has the log entries that this member needs next. If not, the member
-//! needs a snapshot (`server/cluster/resync.rs`).
+//! Detects that this member needs log entries which the leader has already truncated. The member
+//! must then fetch a snapshot (`server/cluster/resync.rs`).
 
-/// The reports of leaders that they have removed log entries which this member needs.
+/// Tracks the reports from leaders that this member needs truncated entries.
 #[derive(Debug)]
 pub(crate) struct Behind {
     timeout_ms: i64,
-    /// A gap of more than an election timeout starts a new series.
+    /// The current series of reports. A gap of more than an election timeout starts a new series.
     reports: Option<Series>,
 }
 
@@ -32,9 +32,9 @@ impl Behind {
         self.reports = Some(Series { first_ms, last_ms: now_ms });
     }
 
-    /// Whether the reports have lasted longer than an election timeout, and still arrive. A single
-    /// report may be wrong: the leader may not know yet what this member has. And the next leader
-    /// may have the entries.
+    /// Whether the reports have lasted longer than an election timeout, and are still arriving. A
+    /// single report is not enough: the leader may not know this member's position yet, or the next
+    /// leader may still have the entries.
     pub(crate) fn is_confirmed(&self, now_ms: i64) -> bool {
         self.reports.is_some_and(|Series { first_ms, last_ms }| {
             last_ms - first_ms > self.timeout_ms && now_ms - last_ms <= self.timeout_ms

@@ -7,14 +7,15 @@
 //! at a time. If no majority agrees, the leader raises the alarm CORRUPT, which refuses all writes
 //! (`replica/step/consistency.rs`).
 //!
-//! A snapshot has the errors of its source. So a member that has installed a snapshot shares one
-//! vote with its *origin* while the two agree, until a hash of all data has confirmed the snapshot.
+//! A snapshot inherits any errors of the member that it came from, its *origin*. So while a member
+//! that has installed a snapshot agrees with its origin, the two count as one vote. This ends when
+//! a hash of all data has confirmed the snapshot.
 //!
 //! The members keep their newest sums, and send them again to a new leader: the previous leader may
 //! have failed before it had the sums of a majority.
 //!
-//! A change of a key is added with the version that it replaces. So a wrong row is found when it is
-//! written again.
+//! The checksum of a key change includes the version that it replaces. So a corrupt row is detected
+//! when its key is next written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -39,8 +40,8 @@ pub(crate) struct Checksums {
     /// Entries in a section.
     length: u64,
     sum: u64,
-    /// Whether `sum` has all entries of the section. It lacks some if core has started within the
-    /// section, or was alone.
+    /// Whether `sum` covers all entries of the section so far. It does not if core started within
+    /// the section, or if `is_on` was false for a change.
     is_whole: bool,
     /// The sections that have ended since the last [`OwnSums::take_from`].
     ended: Vec<SectionSum>,
@@ -62,8 +63,9 @@ impl Checksums {
         }
     }
 
-    /// All changes of this entry were added.
-    pub(crate) fn entry_ended(&mut self, index: u64) {
+    /// Records that all changes of the entry `index` were added. If the entry ends a section,
+    /// queues the section's sum, unless the sum is incomplete.
+    pub(crate) fn end_entry(&mut self, index: u64) {
         if index.is_multiple_of(self.length) {
             let sum = std::mem::take(&mut self.sum);
             if std::mem::replace(&mut self.is_whole, true) {
@@ -84,6 +86,8 @@ pub(crate) struct OwnSums {
 }
 
 impl OwnSums {
+    /// Moves the sums of the ended sections out of `checksums`, and keeps the newest
+    /// [`SECTIONS_MAX`].
     pub(crate) fn take_from(&mut self, checksums: &mut Checksums) {
         self.unsent = SECTIONS_MAX.min(self.unsent + checksums.ended.len());
         self.ended.append(&mut checksums.ended);
@@ -93,7 +97,9 @@ impl OwnSums {
     /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
     pub(crate) fn take_unsent(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
         let to = (term, leader);
-        if self.sent_to.replace(to) != Some(to) {
+        let is_new_receiver = self.sent_to != Some(to);
+        self.sent_to = Some(to);
+        if is_new_receiver {
             self.unsent = self.ended.len();
         }
         let sent = self.ended.len() - std::mem::take(&mut self.unsent);
@@ -102,7 +108,7 @@ impl OwnSums {
 
     /// Handles a reconnect to `peer`. If `peer` is the leader, all sums are sent again, because the
     /// last ones may be lost.
-    pub(crate) fn connected(&mut self, peer: u64) {
+    pub(crate) fn handle_reconnect(&mut self, peer: u64) {
         self.sent_to.take_if(|(_, leader)| *leader == peer);
     }
 }
@@ -140,15 +146,17 @@ fn checksum(mutation: &Mutation) -> u32 {
     }
 }
 
-/// What the leader knows of the newest sections: the sum of each member, by the section's last
-/// index.
+/// The leader's side of the consistency check.
 #[derive(Debug, Default)]
 pub(crate) struct ConsistencyCheck {
+    /// The sums received for the newest sections, by the section's last index and then by member
+    /// id.
     sections: BTreeMap<u64, BTreeMap<u64, Vote>>,
-    /// Members with wrong data, each with the newest entry at which they were found.
+    /// The ids of the members with wrong data, each with the newest entry at which a difference was
+    /// found.
     wrong: BTreeMap<u64, u64>,
-    /// Members that were told to fetch a snapshot and have not caught up since. `remedy` does not
-    /// count them towards a quorum, although raft may see them as active.
+    /// Members that were told to fetch a snapshot and have not caught up since. `next_remedy` does
+    /// not count them towards a quorum, although raft may see them as active.
     repairing: BTreeSet<u64>,
 }
 
@@ -156,13 +164,14 @@ pub(crate) struct ConsistencyCheck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Vote {
     pub sum: u64,
-    /// The member whose snapshot it has installed. 0: the data is its own, or confirmed.
+    /// The member from which this member's snapshot came. It is 0 if the member has installed no
+    /// snapshot, or if the snapshot is confirmed.
     pub origin: u64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
-    /// These members have other data than a majority.
+    /// The data of these members differs from the majority's.
     Differ(Vec<u64>),
     /// Members differ, and no majority agrees.
     Undecided,
@@ -178,7 +187,8 @@ pub(crate) enum Remedy {
 }
 
 impl ConsistencyCheck {
-    /// Adds the sum of a member, with its [`Vote::origin`]. A sum that comes again counts once.
+    /// Records a member's sum, with its [`Vote::origin`], and compares the sums of that section. A
+    /// sum that arrives twice counts once.
     pub(crate) fn add(
         &mut self,
         member: u64,
@@ -198,16 +208,17 @@ impl ConsistencyCheck {
     }
 
     /// Records that the data of `members` was wrong at entry `at`, and discards their sums.
-    pub(crate) fn found_wrong(&mut self, members: Vec<u64>, at: u64) {
+    pub(crate) fn record_wrong(&mut self, members: Vec<u64>, at: u64) {
         for sums in self.sections.values_mut() {
             sums.retain(|member, _| !members.contains(member));
         }
         self.wrong.extend(members.into_iter().map(|member| (member, at)));
     }
 
-    /// The next step to repair a member with wrong data; `last` is the last index of the log. A
-    /// member stops for its repair, so the other members must form a quorum.
-    pub(crate) fn remedy(
+    /// Chooses the next step in repairing members with wrong data, and records a repair that
+    /// begins. `last` is the last index of the log. A member stops during its repair, so it is
+    /// chosen only if the other members form a quorum.
+    pub(crate) fn next_remedy(
         &mut self,
         leader: u64,
         followers: &[Follower],
@@ -224,7 +235,8 @@ impl ConsistencyCheck {
             wrong.contains_key(&member.id) || member.matched + CAUGHT_UP_LAG_MAX < last
         };
         repairing.retain(|id| members().any(|it| it.id == *id && is_unrepaired(it)));
-        // Only one active member is repaired at a time.
+        // Only one active member is repaired at a time. It is told again until it reports the
+        // repair, because a message may be lost.
         if let Some(busy) = members().find(|it| it.is_active && repairing.contains(&it.id)) {
             return wrong.get(&busy.id).map(|at| Remedy::Tell { member: busy.id, at: *at });
         }
@@ -242,7 +254,8 @@ impl ConsistencyCheck {
             return wrong.get(&member).map(|at| Remedy::Tell { member, at: *at });
         }
 
-        // Only with one or two voters does every quorum need each of them.
+        // No member can be repaired now. With three or more voters, the leader waits until that
+        // changes. With fewer, every quorum needs every voter, so writes are refused instead.
         if voters > 2 {
             return None;
         }
@@ -264,9 +277,11 @@ impl ConsistencyCheck {
 /// Finds the members whose sum differs from the majority's. `sums` has the sums received so far, by
 /// member id; `members` is the size of the cluster. `None`: no difference is established.
 pub(crate) fn find_difference(sums: &BTreeMap<u64, Vote>, members: usize) -> Option<Finding> {
-    let votes = independent(sums);
-    let all = votes.len() + members.saturating_sub(sums.len());
-    let has_majority = |sum: &u64| votes.iter().filter(|vote| vote.sum == *sum).count() > all / 2;
+    let votes = independent_votes(sums);
+    // Each member that has not reported yet may still cast a vote of its own.
+    let possible_votes = votes.len() + members.saturating_sub(sums.len());
+    let has_majority =
+        |sum: &u64| votes.iter().filter(|vote| vote.sum == *sum).count() > possible_votes / 2;
     let Some(right) = sums.values().map(|vote| vote.sum).find(has_majority) else {
         return (sums.len() == members).then_some(Finding::Undecided);
     };
@@ -274,17 +289,19 @@ pub(crate) fn find_difference(sums: &BTreeMap<u64, Vote>, members: usize) -> Opt
     (!wrong.is_empty()).then_some(Finding::Differ(wrong))
 }
 
-/// Whether these hashes of all data confirm the snapshots among them: all are equal, and they have
-/// several origins, or no member is missing.
+/// Whether the members' hashes of all data confirm the snapshots that some of them have installed.
+/// All hashes must be equal. In addition, they must come from at least two origins, or from all
+/// `members`.
 pub fn is_confirmed(hashes: &BTreeMap<u64, Vote>, members: usize) -> bool {
-    let votes = independent(hashes);
+    let votes = independent_votes(hashes);
+    // The votes are sorted by sum, so all are equal if the first and the last are.
     let are_equal = votes.first().map(|vote| vote.sum) == votes.last().map(|vote| vote.sum);
     are_equal && (votes.len() > 1 || hashes.len() == members)
 }
 
 /// The votes that count, in the order of their sums. Members with the same sum and the same origin
 /// share one vote. A member whose data is its own is its own origin.
-fn independent(sums: &BTreeMap<u64, Vote>) -> BTreeSet<Vote> {
+fn independent_votes(sums: &BTreeMap<u64, Vote>) -> BTreeSet<Vote> {
     let with_origin = |(id, vote): (&u64, &Vote)| {
         let origin = if vote.origin == 0 { *id } else { vote.origin };
         Vote { sum: vote.sum, origin }
@@ -346,10 +363,10 @@ mod tests {
     #[test]
     fn a_section_that_began_before_the_start_is_not_compared() {
         let mut sums = Checksums::new(4, 6);
-        (7..=12).for_each(|index| sums.entry_ended(index));
+        (7..=12).for_each(|index| sums.end_entry(index));
         assert_eq!(sums.ended, [SectionSum { index: 12, sum: 0 }]);
         let mut sums = Checksums::new(4, 8);
-        (9..=12).for_each(|index| sums.entry_ended(index));
+        (9..=12).for_each(|index| sums.end_entry(index));
         assert_eq!(sums.ended, [SectionSum { index: 12, sum: 0 }]);
     }
 
@@ -358,7 +375,7 @@ mod tests {
         // A section of four entries has ended at three members.
         let mut checksums = [7, 7, 8].map(|sum| {
             let mut sums = Checksums { sum, ..Checksums::new(4, 4) };
-            (5..=8).for_each(|index| sums.entry_ended(index));
+            (5..=8).for_each(|index| sums.end_entry(index));
             let mut own = OwnSums::default();
             own.take_from(&mut sums);
             own
@@ -400,11 +417,11 @@ mod tests {
     fn a_member_is_told_until_it_is_back_and_only_then_the_next_one() {
         let mut check = ConsistencyCheck::default();
         let followers = followers(&[1, 2, 4, 5], &[5]);
-        check.found_wrong(vec![1, 2, 3], 8);
+        check.record_wrong(vec![1, 2, 3], 8);
         let tell = |member, at| Some(Remedy::Tell { member, at });
         let mut remedy = |followers: &[Follower], last, back: Option<(u64, u64)>| {
             back.iter().for_each(|(member, at)| check.record_repaired(*member, *at));
-            check.remedy(3, followers, last)
+            check.next_remedy(3, followers, last)
         };
         assert_eq!(remedy(&followers, 8, None), tell(3, 8), "the others fetch its snapshot");
         assert_eq!(remedy(&followers, 8, Some((3, 8))), tell(1, 8));
@@ -420,8 +437,8 @@ mod tests {
     fn a_member_is_told_only_if_the_others_are_a_quorum() {
         let remedy = |ids: &[u64], silent: &[u64]| {
             let mut check = ConsistencyCheck::default();
-            check.found_wrong(vec![2], 8);
-            check.remedy(1, &followers(ids, silent), 8)
+            check.record_wrong(vec![2], 8);
+            check.next_remedy(1, &followers(ids, silent), 8)
         };
         assert_eq!(remedy(&[2, 3], &[]), Some(Remedy::Tell { member: 2, at: 8 }));
         assert_eq!(remedy(&[2, 3], &[3]), None);
@@ -429,32 +446,32 @@ mod tests {
         assert_eq!(remedy(&[2], &[]), Some(Remedy::RefuseWrites { member: 2 }));
     }
 
-    /// Raft takes all others for inactive for a moment after each election timeout.
+    /// After each election timeout, raft briefly considers all other members inactive.
     #[test]
     fn a_member_that_lacks_entries_protects_the_quorum_also_while_all_seem_inactive() {
         let mut check = ConsistencyCheck::default();
-        check.found_wrong(vec![2], 8);
-        check.found_wrong(vec![3], 16);
+        check.record_wrong(vec![2], 8);
+        check.record_wrong(vec![3], 16);
         let [here, silent] = [&[][..], &[2, 3]].map(|silent| followers(&[2, 3], silent));
         let tell = |member, at| Some(Remedy::Tell { member, at });
-        assert_eq!(check.remedy(1, &here, 16), tell(2, 8));
-        assert_eq!(check.remedy(1, &silent, 16), None);
+        assert_eq!(check.next_remedy(1, &here, 16), tell(2, 8));
+        assert_eq!(check.next_remedy(1, &silent, 16), None);
         check.record_repaired(2, 8);
         let behind = CAUGHT_UP_LAG_MAX + 1;
         for followers in [&here, &silent, &here] {
-            assert_eq!(check.remedy(1, followers, behind), None);
+            assert_eq!(check.next_remedy(1, followers, behind), None);
         }
-        assert_eq!(check.remedy(1, &here, 16), tell(3, 16));
+        assert_eq!(check.next_remedy(1, &here, 16), tell(3, 16));
     }
 
     #[test]
     fn a_member_that_never_comes_back_does_not_protect_another_one() {
         let mut check = ConsistencyCheck::default();
-        check.found_wrong(vec![2, 3], 8);
+        check.record_wrong(vec![2, 3], 8);
         let ids = [2, 3, 4, 5];
         let tell = |member| Some(Remedy::Tell { member, at: 8 });
-        assert_eq!(check.remedy(1, &followers(&ids, &[]), 8), tell(2));
-        assert_eq!(check.remedy(1, &followers(&ids, &[2]), 8), tell(3));
+        assert_eq!(check.next_remedy(1, &followers(&ids, &[]), 8), tell(2));
+        assert_eq!(check.next_remedy(1, &followers(&ids, &[2]), 8), tell(3));
     }
 
     #[test]

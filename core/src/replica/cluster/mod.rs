@@ -1,4 +1,5 @@
-//! What a member tracks about the other members. Rules and state only; `replica/step/` drives them.
+//! What a member tracks about the other members. These modules contain only state and rules; the
+//! code in `replica/step/` calls them and acts on the results.
 
 pub(super) mod behind;
 pub(super) mod checksums;

@@ -1,24 +1,27 @@
-//! When linearizable reads may run. Raft returns a read index: once that is applied, the store has
-//! everything that was acknowledged before the read began.
+//! Batches ReadIndex requests, and decides when linearizable reads may run. Once the index that
+//! raft returns is applied, the store contains every write that was acknowledged before the read
+//! began.
 //!
-//! One ReadIndex request is in flight at a time. It covers all reads
-//! that began before it, on the leader also the reads of other members. So a quorum is asked once
-//! per round trip, however many clients read. With up to three voters the leader answers a voter at
-//! once, because the two are a quorum (`replica/step/packets.rs`, `handle_follower_packet`).
+//! One ReadIndex request is in flight at a time. It covers all reads that began before it was sent,
+//! which on the leader includes the reads of other members. So a quorum is asked once per round
+//! trip, however many clients read. With up to three voters, the leader answers a voter's request
+//! at once, without this queue, because the two form a quorum (`handle_follower_packet` in
+//! `replica/step/packets.rs`).
 
 use metastore_messages::peer::ReadIndex;
 
 /// What waits for the response to a ReadIndex request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// A round of reads of this member.
+    /// A round (a batch of reads) of this member, identified by its number.
     Read(u64),
     /// The ReadIndex request of another member.
     Member { id: u64, request: u64 },
-    /// This member does not know whether it still leads.
+    /// A check that this member is still the leader.
     LeadershipCheck,
 }
 
+/// The request that awaits a response, with the term and the time at which it was sent.
 #[derive(Debug)]
 struct InFlight {
     term: u64,
@@ -49,6 +52,7 @@ pub(crate) struct ReadIndexQueue {
     indexed: Vec<IndexedRound>,
     /// All requests of this process have numbers above `first`.
     first: u64,
+    /// The number of the newest request.
     issued: u64,
     /// The number of [`Requester::LeadershipCheck`] that have no response yet.
     leadership_checks: usize,
@@ -58,8 +62,8 @@ pub(crate) struct ReadIndexQueue {
 }
 
 impl ReadIndexQueue {
-    /// `first` must differ from start to start: a response to an earlier process of this member may
-    /// still arrive.
+    /// Creates an empty queue, whose request numbers begin after `first`. That value must differ at
+    /// each start, because a response to an earlier process of this member may still arrive.
     pub(crate) fn new(first: u64, timeout_ms: i64) -> Self {
         Self {
             waiting: Vec::new(),
@@ -72,8 +76,8 @@ impl ReadIndexQueue {
         }
     }
 
-    /// Adds a read, or another member. A member sends one request at a time, so its new request
-    /// replaces any that still waits.
+    /// Queues a requester for the next request. Another member sends one request at a time, so its
+    /// new request replaces any earlier one that still waits.
     pub(crate) fn add(&mut self, requester: Requester) {
         if let Requester::Member { id: new, .. } = requester {
             self.waiting.retain(|it| !matches!(it, Requester::Member { id, .. } if *id == new));
@@ -82,7 +86,7 @@ impl ReadIndexQueue {
     }
 
     /// Requests a confirmation of the leadership, because another member may lead by now. This
-    /// member renews no lease until a request from after this call has its response.
+    /// member renews no lease until a request that is sent after this call has been answered.
     pub(crate) fn confirm_leadership(&mut self) {
         self.leadership_checks += 1;
         self.add(Requester::LeadershipCheck);
@@ -92,7 +96,9 @@ impl ReadIndexQueue {
         self.leadership_checks > 0
     }
 
-    /// The number of the request to send now; `None`: nothing waits, or a request is in flight.
+    /// Begins a request for all waiting requesters, and returns its number. The caller must send
+    /// it. Returns `None` if nothing waits, or if a request is still in flight. A request counts as
+    /// lost after the timeout or a change of term.
     pub(crate) fn next(&mut self, term: u64, now_ms: i64) -> Option<u64> {
         let is_lost = |in_flight: &mut InFlight| {
             in_flight.term != term || now_ms.saturating_sub(in_flight.at_ms) > self.timeout_ms
@@ -113,8 +119,9 @@ impl ReadIndexQueue {
         Some(self.issued)
     }
 
-    /// Takes the response to a request, and returns the responses for other members. A late
-    /// response counts, too: on a slow network all responses may be late.
+    /// Handles the response `index` to the request `number`. Returns the responses to send to other
+    /// members, each with the id of its receiver. A response to a request that was considered lost
+    /// counts too, because on a slow network every response may be late.
     pub(crate) fn complete(&mut self, number: u64, index: u64) -> Vec<(u64, ReadIndex)> {
         let mut members = Vec::new();
         // Ignores responses to requests from before a restart: their index may be too old.
@@ -140,7 +147,8 @@ impl ReadIndexQueue {
         members
     }
 
-    /// Keeps only this member's reads, because it does not lead. Other members ask the new leader.
+    /// Drops all requesters except this member's own reads, because this member is not the leader.
+    /// Other members will ask the new leader.
     pub(crate) fn forget_members(&mut self) {
         self.leadership_checks = 0;
         let is_own = |requester: &Requester| matches!(requester, Requester::Read(_));
@@ -150,15 +158,11 @@ impl ReadIndexQueue {
         }
     }
 
-    /// Moves the reads whose index is applied to `ready`.
+    /// Moves the rounds whose read index is applied to `ready`.
     pub(crate) fn take_ready(&mut self, applied: u64, ready: &mut Vec<u64>) {
-        self.indexed.retain(|IndexedRound { round, index }| {
-            let is_ready = *index <= applied;
-            if is_ready {
-                ready.push(*round);
-            }
-            !is_ready
-        });
+        for IndexedRound { round, .. } in self.indexed.extract_if(.., |it| it.index <= applied) {
+            ready.push(round);
+        }
     }
 }
 

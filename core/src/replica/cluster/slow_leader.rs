@@ -1,18 +1,22 @@
 //! Whether a leader whose log syncs slowly should transfer the leadership.
 //!
-//! An election costs several syncs, so it pays only if the other voters commit far faster without
-//! the leader. They may have become slow just after their last sync, as on shared storage. So they
-//! first have to commit one more entry, the probe.
+//! An election costs several syncs, so a transfer is worthwhile only if the other voters commit far
+//! faster without the leader. One fast commit does not prove that, because their disks may have
+//! slowed down since, as happens on shared storage. So the leader appends one more entry, the
+//! *probe*, and measures how long the others take to commit it.
 
 use crate::raft::HANG_TIMEOUTS;
 
 /// The others must be this many times as fast as the leader.
 const FASTER: i64 = 3;
 
+/// The state of the leader's log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogState {
-    /// When the current sync began.
+    /// When the leader's current sync began, if one is under way.
     pub syncing_since_ms: Option<i64>,
+    /// The newest entry that the leader has synced. If `commit` is higher, the other voters have
+    /// committed entries without the leader.
     pub durable: u64,
     pub commit: u64,
     pub last: u64,
@@ -21,7 +25,7 @@ pub(crate) struct LogState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Stay,
-    /// Append an entry without effect.
+    /// The caller must append a no-op entry as the probe.
     Probe,
     Transfer,
 }
@@ -30,7 +34,7 @@ pub(crate) enum Verdict {
 struct Probe {
     index: u64,
     appended_ms: i64,
-    /// How long the leader had waited for its sync by then.
+    /// How long the leader had waited for its sync when the probe was appended.
     waited_ms: i64,
 }
 
@@ -43,30 +47,37 @@ pub(crate) struct SlowLeader {
 }
 
 impl SlowLeader {
-    /// To be called at each tick. `timeout_ms` is the election timeout.
+    /// Decides whether to stay, to probe or to transfer the leadership. Call this at each tick.
+    /// `timeout_ms` is the election timeout.
     pub(crate) fn judge(&mut self, log: LogState, now_ms: i64, timeout_ms: i64) -> Verdict {
         if self.syncing_since_ms != log.syncing_since_ms {
             self.syncing_since_ms = log.syncing_since_ms;
             self.others_ms = None;
         }
+        let are_others_ahead = log.commit > log.durable;
+
+        // A committed probe shows how fast the others are now.
         if let Some(probe) = self.probe.take_if(|probe| probe.index <= log.commit) {
             let others_ms = *self.others_ms.insert(now_ms - probe.appended_ms);
-            if log.commit > log.durable && probe.waited_ms > FASTER * others_ms {
+            if are_others_ahead && probe.waited_ms > FASTER * others_ms {
                 return Verdict::Transfer;
             }
         }
 
-        // The log may have refused the entry.
+        // Forgets a probe that is not in the log, because the log has refused the entry.
         self.probe.take_if(|probe| probe.index > log.last);
         let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
-        let are_others_ahead = log.commit > log.durable;
-        // A sync of the commit index alone gives the others nothing to commit.
-        if self.probe.is_some() || (!are_others_ahead && log.last > log.durable) {
+        // There is nothing to decide while a probe is pending, or while the others have not
+        // committed the leader's unsynced entries either. If the leader syncs only its commit
+        // index, the others have nothing to commit, so only a probe can measure them.
+        let are_others_waiting_too = !are_others_ahead && log.last > log.durable;
+        if self.probe.is_some() || are_others_waiting_too {
             return Verdict::Stay;
         }
 
         let others_ms = if are_others_ahead { *self.others_ms.get_or_insert(waited_ms) } else { 0 };
-        // Any disk that works is better than one that hangs.
+        // If the leader's sync hangs, it transfers without a probe, because any disk that works is
+        // better.
         if are_others_ahead && waited_ms > i64::from(HANG_TIMEOUTS) * timeout_ms {
             Verdict::Transfer
         } else if waited_ms > timeout_ms.max(FASTER * others_ms) {
@@ -82,8 +93,8 @@ impl SlowLeader {
 mod tests {
     use super::*;
 
-    /// When a leader transfers whose sync of entry 1 takes `own_ms`. The others take `first_ms`
-    /// for that entry, and `later_ms` for each probe.
+    /// Returns the time at which a leader transfers the leadership, if its sync of entry 1 takes
+    /// `own_ms`. The others take `first_ms` for that entry, and `later_ms` for each probe.
     fn transfer_ms(own_ms: i64, first_ms: i64, later_ms: i64) -> Option<i64> {
         let mut leader = SlowLeader::default();
         let mut commits_ms = vec![first_ms];

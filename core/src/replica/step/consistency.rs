@@ -69,7 +69,7 @@ impl Replica {
                 );
                 // Hashes may arrive just after this member has stepped down. It still reports the
                 // finding once.
-                self.leadership.get_or_insert_default().consistency.found_wrong(wrong, at);
+                self.leadership.get_or_insert_default().consistency.record_wrong(wrong, at);
                 self.request_repair(outputs);
             }
             Some(Finding::Undecided) => {
@@ -88,7 +88,7 @@ impl Replica {
         let Some(leadership) = &mut self.leadership else { return };
         let own = self.config.member;
         let last = self.driver.last_index();
-        match leadership.consistency.remedy(own, &self.driver.followers(), last) {
+        match leadership.consistency.next_remedy(own, &self.driver.followers(), last) {
             None => {}
             Some(Remedy::Tell { member, .. }) if member == own => outputs.is_different = true,
             Some(Remedy::Tell { member, at }) => outputs.packet_to(member).different_at = at,

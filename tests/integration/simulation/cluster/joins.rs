@@ -137,7 +137,7 @@ impl Cluster {
         let node = &mut self.nodes[slot];
         node.member = None;
         let LogStart { terms, .. } = node.machine.log.load().map_err(unexpected)?;
-        match terms.behind(position, node.has_diverged) {
+        match terms.continuation_after(position, node.has_diverged) {
             Continuation::TooOld if node.lacks_state => return Ok(()),
             Continuation::TooOld => return self.start(slot),
             Continuation::Reset => node.machine.log.reset(position),

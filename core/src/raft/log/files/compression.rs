@@ -1,13 +1,16 @@
-//! Compresses the data of large entries with LZ4: its length (4 bytes), then one block.
+//! Compresses the data of large raft log entries with LZ4. The stored form is the uncompressed
+//! length (4 bytes), followed by one LZ4 block.
 
 use bytes::Bytes;
 
 /// Smaller entries are written as they are. A sync writes whole pages, so they would save little.
 const ENTRY_BYTES_MIN: usize = 2 << 10;
-/// The most bytes that the compressed entries of one record have after decompression. This is part
-/// of the format. Larger entries are written as they are.
+/// The limit on the total uncompressed size of the compressed entries in one record (one append to
+/// a log file). The limit is part of the format. An entry that would exceed it is written
+/// uncompressed.
 pub const RECORD_BYTES_MAX: usize = 4 << 20;
-/// If entries do not shrink, as encrypted ones do not, one of this many is still tried.
+/// While entries do not shrink, for example because they are encrypted, compression is attempted
+/// less and less often, down to one in this many entries.
 const BACKOFF_MAX: u32 = 64;
 const LENGTH_BYTES: usize = 4;
 
@@ -29,10 +32,11 @@ impl std::fmt::Debug for Compressor {
 }
 
 impl Compressor {
-    /// `None`: the data is to be written as it is. `left` is what the record has left of
-    /// [`RECORD_BYTES_MAX`].
-    pub(super) fn compress(&mut self, data: &[u8], left: &mut usize) -> Option<&[u8]> {
-        if !(ENTRY_BYTES_MIN..=*left).contains(&data.len()) {
+    /// Returns the compressed form of `data`, or `None` if the data should be written uncompressed.
+    /// `budget` is the unused part of the record's [`RECORD_BYTES_MAX`], and is reduced by the
+    /// length of `data` if it is compressed.
+    pub(super) fn compress(&mut self, data: &[u8], budget: &mut usize) -> Option<&[u8]> {
+        if !(ENTRY_BYTES_MIN..=*budget).contains(&data.len()) {
             return None;
         }
         if self.to_skip > 0 {
@@ -45,11 +49,12 @@ impl Compressor {
             return None;
         };
         self.backoff = 0;
-        *left -= data.len();
+        *budget -= data.len();
         self.output.get(..length)
     }
 
-    /// Returns the length of the output, if that saves at least an eighth.
+    /// Compresses `data` into `self.output`, and returns the length of the result. Returns `None`
+    /// unless compression saves at least an eighth.
     fn try_to_shrink(&mut self, data: &[u8]) -> Option<usize> {
         let limit = data.len() - data.len() / 8;
         self.output.resize(limit.max(self.output.len()), 0);
@@ -59,11 +64,12 @@ impl Compressor {
     }
 }
 
-/// `None` if the bytes are not valid, or if the data is longer than `left`, which it reduces.
-pub(super) fn decompress(stored: &[u8], left: &mut usize) -> Option<Bytes> {
+/// Decompresses the data of an entry, and subtracts its length from `budget`. Returns `None` if the
+/// bytes are invalid, or if the data is longer than `budget`.
+pub(super) fn decompress(stored: &[u8], budget: &mut usize) -> Option<Bytes> {
     let (length, block) = stored.split_first_chunk::<LENGTH_BYTES>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    *left = left.checked_sub(length)?;
+    *budget = budget.checked_sub(length)?;
     let data = lz4::block::decompress(block, Some(i32::try_from(length).ok()?)).ok()?;
     (data.len() == length).then(|| data.into())
 }
@@ -113,9 +119,9 @@ mod tests {
     #[test]
     fn a_wrong_length_and_data_beyond_the_bound_are_refused() {
         let stored = compress(&mut Compressor::default(), &[7; 4096]).unwrap();
-        let mut left = 2 * 4096 - 1;
-        assert!(decompress(&stored, &mut left).is_some());
-        assert_eq!(decompress(&stored, &mut left), None);
+        let mut budget = 2 * 4096 - 1;
+        assert!(decompress(&stored, &mut budget).is_some());
+        assert_eq!(decompress(&stored, &mut budget), None);
         for length in [0, 4095, 4097, u32::MAX] {
             let wrong = [&length.to_be_bytes(), &stored[LENGTH_BYTES..]].concat();
             assert_eq!(decompress(&wrong, &mut { RECORD_BYTES_MAX }), None, "{length}");

@@ -1,8 +1,9 @@
-//! The files of the directory `log/`: segments in use are `<number>.log`, spare files are
-//! `<salt>.spare`.
+//! Manages the files in the directory `log/`. The raft log consists of *segments*, named
+//! `<number>.log`. *Spare* files are named `<salt>.spare`, after the random number in a segment's
+//! header.
 //!
-//! A segment that is not needed any more becomes a spare file, and the next segment is written over
-//! it. Its blocks are already part of the file then, which makes each sync cheaper.
+//! A segment that is no longer needed becomes a spare file, and a later segment overwrites it. The
+//! file's blocks are then already allocated, which makes each sync cheaper.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -17,13 +18,14 @@ use super::segment::Segment;
 use crate::disk::faults::io_fault;
 use crate::disk::volume::volume_bytes;
 
-/// Spare files may take the space of this many full segments. Others are deleted. Compressed
-/// segments are smaller, so up to four times as many of them are kept.
+/// Spare files may together take the space of this many full segments. Beyond that, retired
+/// segments are deleted. Each file counts as at least a quarter of a full segment, so up to four
+/// times as many small (compressed) files are kept.
 const SPARES_MAX: u64 = 16;
 /// Spare files may take up to 1/32 of the volume.
 const SPARES_PART: u64 = 32;
 
-/// Clones share the spare files.
+/// The directory `log/`. Clones share the list of spare files.
 #[derive(Debug, Clone)]
 pub(super) struct LogDirectory {
     path: PathBuf,
@@ -77,7 +79,7 @@ impl LogDirectory {
     pub(super) fn create(&self, header: Header) -> Result<Segment, Fault> {
         let mut segment = self.prepare(header)?;
         segment.file()?.sync_all().map_err(|error| io_fault(segment.path(), "write", &error))?;
-        self.name(&mut segment)?;
+        self.install(&mut segment)?;
         self.sync()?;
         Ok(segment)
     }
@@ -87,8 +89,9 @@ impl LogDirectory {
         Segment::create(&self.take_spare(header.salt), header)
     }
 
-    /// Makes a prepared segment part of the log, without a sync. Its contents must be durable.
-    pub(super) fn name(&self, segment: &mut Segment) -> Result<(), Fault> {
+    /// Renames a prepared segment to `<number>.log`, which makes it part of the log. Its contents
+    /// must already be durable. The directory is not synced.
+    pub(super) fn install(&self, segment: &mut Segment) -> Result<(), Fault> {
         let path = self.path_of(segment.header().number);
         rename(segment.path(), &path)?;
         segment.set_path(path);
@@ -100,18 +103,19 @@ impl LogDirectory {
         let header = Header { salt: rand::random(), is_compressed: false, ..*segment.header() };
         let mut copy = self.prepare(header)?;
         copy.copy_records(segment)?;
-        self.name(&mut copy)?;
+        self.install(&mut copy)?;
         self.sync()
     }
 
-    /// Takes a segment out of the log. It becomes a spare file if there are not enough of them.
+    /// Takes a segment out of the log, durably. It becomes a spare file if the limits on spare
+    /// files allow that, and is deleted otherwise.
     pub(super) fn retire(&self, segment: &Segment) -> Result<(), Fault> {
-        let full = self.segment_bytes;
-        let affordable = (volume_bytes(&self.path) / SPARES_PART).min(SPARES_MAX * full);
-        let counted = |bytes: u64| bytes.clamp(full / 4, full);
+        let full_bytes = self.segment_bytes;
+        let affordable = (volume_bytes(&self.path) / SPARES_PART).min(SPARES_MAX * full_bytes);
+        let counted = |bytes: u64| bytes.clamp(full_bytes / 4, full_bytes);
         let taken: u64 = self.spares.lock().iter().map(|spare| counted(spare.bytes)).sum();
         // An entry of many megabytes makes a segment that takes too much space for a spare file.
-        let is_usual = segment.bytes() < 2 * full;
+        let is_usual = segment.bytes() < 2 * full_bytes;
         if !is_usual || taken + counted(segment.bytes()) > affordable {
             return self.remove(segment);
         }
@@ -129,7 +133,8 @@ impl LogDirectory {
         self.sync()
     }
 
-    /// The path of a spare file, or of a new one.
+    /// Takes a spare file from the list and returns its path. If there is none, returns the path
+    /// for a new file.
     fn take_spare(&self, salt: u64) -> PathBuf {
         match self.spares.lock().pop() {
             Some(spare) => spare.path,

@@ -1,4 +1,8 @@
-//! The log of production: appends records to the active segment, and removes old segments.
+//! The raft log on disk. The log is a sequence of files, called *segments*. Entries are appended to
+//! the newest (*active*) segment in checksummed *records*, and are removed by whole segments.
+//!
+//! When the active segment is full, a *rollover* prepares the next one in the background. Writes
+//! that arrive during a rollover are *deferred*: they wait in memory until it has finished.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -25,13 +29,14 @@ use crate::raft::log::terms::LogPosition;
 
 /// A segment with this many bytes, counted without compression, is full.
 const SEGMENT_BYTES: usize = 4 << 20;
-/// A rollover delays writes by three syncs. So while a sync takes this long, a full segment keeps
-/// growing, up to [`GROWN`] times its usual size.
+/// A rollover delays writes by three syncs. So while a sync takes at least this long, the rollover
+/// is postponed until the segment has [`SLOW_GROWTH_FACTOR`] times its usual size.
 const SLOW_SYNC_US: u64 = 100_000;
-const GROWN: u64 = 16;
+const SLOW_GROWTH_FACTOR: u64 = 16;
 /// The log is congested while this many bytes wait in memory for a rollover.
 const DEFERRED_BYTES_MAX: u64 = 32 << 20;
-/// A record with this many bytes takes no further entry. Reading one entry reads its whole record.
+/// A record is closed when it reaches this size, because reading one entry requires reading its
+/// whole record.
 const RECORD_BYTES: u64 = 64 << 10;
 
 /// The raft log in segments.
@@ -44,11 +49,13 @@ pub struct FileLog {
     active: Segment,
     contents: Contents,
     compressor: Compressor,
-    /// Every change is written to the log first, so the log frees the ballast on a full disk.
+    /// The disk space that is reserved for a full disk. The log is responsible for releasing it,
+    /// because every change is written to the log first.
     ballast: Arc<Ballast>,
     syncer: Syncer,
     pacing: Pacing,
     rollover: Option<Rollover>,
+    /// The number of rollover stages that have completed since the log was opened.
     rollover_stages: u64,
     retirer: Retirer,
     last_sync_us: u64,
@@ -76,8 +83,8 @@ impl FileLog {
         self.settle(Duration::MAX)
     }
 
-    /// Ends compression, and writes each compressed segment again without it. Durable on return.
-    /// A crash leaves the same entries, some of them still compressed.
+    /// Turns compression off, and rewrites each compressed segment uncompressed. Durable on return.
+    /// After a crash, the log contains the same entries, some of them still compressed.
     pub fn decompress(mut self) -> Result<Self, Fault> {
         self.sync()?;
         self.retirer.flush()?;
@@ -136,11 +143,11 @@ impl FileLog {
         })
     }
 
-    /// Removes every entry. The next one follows `base`, whose changes the store got from a
-    /// snapshot. The hard state stays.
+    /// Removes every entry, after the store has installed a snapshot that ends at `base`. The next
+    /// entry follows `base`. The hard state is kept, unless the term of `base` is newer.
     pub fn reset(&mut self, base: LogPosition) -> Result<(), Fault> {
         self.sync()?;
-        let hard_state = self.contents.hard_state.behind(base);
+        let hard_state = self.contents.hard_state.after_reset_to(base);
         let Header { number, is_compressed, .. } = *self.active.header();
         let next = Header { resets: true, is_compressed, ..header(number + 1, base, hard_state) };
         let next = self.directory.create(next)?;
@@ -158,26 +165,29 @@ impl FileLog {
         Ok(())
     }
 
+    /// Makes `next` the active segment, and adds the previous one to the full segments.
     fn activate(&mut self, next: Segment) -> Result<(), Fault> {
         self.full.push_back(std::mem::replace(&mut self.active, next).closed());
         self.syncer.open(self.active.path())
     }
 
-    /// Takes the result of a sync of the active segment.
+    /// Records the result of a sync of the active segment.
     fn take_sync(&mut self, done: Synced) -> Result<(), Fault> {
-        self.pacing.ended(done.took_us);
+        self.pacing.record_duration(done.took_us);
         self.last_sync_us = done.took_us;
-        self.active.synced(done)
+        self.active.record_sync(done)
     }
 
-    fn syncs_for_rollover(&self) -> bool {
+    /// Whether the sync under way belongs to a rollover, rather than to appended records.
+    fn is_syncing_for_rollover(&self) -> bool {
         self.rollover.as_ref().is_some_and(|rollover| rollover.stage != Stage::Records)
     }
 
-    /// Takes the results of the syncs under way, and continues a rollover. Waits at most `timeout`
-    /// for each sync.
+    /// Collects the results of the syncs under way, and advances a rollover as far as possible.
+    /// When the rollover finishes, appends the deferred writes. Waits at most `timeout` for each
+    /// sync.
     fn settle(&mut self, timeout: Duration) -> Result<(), Fault> {
-        while !self.syncs_for_rollover()
+        while !self.is_syncing_for_rollover()
             && let Some(done) = self.syncer.take(timeout)?
         {
             self.take_sync(done)?;
@@ -204,11 +214,13 @@ impl FileLog {
             _ => self.pacing.passed_us(clock::monotonic_us()),
         };
         let is_slow = self.last_sync_us.max(waited_us) >= SLOW_SYNC_US;
-        self.directory.segment_bytes * if is_slow { GROWN } else { 1 }
+        self.directory.segment_bytes * if is_slow { SLOW_GROWTH_FACTOR } else { 1 }
     }
 
     fn append_record(&mut self, record: &Record<'_>) -> Result<(), Fault> {
-        // The kernel writes a page once at a time, so syncs overlap only if they share no page.
+        // The kernel does not write a page twice concurrently, so two syncs can overlap only if
+        // they share no page. If a sync covers the previous record, this record therefore starts on
+        // a new page.
         if self.pacing.is_slow() && self.syncer.requested_end() == Some(self.active.end()) {
             self.active.end_page();
         }
@@ -217,9 +229,12 @@ impl FileLog {
         added.map_err(|why| self.active.damaged(offset, &why))
     }
 
-    /// The number of old segments that may go when the entries up to `index` are not needed: all
-    /// before the newest one that the log can begin with. It cannot begin with a segment when a
-    /// later record replaces entries from before that segment.
+    /// Returns how many of the oldest segments can be removed if the entries up to `index` are no
+    /// longer needed.
+    ///
+    /// It looks for the newest segment that can become the first one. The base of that segment (the
+    /// entry before its first entry) must be at most `index`. In addition, no record from that
+    /// segment on may replace an entry at or before the base.
     fn count_removable(&self, index: u64) -> usize {
         let mut lowest = u64::MAX;
         let newest_first = [&self.active].into_iter().chain(self.full.iter().rev());
@@ -239,8 +254,8 @@ impl FileLog {
         self.retirer.retire(self.full.drain(..count).collect())
     }
 
-    /// Reads entries from index `low` on and below `high`, up to the next point of the index: at
-    /// least one, and about 64 KiB or one large entry.
+    /// Reads entries of the range `low..high`, but stops at the next point of the sparse index. The
+    /// result is at least one entry, and about 64 KiB or one large entry.
     fn read_to_next_point(&self, low: u64, high: u64) -> Result<Vec<LogEntry>, Fault> {
         let deferred = self.rollover.as_ref().and_then(|rollover| rollover.deferred.as_ref());
         let deferred = deferred.map_or(&[][..], |write| &write.entries);
@@ -293,10 +308,10 @@ impl LogStore for FileLog {
             }
             left = later;
         }
-        // A sync of a small write is much faster when the file already has its blocks. A new
-        // segment gets them here, a quarter at a time; a spare file has them all. Not for large
-        // writes: they come when many clients share a sync, and there the zeros would cost more
-        // than they save.
+        // A sync of a small write is much faster if the file's blocks are already allocated. So a
+        // new segment is extended with zeros, a quarter of its size at a time. This is skipped
+        // after a large write: many clients then share a sync, and the zeros would cost more than
+        // they save.
         let quarter = self.directory.segment_bytes / 4;
         if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
             self.active.preallocate(quarter, self.directory.segment_bytes);
@@ -312,13 +327,13 @@ impl LogStore for FileLog {
         if self.pacing.is_slow() {
             sharing::note_slow_sync();
         }
-        self.pacing.started(clock::monotonic_us());
+        self.pacing.record_start(clock::monotonic_us());
         self.syncer.request(self.active.end())
     }
 
     fn syncs_under_way(&mut self) -> Result<usize, Fault> {
         self.settle(Duration::ZERO)?;
-        Ok(if self.syncs_for_rollover() { 0 } else { self.syncer.under_way() })
+        Ok(if self.is_syncing_for_rollover() { 0 } else { self.syncer.under_way() })
     }
 
     fn sync_delay(&self) -> Option<Duration> {

@@ -113,7 +113,7 @@ fn a_full_segment_grows_while_the_disk_hangs() {
     .unwrap();
     append(&mut log, &[entry(2, 1)]);
     log.start_sync().unwrap();
-    log.pacing.started(clock::monotonic_us() - SLOW_SYNC_US.cast_signed());
+    log.pacing.record_start(clock::monotonic_us() - SLOW_SYNC_US.cast_signed());
     let mut last = 2;
     while log.active.end() < 3 * SEGMENT_BYTES {
         last += 1;
@@ -553,7 +553,7 @@ fn overlapping(log: &mut FileLog) -> std::sync::mpsc::Sender<std::io::Result<()>
     .unwrap();
     let (woken, wakes) = std::sync::mpsc::channel();
     log.wake_when_synced(move || _ = woken.send(()));
-    log.pacing.ended(1_000_000);
+    log.pacing.record_duration(1_000_000);
     log.start_sync().unwrap();
     append(log, &[entry(3, 1)]);
     log.start_sync().unwrap();

@@ -1,19 +1,21 @@
-//! The raft log on disk, in files that are written once.
+//! The raft log on disk, in append-only files.
 //!
-//! The log is a sequence of segments: files of about 4 MiB with the names `0000000001.log`,
-//! `0000000002.log` and so on. Records are appended to the newest one, the *active* segment. When
-//! it is full, the next one is created. Entries that are not needed any more go by whole segments,
-//! the oldest first. Each byte is written once, and a sync is one system call
-//! (`docs/design/replication.md#the-raft-log`; the bytes are in
-//! `docs/reference/storage-format.md`).
+//! The log is a sequence of *segments*: files of about 4 MiB with the names `0000000001.log`,
+//! `0000000002.log` and so on. Each append writes checksummed *records* to the newest segment, the
+//! *active* one. When it is full, the next segment is created. Entries that are no longer needed
+//! are removed by whole segments, the oldest first, and some of those files are kept for reuse as
+//! *spare* files. Each byte is written once, and a sync is one system call.
+//! `docs/design/replication.md#the-raft-log` explains the design, and
+//! `docs/reference/storage-format.md` specifies the format.
 //!
-//! A segment may contain compressed entries if its header says so. The size at which it is full is
-//! that without compression. So the bounds of the log also bound the work of reading it, and the
-//! space that it needs when it is decompressed.
+//! A segment may contain compressed entries if its header says so. Its uncompressed size decides
+//! when it is full. So the limits on the size of the log also limit the work of reading it, and the
+//! space that it needs if it is decompressed.
 //!
 //! # What a crash leaves, and what the next start does
 //!
-//! Nothing else is ever written, so these are all cases:
+//! The table covers every kind of write that the log makes. A log is *reset* when a snapshot
+//! replaces all of its entries.
 //!
 //! | the crash came after | the next start finds | and |
 //! |---|---|---|
@@ -26,10 +28,13 @@
 //!
 //! # How a crash is told from damage
 //!
-//! Both look like a record with a wrong checksum. But each record also says up to which offset its
-//! segment was durable when the record was written. If a later record says that the broken one was
-//! durable, the disk has damaged it: the member stops. A missing segment is noticed because the one
-//! before it is marked as full, which happens only after the next one exists.
+//! A torn write and disk damage both appear as a record with a wrong checksum. To distinguish them,
+//! each record stores the offset up to which its segment was durable when the record was written.
+//! If a later record shows that the broken record was durable, the disk has damaged it, and the
+//! member stops.
+//!
+//! A missing segment is detected because its predecessor is marked as full, which happens only
+//! after the next segment exists.
 
 pub mod compression;
 mod directory;

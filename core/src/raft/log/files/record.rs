@@ -1,8 +1,9 @@
-//! The bytes of a segment: a header, then records. Numbers are big endian, checksums are CRC-32C.
+//! Encodes and decodes a segment, which is one file of the raft log: a header, then records.
+//! Numbers are big endian, and checksums are CRC-32C.
 //!
-//! A record begins after the one before it, at a multiple of 8. It begins at the next page of 4096
-//! bytes instead when it touches fewer pages there: a sync writes whole pages, and most records are
-//! about as long as one.
+//! A record normally begins at the next multiple of 8 after the previous record. It begins at the
+//! next page of 4096 bytes instead if it then spans fewer pages. This saves I/O, because a sync
+//! writes whole pages, and most records are about one page long.
 //!
 //! | header | bytes |
 //! |---|---|
@@ -44,9 +45,9 @@ pub const PAGE_BYTES: u64 = 4096;
 /// The largest number of raft's `EntryType`.
 const KIND_MAX: u8 = 2;
 /// Bytes of an entry before its data.
-const ENTRY_BYTES: usize = 17;
+const ENTRY_PREFIX_BYTES: usize = 17;
 /// Bytes of a record's content before its entries.
-const CONTENT_BYTES: usize = 33;
+const CONTENT_PREFIX_BYTES: usize = 33;
 
 /// The offset at which a record of `length` bytes begins when the one before it ends at `end`.
 pub fn record_start(end: u64, length: u64) -> u64 {
@@ -59,12 +60,13 @@ pub fn record_start(end: u64, length: u64) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     pub number: u64,
-    /// A random number, drawn each time a file is used. Records of an earlier use have another one.
+    /// A random number that every record of the segment repeats. Files are reused, and the salt
+    /// distinguishes the current records from those of an earlier use.
     pub salt: u64,
     /// The entry before the first one.
     pub base: LogPosition,
     pub hard_state: HardState,
-    /// Segments before this one do not belong to the log any more.
+    /// Whether the log restarts here, so that all earlier segments are obsolete.
     pub resets: bool,
     /// Entries may be compressed.
     pub is_compressed: bool,
@@ -85,7 +87,7 @@ impl Header {
         bytes
     }
 
-    /// `None` when [`Self::encode`] does not make these bytes.
+    /// Returns `None` if the bytes are not a valid header.
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
         let (content, checksum) = bytes.split_last_chunk::<4>()?;
         let mut rest = content;
@@ -118,11 +120,11 @@ pub struct Head {
     pub length: u64,
 }
 
-/// What a record says of its segment.
+/// The fields that tie a record to its segment and to the previous record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Link {
-    /// Checksum of the record before it. An old record after a torn end therefore never follows a
-    /// new one.
+    /// The checksum of the previous record. It prevents an old record that a crash left behind from
+    /// being accepted as the successor of a new record.
     pub previous: u32,
     pub salt: u64,
     /// The segment was durable before this offset when the record was written.
@@ -163,7 +165,8 @@ impl Head {
 /// What one append writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// The segment is full, and the log goes on in the next one.
+    /// Whether this record marks the segment as full, so that the log continues in the next
+    /// segment.
     pub is_last: bool,
     pub hard_state: HardState,
     /// In order and without gaps.
@@ -173,21 +176,23 @@ pub struct Record<'a> {
 impl Record<'_> {
     /// The length of the content without compression.
     pub fn plain_length(&self) -> usize {
-        let entries = self.entries.iter().map(|entry| ENTRY_BYTES + entry.data.len());
-        CONTENT_BYTES + entries.sum::<usize>()
+        let entries = self.entries.iter().map(|entry| ENTRY_PREFIX_BYTES + entry.data.len());
+        CONTENT_PREFIX_BYTES + entries.sum::<usize>()
     }
 
-    /// The bytes of the record with its padding.
+    /// Returns the head of the record, and all bytes of the record, including the head and the
+    /// padding.
     pub fn encode(&self, link: Link, mut compressor: Option<&mut Compressor>) -> (Head, Vec<u8>) {
-        // The segment may fill the last page.
+        // The capacity includes an extra page, because the caller may pad the last page with zeros.
         let mut bytes = Vec::with_capacity(Head::BYTES + self.plain_length() + PAGE_BYTES as usize);
         bytes.put_bytes(0, Head::BYTES);
         bytes.put_u8(self.is_last.into());
         put_hard_state(self.hard_state, &mut bytes);
         bytes.put_u64(self.entries.first().map_or(0, |entry| entry.index));
-        let mut left = compression::RECORD_BYTES_MAX;
+        let mut budget = compression::RECORD_BYTES_MAX;
         for entry in self.entries.iter() {
-            let compressed = compressor.as_mut().and_then(|it| it.compress(&entry.data, &mut left));
+            let compressed =
+                compressor.as_mut().and_then(|it| it.compress(&entry.data, &mut budget));
             let data = compressed.unwrap_or(&entry.data);
             bytes.put_u64(entry.term);
             bytes.put_u8(if compressed.is_some() { entry.kind | COMPRESSED } else { entry.kind });
@@ -204,8 +209,8 @@ impl Record<'_> {
         (head, bytes)
     }
 
-    /// Decodes a record without its padding. `None` when [`Self::encode`] does not make these
-    /// bytes.
+    /// Decodes a record from its head and its content, without the padding. Returns `None` if the
+    /// checksum is wrong or the content is invalid.
     pub fn decode(head: &[u8; Head::BYTES], content: Bytes) -> Option<Record<'static>> {
         let (checksum, rest) = head.split_first_chunk::<4>()?;
         let found = crc32c::crc32c_append(crc32c::crc32c(rest), &content);
@@ -217,10 +222,10 @@ impl Record<'_> {
         let hard_state = take_hard_state(&mut rest)?;
         let first = rest.try_get_u64().ok()?;
         let mut entries = Vec::new();
-        let mut left = compression::RECORD_BYTES_MAX;
+        let mut budget = compression::RECORD_BYTES_MAX;
         while rest.has_remaining() {
             let index = first.checked_add(entries.len() as u64)?;
-            entries.push(take_entry(index, &mut rest, &mut left)?);
+            entries.push(take_entry(index, &mut rest, &mut budget)?);
         }
         // The index of the first entry is 0 exactly if there is none.
         let is_consistent = entries.is_empty() == (first == 0);
@@ -228,11 +233,12 @@ impl Record<'_> {
     }
 }
 
-/// `left` is how many bytes the record may still decompress.
-fn take_entry(index: u64, rest: &mut Bytes, left: &mut usize) -> Option<LogEntry> {
+/// Decodes the next entry from `rest`. `budget` is the number of bytes that the record's entries
+/// may still decompress to.
+fn take_entry(index: u64, rest: &mut Bytes, budget: &mut usize) -> Option<LogEntry> {
     let term = rest.try_get_u64().ok()?;
-    let marked = rest.try_get_u8().ok()?;
-    let kind = marked & !COMPRESSED;
+    let kind_and_flag = rest.try_get_u8().ok()?;
+    let kind = kind_and_flag & !COMPRESSED;
     if kind > KIND_MAX {
         return None;
     }
@@ -241,8 +247,8 @@ fn take_entry(index: u64, rest: &mut Bytes, left: &mut usize) -> Option<LogEntry
         return None;
     }
     let stored = rest.split_to(length);
-    let is_compressed = marked != kind;
-    let data = if is_compressed { compression::decompress(&stored, left)? } else { stored };
+    let is_compressed = kind_and_flag != kind;
+    let data = if is_compressed { compression::decompress(&stored, budget)? } else { stored };
     Some(LogEntry { index, term, kind, data })
 }
 

@@ -1,4 +1,9 @@
-//! Reads the records of one segment from an offset on, up to the first offset without a whole one.
+//! Reads the records of one segment (a file of the raft log) from a given offset, until it finds no
+//! further intact record.
+//!
+//! Segment files are reused, so a file may also contain stale records. Each record therefore
+//! contains the segment's *salt*, a random number that is chosen for each use of the file, and the
+//! checksum of the previous record.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
@@ -9,7 +14,7 @@ use super::record::{ALIGNMENT, Head, Link, PAGE_BYTES, Record};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A whole record.
+/// An intact record, and its position in the segment.
 #[derive(Debug)]
 pub(super) struct FoundRecord {
     pub offset: u64,
@@ -35,8 +40,8 @@ impl RecordReader {
         Ok(Self { reader: reader(file, offset), file_bytes, offset, salt, previous: None })
     }
 
-    /// Accepts only a first record that was written after the one with this checksum.
-    pub(super) fn behind(self, previous: u32) -> Self {
+    /// Requires the first record to be the successor of the record with the checksum `previous`.
+    pub(super) fn after_checksum(self, previous: u32) -> Self {
         Self { previous: Some(previous), ..self }
     }
 
@@ -44,8 +49,8 @@ impl RecordReader {
         self.offset
     }
 
-    /// The next record; `None` at the first offset without a whole one. A record begins right after
-    /// the one before it, or at the next page.
+    /// Returns the next record, or `None` if no intact record follows. A record begins either
+    /// directly after the previous record or at the next page boundary, so both offsets are tried.
     pub(super) fn next(&mut self) -> io::Result<Option<FoundRecord>> {
         let end = self.offset;
         let page = self.offset.next_multiple_of(PAGE_BYTES);
@@ -62,7 +67,7 @@ impl RecordReader {
         Ok(found)
     }
 
-    /// The record at `offset`, if there is a whole one.
+    /// Reads the record at `self.offset` and advances past it, if an intact record is there.
     fn read(&mut self) -> io::Result<Option<FoundRecord>> {
         let mut bytes = [0; Head::BYTES];
         if !fill(&mut self.reader, &mut bytes)? {
@@ -99,7 +104,7 @@ impl RecordReader {
     }
 }
 
-/// Remains of records after the end of the log.
+/// Describes the records that a crash has left after the last valid record of the log.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     /// The offset after the salt of the last leftover record, intact or torn. Zeros up to this
@@ -109,8 +114,8 @@ pub(super) struct Remains {
     pub durable_end: u64,
 }
 
-/// Looks for remains of records from `offset` on. It finds them by the salt of the segment, which
-/// is in the head of each record.
+/// Searches for leftover records from `offset` to the end of the file. It finds them by the salt,
+/// which is in the head of each record.
 pub(super) fn find_remains(file: &Arc<File>, offset: u64, salt: u64) -> io::Result<Remains> {
     let mut position = offset;
     let mut words = reader(file, offset);
@@ -141,8 +146,8 @@ fn reader(file: &Arc<File>, offset: u64) -> BufReader<FileFrom> {
     BufReader::with_capacity(BUFFER_BYTES, FileFrom { file: Arc::clone(file), offset })
 }
 
-/// Reads a file from an offset of its own. The cursor of the file is shared with other readers, so
-/// it is not used.
+/// Reads a file at a private offset. The file's own cursor is not used, because other readers share
+/// it.
 #[derive(Debug)]
 struct FileFrom {
     file: Arc<File>,

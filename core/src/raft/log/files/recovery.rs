@@ -1,7 +1,8 @@
-//! Reads all segments at a start, and finishes what a crash has interrupted.
+//! Reads all segments (the files of the raft log) at startup, and completes any operation that a
+//! crash has interrupted.
 //!
-//! `raft/log/files/mod.rs` lists what a crash can leave. Everything else is damage: a fault that
-//! names the file.
+//! `raft/log/files/mod.rs` lists the states that a crash can leave. Any other state is damage, and
+//! is reported as a fault that names the file.
 
 use std::collections::VecDeque;
 
@@ -24,53 +25,56 @@ pub(super) struct Recovered {
     pub contents: Contents,
 }
 
-/// Reads each record once. `found` are all segments in the order of their numbers.
+/// Reads and verifies every record. `found` contains all segments, in the order of their numbers.
 pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<Recovered, Fault> {
-    let mut left = without_replaced_log(directory, found)?;
-    let Some(first) = left.front().map(Segment::header) else {
+    let mut remaining = retire_segments_before_reset(directory, found)?;
+    let Some(first) = remaining.front().map(Segment::header) else {
         let path = directory.path().display();
         return Err(damaged(format!("{path}: the files of the raft log are missing")));
     };
     let mut contents = Contents::after(first.base, first.hard_state);
-    let mut next = first.number;
+    let mut next_number = first.number;
     let mut full = VecDeque::new();
-    // A crash while old segments were removed may leave a first segment that the log cannot begin
-    // with, because later records replace entries from before it. Then the log begins with the next
-    // segment that it can begin with. The ones before that stay until the next truncation.
-    let mut begins_later = false;
-    while let Some(mut segment) = left.pop_front() {
+    // A crash during the removal of old segments can leave an unusable first segment: a record
+    // replaces entries that precede that segment. `restarts_at_next` is then set, the remaining
+    // records of the current segment are skipped, and the log starts afresh with the next segment.
+    // The skipped segments stay on disk until the next truncation.
+    let mut restarts_at_next = false;
+    while let Some(mut segment) = remaining.pop_front() {
         let header = *segment.header();
-        if header.number != next {
+        if header.number != next_number {
             break;
         }
-        if std::mem::take(&mut begins_later) {
+        if std::mem::take(&mut restarts_at_next) {
             contents = Contents::after(header.base, header.hard_state);
         }
         if header.base != contents.terms.last() {
             return Err(segment.damaged(0, "it does not continue the file before it"));
         }
         let is_full = segment.read_all(&mut |offset, record| {
-            begins_later |= contents.begins_behind(record);
-            if begins_later { Ok(()) } else { contents.add(header.number, offset, record) }
+            restarts_at_next |= contents.replaces_truncated_entries(record);
+            if restarts_at_next { Ok(()) } else { contents.add(header.number, offset, record) }
         })?;
         if is_full {
             full.push_back(segment.closed());
-            next += 1;
+            next_number += 1;
             continue;
         }
-        if begins_later {
+        if restarts_at_next {
             return Err(segment.damaged(0, "it replaces entries from before the oldest file"));
         }
         segment.erase_torn_end()?;
-        remove_prepared(directory, &segment, left)?;
+        remove_prepared(directory, &segment, remaining)?;
         return Ok(Recovered { full, active: segment, contents });
     }
-    let missing = directory.path_of(next);
+    // The last segment that was read is marked as full, so its successor must exist.
+    let missing = directory.path_of(next_number);
     Err(damaged(format!("{}: this file of the raft log is missing", missing.display())))
 }
 
-/// Removes segments that are older than the newest one that resets the log.
-fn without_replaced_log(
+/// Retires the segments that precede the newest reset of the log, and returns the other segments.
+/// The log is reset when a snapshot is installed.
+fn retire_segments_before_reset(
     directory: &LogDirectory,
     mut found: Vec<Segment>,
 ) -> Result<VecDeque<Segment>, Fault> {
@@ -81,21 +85,22 @@ fn without_replaced_log(
     Ok(found.into())
 }
 
-/// Removes the segment after `active`. It was created because `active` was nearly full, and it
-/// must be empty: records go there only after `active` is marked as full.
+/// Removes the segment that an interrupted rollover has created after `active`, if there is one.
+/// That segment must be empty, because records are written to it only after `active` is marked as
+/// full. Anything else in `newer` is damage.
 fn remove_prepared(
     directory: &LogDirectory,
     active: &Segment,
-    mut behind: VecDeque<Segment>,
+    mut newer: VecDeque<Segment>,
 ) -> Result<(), Fault> {
-    let Some(prepared) = behind.pop_front() else { return Ok(()) };
-    if !behind.is_empty() || !prepared.is_empty()? {
+    let Some(prepared) = newer.pop_front() else { return Ok(()) };
+    if !newer.is_empty() || !prepared.is_empty()? {
         return Err(active.damaged(active.end(), "a record is damaged, and there are newer files"));
     }
     directory.remove(&prepared)
 }
 
-/// What is known of the entries on disk without reading them: their terms, and where they are.
+/// The in-memory summary of the log: its hard state, and the terms and positions of its entries.
 #[derive(Debug)]
 pub(super) struct Contents {
     pub hard_state: HardState,
@@ -111,7 +116,7 @@ impl Contents {
 
     /// Whether the record's first entry is at or before the base of the log. Such a record replaces
     /// entries that were truncated.
-    fn begins_behind(&self, record: &Record<'_>) -> bool {
+    fn replaces_truncated_entries(&self, record: &Record<'_>) -> bool {
         record.entries.first().is_some_and(|entry| entry.index <= self.terms.base().index)
     }
 

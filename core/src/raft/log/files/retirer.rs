@@ -1,5 +1,6 @@
-//! Takes old segments out of the log on a thread of its own. Each costs a sync of the directory,
-//! and a long log has hundreds: the consensus thread must not wait for them.
+//! Retires old segments (files of the raft log) on a background thread: each is deleted or kept for
+//! reuse. Each segment costs a sync of the directory, and a long log has hundreds of segments, so
+//! the consensus thread must not wait for this.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -11,7 +12,8 @@ use parking_lot::Mutex;
 use super::directory::LogDirectory;
 use super::segment::Segment;
 
-/// Truncations that may wait; there is about one each second. With more, the next one blocks.
+/// The capacity of the queue of truncations. There is about one truncation per second. If the queue
+/// is full, the caller blocks.
 const WAITING_MAX: usize = 64;
 
 enum Task {
@@ -23,8 +25,9 @@ enum Task {
 /// The thread `log-retire`.
 #[derive(Debug)]
 pub(super) struct Retirer {
-    /// `None` tells the thread to end.
+    /// The queue of the thread. Dropping the sender ends the thread.
     tasks: Option<SyncSender<Task>>,
+    /// The error that has stopped the thread, if any.
     fault: Arc<Mutex<Option<Fault>>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -33,15 +36,15 @@ impl Retirer {
     pub(super) fn start(directory: LogDirectory) -> Result<Self, Fault> {
         let (tasks, queued) = sync_channel(WAITING_MAX);
         let fault = Arc::<Mutex<Option<Fault>>>::default();
-        let found = Arc::clone(&fault);
-        // The oldest segment goes first, and none after a fault: a gap in the log would be damage.
+        let shared_fault = Arc::clone(&fault);
+        // Segments are retired from the oldest on, and the thread stops at the first error.
+        // Continuing would leave a gap in the log, which the next start would report as damage.
         let work = move || {
             for task in &queued {
-                if let Task::Retire(segments) = task
-                    && let Err(fault) =
-                        segments.into_iter().try_for_each(|it| directory.retire(&it))
-                {
-                    *found.lock() = Some(fault);
+                // A `Flush` needs no work: dropping it wakes the caller.
+                let Task::Retire(segments) = task else { continue };
+                if let Err(fault) = segments.into_iter().try_for_each(|it| directory.retire(&it)) {
+                    *shared_fault.lock() = Some(fault);
                     return;
                 }
             }
@@ -55,7 +58,8 @@ impl Retirer {
         Ok(Self { tasks: Some(tasks), fault, thread: Some(thread) })
     }
 
-    /// Queues the oldest segments of the log. Returns the fault of earlier ones.
+    /// Queues `segments`, which must be the oldest of the log. Returns an error if the thread has
+    /// failed on an earlier segment.
     pub(super) fn retire(&self, segments: Vec<Segment>) -> Result<(), Fault> {
         if !segments.is_empty() {
             self.send(Task::Retire(segments));
@@ -91,7 +95,8 @@ impl Drop for Retirer {
     fn drop(&mut self) {
         self.tasks = None;
         if let Some(thread) = self.thread.take() {
-            // A panic of the thread has ended the process.
+            // The result can be ignored, because a panic of the thread would have ended the
+            // process.
             drop(thread.join());
         }
     }

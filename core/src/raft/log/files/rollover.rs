@@ -1,9 +1,10 @@
-//! The change from a full segment to the next one. It takes three syncs, which run in the
-//! background: on a slow disk, the consensus thread would miss its heartbeats.
+//! A rollover switches the raft log from a full segment (log file) to the next one. It takes three
+//! syncs. They run in the background, because on a slow disk the consensus thread would otherwise
+//! miss its heartbeats.
 //!
-//! The order matters. The full segment is marked as full only when the next one exists: then a
-//! start notices when a segment is missing. The next one is used only when the full one is durable:
-//! then only the newest segment can have a torn end.
+//! The order of the steps gives two guarantees. The old segment is marked as full only after the
+//! next segment exists, so recovery can detect a missing segment. The next segment is used only
+//! after the old segment is durable, so only the newest segment can end in a torn record.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -22,13 +23,14 @@ use crate::raft::log::interface::{LogEntry, LogWrite};
 /// The sync for which a rollover waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Those of earlier records. Their results belong to the log.
+    /// The syncs of records that were started before the rollover. `FileLog` collects their
+    /// results.
     Records,
-    /// That of the next segment, which is still a spare file.
+    /// The sync of the next segment's header. The file still has the name of a spare file.
     Header,
-    /// That of the directory, in which the next segment has got its name.
+    /// The sync of the directory, after the next segment was given its final name.
     Name,
-    /// That of the full segment, with its last record.
+    /// The sync of the old segment, after the record that marks it as full was appended.
     Mark,
     Done,
 }
@@ -37,7 +39,7 @@ pub(super) enum Stage {
 pub(super) struct Rollover {
     pub(super) stage: Stage,
     pub(super) next: Segment,
-    /// What was appended meanwhile, as one write. It is in no file yet.
+    /// The writes that arrived during the rollover, merged into one. They are only in memory.
     pub(super) deferred: Option<LogWrite>,
     pub(super) deferred_bytes: u64,
     /// How long the sync of [`Stage::Mark`] took.
@@ -50,6 +52,8 @@ impl Rollover {
         Ok(Self { stage: Stage::Records, next, deferred: None, deferred_bytes: 0, mark_us: 0 })
     }
 
+    /// Merges `write` into the deferred write. As in the log, its entries replace all entries from
+    /// the same index on.
     pub(super) fn defer(&mut self, write: LogWrite) {
         let deferred = self.deferred.get_or_insert_default();
         if let Some(first) = write.entries.first() {
@@ -61,7 +65,8 @@ impl Rollover {
         deferred.hard_state = write.hard_state;
     }
 
-    /// Enters the next stage if the sync of this one ends within `timeout`. Returns whether it has.
+    /// Enters the next stage if the sync of the current stage ends within `timeout`. Returns
+    /// whether the stage has changed.
     pub(super) fn advance(
         &mut self,
         directory: &LogDirectory,
@@ -77,7 +82,7 @@ impl Rollover {
             }
             (Stage::Header, Some(synced)) => {
                 synced.result.map_err(|error| io_fault(self.next.path(), "write", &error))?;
-                directory.name(&mut self.next)?;
+                directory.install(&mut self.next)?;
                 syncer.request_whole(directory.file()?.into())?;
                 Stage::Name
             }
@@ -92,7 +97,7 @@ impl Rollover {
             }
             (Stage::Mark, Some(synced)) => {
                 self.mark_us = synced.took_us;
-                full.synced(synced)?;
+                full.record_sync(synced)?;
                 Stage::Done
             }
             _ => return Ok(false),

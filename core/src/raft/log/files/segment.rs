@@ -1,8 +1,10 @@
-//! One segment of the log: a header, then records up to the first offset without a whole one.
+//! One segment (file) of the raft log: a header, followed by checksummed records. The segment ends
+//! where no intact record follows. A file may be a reused *spare* file, with stale data after that
+//! point.
 //!
-//! A crash keeps some pages of what was written after the last sync and loses others, in any order.
-//! So a segment may end in a torn record, and after that there may be whole records that do not
-//! count. [`Segment::erase_torn_end`] tells that from damage.
+//! Of the pages that were written after the last sync, a crash may keep any subset. So a segment
+//! may end in a torn record, followed by intact records that are not part of the log.
+//! [`Segment::erase_torn_end`] distinguishes this case from disk damage.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -32,7 +34,8 @@ pub fn written_bytes() -> u64 {
 #[derive(Debug)]
 pub(super) struct Segment {
     path: PathBuf,
-    /// Only the segment that is written stays open: a long log has thousands.
+    /// The open file, if this segment is being written. Other segments are closed, because a long
+    /// log has thousands of them.
     file: Option<Arc<File>>,
     header: Header,
     /// The offset after the last record.
@@ -45,10 +48,10 @@ pub(super) struct Segment {
     last_checksum: u32,
     /// All bytes before this offset are durable.
     durable_end: u64,
-    /// The lowest index among the entries. It may be below the first one: entries can replace
-    /// others.
+    /// The lowest index of any entry in the segment, or `u64::MAX` if there is none. It may be
+    /// below the index of the first entry, because a later record can replace earlier entries.
     lowest_entry: u64,
-    /// The size that the file had when it was opened, or got by [`Self::preallocate`].
+    /// The size of the file when it was opened, or after the last [`Self::preallocate`].
     allocated: u64,
 }
 
@@ -139,21 +142,21 @@ impl Segment {
         self.durable_end == self.end
     }
 
-    /// Reads every record after a start, and calls `take` with the offset of each. Returns whether
-    /// the segment is marked as full. All records are durable on return.
+    /// Reads every record at startup, and calls `visit` with each record and its offset. Returns
+    /// whether the segment is marked as full. All records are durable on return.
     pub(super) fn read_all(
         &mut self,
-        take: &mut dyn FnMut(u64, &Record<'_>) -> Result<(), String>,
+        visit: &mut dyn FnMut(u64, &Record<'_>) -> Result<(), String>,
     ) -> Result<bool, Fault> {
         let file = self.file()?;
         self.file = Some(Arc::clone(&file));
-        let mut reader = self.reader(self.end)?.behind(self.last_checksum);
+        let mut reader = self.reader(self.end)?.after_checksum(self.last_checksum);
         let mut is_full = false;
         let mut durable_end = self.end;
         while !is_full
             && let Some(FoundRecord { offset, head, record }) = self.read_next(&mut reader)?
         {
-            take(offset, &record).map_err(|why| self.damaged(offset, &why))?;
+            visit(offset, &record).map_err(|why| self.damaged(offset, &why))?;
             self.advance(offset, &head, &record);
             is_full = record.is_last;
             durable_end = head.link.durable_end;
@@ -166,9 +169,9 @@ impl Segment {
 
     /// Writes the records from offset `from` on a second time.
     ///
-    /// They may be only in the memory of the kernel. When a sync fails, the kernel marks that
-    /// memory as written although it is not on disk, and a later sync skips it. Only a new write
-    /// makes a sync write it.
+    /// After a failed sync, these records may exist only in the page cache: the kernel marks the
+    /// pages as clean although they are not on disk, and later syncs skip them. Rewriting the pages
+    /// makes the next sync write them.
     fn rewrite_from(&self, file: &File, mut from: u64) -> io::Result<()> {
         let mut buffer = vec![0; COPY_BYTES];
         while from < self.end {
@@ -181,12 +184,12 @@ impl Segment {
         Ok(())
     }
 
-    /// Erases what a crash left after the last whole record. It is a fault if the disk has damaged
-    /// a record there that was durable.
+    /// Erases what a crash left after the last valid record. Returns a fault instead if a leftover
+    /// record shows that the broken record was durable, because then the disk has damaged it.
     ///
-    /// Without this, a later crash could make an old record whole again: the next record may have
-    /// the same bytes, and a crash may leave the first half of the new one and the second half of
-    /// the old one.
+    /// If the leftovers stayed, a second crash could revive an old record. A new record at the same
+    /// offset may have the same bytes, and the first half of the new record could then combine with
+    /// the second half of the old one.
     pub(super) fn erase_torn_end(&self) -> Result<(), Fault> {
         let remains = self.remains()?;
         if remains.durable_end > self.end {
@@ -202,6 +205,7 @@ impl Segment {
 
     /// Whether the segment has no intact record at any offset.
     pub(super) fn is_empty(&self) -> Result<bool, Fault> {
+        // The `durable_end` of an intact record is never 0, because it includes the header.
         Ok(self.remains()?.durable_end == 0)
     }
 
@@ -244,8 +248,9 @@ impl Segment {
         self.is_page_ended = true;
     }
 
-    /// Appends all records of `source`, and syncs them. The file must not be part of the log
-    /// before this returns: each record says that those before it are durable.
+    /// Appends all records of `source`, and syncs them. This file must not become part of the log
+    /// before the call returns, because each copied record claims that the previous records are
+    /// already durable.
     pub(super) fn copy_records(&mut self, source: &Self) -> Result<(), Fault> {
         let mut reader = source.reader(Header::BYTES as u64)?;
         while reader.offset() < source.end {
@@ -280,8 +285,9 @@ impl Segment {
         Ok(offset)
     }
 
-    /// Writes `bytes`. If they end in a new page, pads it with zeros, as far as the file reaches.
-    /// Otherwise the kernel would first read that page of a spare file from the disk.
+    /// Writes `bytes` at `offset`. If they end in a page that no earlier write has touched, pads
+    /// that page with zeros, without extending the file. For a partial page of a spare file, the
+    /// kernel would first have to read the page from the disk.
     fn write_pages(&self, mut bytes: Vec<u8>, offset: u64) -> Result<(), Fault> {
         let end = offset + bytes.len() as u64;
         if offset.next_multiple_of(PAGE_BYTES) < end {
@@ -292,13 +298,15 @@ impl Segment {
         written.map_err(|error| io_fault(&self.path, "write", &error))
     }
 
-    /// Makes the file longer by up to `bytes_max` zeros when the records have reached its end, but
-    /// not longer than it will probably be at the plain size `full_at`. Without space on the disk
-    /// it stays as it is.
+    /// Extends the file with up to `bytes_max` zeros, if the records have reached its end. The file
+    /// does not grow beyond its expected final size. `full_at` is the uncompressed size at which
+    /// the segment is full. Errors, such as a full disk, are ignored, because this is only an
+    /// optimization.
     pub(super) fn preallocate(&mut self, bytes_max: u64, full_at: u64) {
         if self.allocated > self.end {
             return;
         }
+        // The remaining uncompressed bytes, scaled by the compression ratio so far.
         let expected = full_at.saturating_sub(self.plain_end()) * self.end / self.plain_end();
         let bytes = expected.min(bytes_max);
         let zeros = vec![0; bytes as usize];
@@ -307,7 +315,7 @@ impl Segment {
         }
     }
 
-    /// Counts a record that was read or written.
+    /// Moves the end of the segment past a record that was read or written.
     fn advance(&mut self, offset: u64, head: &Head, record: &Record<'_>) {
         self.end = head.end(offset);
         self.saved += (record.plain_length() as u64).saturating_sub(head.length);
@@ -317,7 +325,7 @@ impl Segment {
     }
 
     /// Records the result of a sync of this segment.
-    pub(super) fn synced(&mut self, done: Synced) -> Result<(), Fault> {
+    pub(super) fn record_sync(&mut self, done: Synced) -> Result<(), Fault> {
         done.result.map_err(|error| io_fault(&self.path, "sync", &error))?;
         self.durable_end = done.end;
         Ok(())

@@ -1,8 +1,9 @@
-//! Finds the segment and the offset of an entry. One index point for each 64 KiB of the log is
-//! enough: a read begins there and skips what it does not want.
+//! Finds the segment (log file) and the offset of a raft log entry. The index keeps only one
+//! *point* for about each 64 KiB of the log. A read begins at the preceding point, and skips the
+//! entries that it does not need.
 //!
-//! Where entries replace others, the index has a point too. So entries follow each other without
-//! gaps between two points, and a read never meets an entry that was replaced.
+//! A record that replaces earlier entries always gets a point. So the entries between two points
+//! are consecutive, and a read never returns an entry that was replaced.
 //!
 //! Example: entries 5 to 9 are written at offset 72, and later 7 and 8 are replaced at offset 300.
 //! The index has the points (5, offset 72) and (7, offset 300). A read of entry 6 begins at offset
@@ -10,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-/// Bytes between two points, in the file or after decompression.
+/// A new point is added after this many bytes, either in the file or after decompression.
 const SPACING_BYTES: u64 = 64 << 10;
 
 /// Where a record is.
@@ -35,16 +36,19 @@ pub(super) struct SparseIndex {
 }
 
 impl SparseIndex {
-    /// Adds a record of `count` entries, which has `plain_bytes` without compression.
+    /// Registers a record with `count` entries and the uncompressed size `plain_bytes`. The record
+    /// gets a point unless it continues the log close to the previous point.
     pub(super) fn add(&mut self, point: IndexPoint, count: usize, plain_bytes: u64) {
         while self.points.back().is_some_and(|last| last.entry >= point.entry) {
             self.points.pop_back();
         }
-        let is_near = |last: &IndexPoint| {
+        let is_near_in_file = |last: &IndexPoint| {
             last.segment == point.segment && point.offset < last.offset + SPACING_BYTES
         };
-        let is_near = self.points.back().is_some_and(is_near) && self.plain_bytes < SPACING_BYTES;
-        if point.entry != self.next || !is_near {
+        let is_near =
+            self.points.back().is_some_and(is_near_in_file) && self.plain_bytes < SPACING_BYTES;
+        let is_continuation = point.entry == self.next;
+        if !is_continuation || !is_near {
             self.points.push_back(point);
             self.plain_bytes = 0;
         }
@@ -54,9 +58,9 @@ impl SparseIndex {
 
     /// The point at which a read of `entry` begins, and the index before which it must stop.
     pub(super) fn find(&self, entry: u64) -> Option<(IndexPoint, u64)> {
-        let behind = self.points.partition_point(|point| point.entry <= entry);
-        let point = self.points.get(behind.checked_sub(1)?)?;
-        let end = self.points.get(behind).map_or(self.next, |next| next.entry);
+        let following = self.points.partition_point(|point| point.entry <= entry);
+        let point = self.points.get(following.checked_sub(1)?)?;
+        let end = self.points.get(following).map_or(self.next, |next| next.entry);
         (entry < end).then_some((*point, end))
     }
 

@@ -1,7 +1,9 @@
-//! Syncs a segment on threads of their own, so that the consensus thread can go on meanwhile.
+//! Syncs the active segment (the newest file of the raft log) on background threads, so that the
+//! consensus thread can continue meanwhile. On a slow disk, several syncs may overlap.
 //!
-//! Each thread opens the file for itself. Linux reports a failed write once for each open file, so
-//! with a shared one a later sync could take the error, and an earlier one would report success.
+//! Each thread opens the file separately. Linux reports a failed write only once for each open
+//! file. If the threads shared one, a later sync could consume the error, and an earlier sync would
+//! wrongly report success.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -58,7 +60,8 @@ pub(super) struct Syncer {
 struct StartedSync {
     /// The index in [`Syncer::threads`].
     thread: usize,
-    /// The records before this offset are synced. 0 for another file than the active segment.
+    /// The sync covers the records before this offset. It is 0 if the file is not the active
+    /// segment.
     end: u64,
 }
 
@@ -70,7 +73,7 @@ struct Thread {
     handle: JoinHandle<()>,
 }
 
-fn ended() -> Fault {
+fn thread_ended_fault() -> Fault {
     Fault::system("a thread log-sync has ended; start core again")
 }
 
@@ -95,7 +98,7 @@ impl Drop for Syncer {
 }
 
 impl Syncer {
-    /// `path` is the active segment.
+    /// Starts the threads. `path` is the active segment, and `sync` is the function that syncs it.
     pub(super) fn start(
         path: &Path,
         sync: impl Fn(&File, u64) -> Synced + Clone + Send + 'static,
@@ -136,22 +139,24 @@ impl Syncer {
     pub(super) fn request(&mut self, end: u64) -> Result<(), Fault> {
         let is_idle = |number: &usize| self.under_way.iter().all(|it| it.thread != *number);
         let idle = self.threads.iter().enumerate().find(|(number, _)| is_idle(number));
-        let (number, thread) = idle.ok_or_else(ended)?;
-        let file = thread.file.clone().ok_or_else(ended)?;
-        thread.requests.send(Request::Records(file, end)).map_err(|_gone| ended())?;
+        let (number, thread) = idle.ok_or_else(thread_ended_fault)?;
+        let file = thread.file.clone().ok_or_else(thread_ended_fault)?;
+        thread.requests.send(Request::Records(file, end)).map_err(|_gone| thread_ended_fault())?;
         self.under_way.push_back(StartedSync { thread: number, end });
         Ok(())
     }
 
-    /// Starts to sync a file other than the active segment. No sync must be under way.
+    /// Starts to sync a file other than the active segment. Call this only when no sync is under
+    /// way.
     pub(super) fn request_whole(&mut self, file: Arc<File>) -> Result<(), Fault> {
-        let thread = self.threads.first().ok_or_else(ended)?;
-        thread.requests.send(Request::Whole(file)).map_err(|_gone| ended())?;
+        let thread = self.threads.first().ok_or_else(thread_ended_fault)?;
+        thread.requests.send(Request::Whole(file)).map_err(|_gone| thread_ended_fault())?;
         self.under_way.push_back(StartedSync { thread: 0, end: 0 });
         Ok(())
     }
 
-    /// Takes the result of the oldest sync. `None`: none is under way, or it has not ended in time.
+    /// Takes the result of the oldest sync. Returns `None` if no sync is under way, or if the
+    /// oldest does not end within `timeout`.
     pub(super) fn take(&mut self, timeout: Duration) -> Result<Option<Synced>, Fault> {
         let oldest = self.under_way.front().and_then(|it| self.threads.get(it.thread));
         let Some(thread) = oldest else { return Ok(None) };
@@ -167,7 +172,7 @@ impl Syncer {
                 Ok(Some(done))
             }
             Err(RecvTimeoutError::Timeout) => Ok(None),
-            Err(RecvTimeoutError::Disconnected) => Err(ended()),
+            Err(RecvTimeoutError::Disconnected) => Err(thread_ended_fault()),
         }
     }
 }
@@ -203,28 +208,31 @@ impl Thread {
     }
 }
 
-/// Syncs overlap on a disk that needs at least this time for one, in microseconds.
+/// A disk counts as slow if a sync usually takes at least this long. Syncs overlap only on a slow
+/// disk.
 const SLOW_US: u64 = 1000;
 
 /// Decides when a sync of the log may start while others are under way.
 ///
-/// A disk in a network takes milliseconds for a sync, and can do several at once. With one at a
-/// time, a write would first wait for the sync before its own. On a fast disk that wait is short,
-/// and more syncs would only cost CPU time and written pages.
+/// A network disk takes milliseconds for a sync, but can perform several at once. Without overlap,
+/// a write would first have to wait for the previous sync. On a fast disk that wait is short, and
+/// additional syncs would only cost CPU time and page writes.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
-    /// The time of a sync, near the lowest of late: a busy CPU makes some look slow. 0: not known.
+    /// The usual duration of a sync, or 0 before the first one. It is close to the lowest recent
+    /// duration, because a busy CPU makes some syncs look slow.
     usual_us: u64,
     /// When the newest sync started, on the monotonic clock.
     started_at_us: i64,
 }
 
 impl Pacing {
-    pub(super) fn started(&mut self, now_us: i64) {
+    pub(super) fn record_start(&mut self, now_us: i64) {
         self.started_at_us = now_us;
     }
 
-    pub(super) fn ended(&mut self, took_us: u64) {
+    /// Updates the usual duration. It falls at once, but rises by only about an eighth per sync.
+    pub(super) fn record_duration(&mut self, took_us: u64) {
         let highest = if self.usual_us == 0 { took_us } else { self.usual_us * 9 / 8 + 1 };
         self.usual_us = took_us.min(highest);
     }
@@ -238,8 +246,9 @@ impl Pacing {
         (now_us - self.started_at_us).max(0).cast_unsigned()
     }
 
-    /// The time until another sync may start. `None`: not before one has ended. Syncs are spread
-    /// evenly: otherwise a few small groups would take all places, and the rest would wait.
+    /// Returns the time until another sync may start, or `None` if a running sync must end first.
+    /// The starts are spread evenly over the usual duration. Otherwise a few small batches would
+    /// occupy all threads, and later writes would have to wait.
     pub(super) fn delay(&self, under_way: usize, now_us: i64) -> Option<Duration> {
         if under_way == 0 {
             return Some(Duration::ZERO);
@@ -255,8 +264,8 @@ mod tests {
 
     fn after(syncs_us: &[u64]) -> Pacing {
         let mut pacing = Pacing::default();
-        syncs_us.iter().for_each(|took_us| pacing.ended(*took_us));
-        pacing.started(10_000);
+        syncs_us.iter().for_each(|took_us| pacing.record_duration(*took_us));
+        pacing.record_start(10_000);
         pacing
     }
 

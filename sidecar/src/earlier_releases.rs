@@ -1,10 +1,12 @@
-//! Reads facts from the sentences of 0.3.0 and earlier, which do not report them as fields.
+//! Extracts facts from the status messages of releases up to 0.3.0, which do not report those facts
+//! as fields.
 //!
-//! No other module decides by core's wording, and this one is asked only if a field is not set.
-//! These texts are those of released programs, so they never change.
+//! Callers use these functions only if the corresponding field is not set. The matched texts belong
+//! to released programs, so they never change. The main input is `waits_for`, a sentence in which
+//! core says what it is waiting for.
 
-/// Whether a pod waits without data. `text` is core's `waits_for`, or the phase in a sidecar's
-/// report, which includes it.
+/// Whether a pod is waiting with an empty data directory. `text` is core's `waits_for`, or the
+/// phase in a sidecar's report, which includes `waits_for`.
 pub fn has_no_data(text: &str) -> bool {
     text.contains("this pod has no data") || text.contains("no pod has data")
 }

@@ -1,13 +1,14 @@
-//! What the table says of a variable.
+//! The description of one environment variable: a row in the table of all settings.
 
 /// One environment variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Variable {
-    /// With the prefix.
+    /// The full name, including the prefix `METASTORE_`.
     pub name: &'static str,
     pub process: Process,
     pub kind: Kind,
-    /// As an operator would write it. If it is empty, `sentence` explains the default.
+    /// The default value, as an operator would write it. If it is empty, `sentence` explains the
+    /// default.
     pub default: &'static str,
     /// What it means, for the documentation.
     pub sentence: &'static str,
@@ -29,7 +30,7 @@ pub enum Process {
 }
 
 impl Process {
-    /// Whether a variable of `self` concerns the process `reader`.
+    /// Whether `reader` reads a variable that is declared for `self`. `Both` matches any process.
     pub fn concerns(self, reader: Self) -> bool {
         self == reader || self == Self::Both || reader == Self::Both
     }
@@ -39,7 +40,7 @@ impl Process {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
-    /// A text that is never printed, and whose spaces count.
+    /// Text that is never printed, and whose spaces are significant.
     Secret,
     Path,
     /// A comma-separated list of `http://host:port`.
@@ -58,7 +59,7 @@ pub enum Kind {
     Clients,
     /// A number, or a comma-separated list of `name=number`.
     Priorities,
-    /// A number in a million, a percentage, or a fraction.
+    /// A ratio, written as parts per million, as a percentage, or as a fraction.
     Part,
     /// `64MiB`, `2GB`, or a plain number.
     Bytes,

@@ -1,9 +1,8 @@
-//! How the sidecar calls core: the calls as a trait, and the client of core's admin socket behind
-//! it.
+//! The client of core's admin socket, and the trait through which the sidecar uses it.
 //!
-//! Each call has a deadline. The socket may be missing at the start, and core may restart: the next
-//! call connects again. The kernel closes the sockets of a process that ends, so the sidecar learns
-//! of the end of core without a call.
+//! Each call has a deadline. If the socket does not exist yet, or core has restarted, the next call
+//! connects again. The kernel closes the sockets of a process that exits, so the sidecar notices
+//! core's exit without making a call.
 
 use std::error::Error;
 use std::future::{Future, pending};
@@ -41,14 +40,15 @@ const COMPACT_DEADLINE: Duration = Duration::from_secs(30);
 const CONFIGURE_DEADLINE: Duration = Duration::from_secs(10);
 /// A removal may wait for an election.
 const REMOVE_DEADLINE: Duration = Duration::from_secs(10);
-/// A connection without a response to a ping is closed and made again: another process may listen
-/// on the socket by then. Both durations together are far shorter than a liveness window.
+/// If a ping gets no response, the connection is closed and opened again, because a new process may
+/// be listening on the socket by then. The interval plus the timeout is far shorter than the
+/// silence after which the liveness probe fails.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest response in bytes; metrics are the largest.
 const RESPONSE_MAX: usize = 16 << 20;
-/// The largest observation in bytes: three times the size of all time marks. The limit is low
-/// because responses to probes quote texts of the observation.
+/// The largest response to `Observe`, in bytes: three times the size of the longest list of time
+/// marks. The limit is low because the responses to probes quote text from that response.
 const OBSERVATION_MAX: usize = 256 << 10;
 /// The text of an error is cut after 1,000 characters.
 const TEXT_MAX: usize = 1000;
@@ -98,7 +98,7 @@ pub struct SocketCore {
 }
 
 impl SocketCore {
-    /// The first call connects. Must be called inside a tokio runtime.
+    /// Does not connect; the first call does. Must be called inside a tokio runtime.
     pub fn new(socket: PathBuf) -> Self {
         let socket = Arc::new(socket);
         let disconnected = Arc::new(Notify::new());
@@ -128,7 +128,8 @@ impl SocketCore {
         self.channel.clone()
     }
 
-    /// Core's present state, for a caller that core must not mistake for its sidecar.
+    /// Core's present state, for a command-line tool or another secondary caller. The request is
+    /// marked, so that core does not take it as a sign that its sidecar is running.
     pub async fn look(&self) -> Result<ObserveResponse, CoreError> {
         let mut request = tonic::Request::new(ObserveRequest::default());
         request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static("look"));
@@ -158,8 +159,9 @@ impl SocketCore {
 async fn relay(core: UnixStream, client: DuplexStream, ended: Arc<Notify>) {
     let (mut from_core, mut to_core) = core.into_split();
     let (mut from_client, mut to_client) = split(client);
-    // When core has gone, the client has to close its end first: its next call would go to the old
-    // connection otherwise.
+    // When core closes the socket, this passes the end of the stream on and then never completes.
+    // The relay thus ends only after the gRPC client has closed its side. Otherwise, a call that
+    // follows the notification could still use the old connection.
     let to_the_client = async {
         drop(copy(&mut from_core, &mut to_client).await);
         drop(to_client.shutdown().await);

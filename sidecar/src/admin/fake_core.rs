@@ -12,12 +12,12 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::admin::client::{CoreClient, CoreError};
 
-/// Calls that a test may leave unread.
+/// The number of recorded calls that a test may leave unread before the next call panics.
 const CALLS_MAX: usize = 64;
 
 type Script<T> = Mutex<VecDeque<Result<T, CoreError>>>;
 
-/// Gives the responses of its scripts, and none afterwards.
+/// Returns the scripted responses in order. When a script is exhausted, its calls never return.
 #[derive(Default)]
 pub(crate) struct FakeCore {
     observations: Script<ObserveResponse>,

@@ -1,4 +1,4 @@
-//! What the threads of backups share, and how they report.
+//! The state that the backup threads share, and how they report progress and failures.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,23 +15,25 @@ use super::state::{BackupState, BackupStep};
 pub struct Context {
     pub settings: BackupSettings,
     pub member: Arc<dyn Member>,
-    /// The index from which core must keep its log; 0: all of it.
+    /// The index from which core must keep its Raft log. With 0, core keeps the whole log.
     pub keep_from: AtomicU64,
-    /// Random. It is the lower half of the id of each timeline that this process starts.
+    /// A random number that forms the lower half of the id of each timeline that this process
+    /// starts.
     pub tag: u32,
     pub report: Reporter,
     pub retention: Arc<RetentionGate>,
 }
 
 impl Context {
-    /// Names this process's locks. Two sidecars may run beside one core.
+    /// The id that names this process's locks in the object store. It is not the member's id,
+    /// because two sidecars may run beside one core.
     pub(super) fn holder(&self) -> Id {
         Id(self.tag.into())
     }
 }
 
-/// Keeps the sidecar from exiting while retention holds its lock in the object store. That lock
-/// would block all backups until it expires.
+/// Keeps the sidecar from exiting while retention (the deletion of expired backups) holds its lock
+/// in the object store. A lock that was left behind would block all backups until it expires.
 #[derive(Default)]
 pub struct RetentionGate {
     is_closed: AtomicBool,
@@ -39,8 +41,8 @@ pub struct RetentionGate {
 }
 
 impl RetentionGate {
-    /// Runs `retention`, which must return soon after [`Self::is_closed`] has become true. `None`:
-    /// the gate was closed before or meanwhile.
+    /// Runs `retention`, which must return soon after [`Self::is_closed`] has become true. Returns
+    /// `None` if the gate was closed before or during the run.
     pub(super) fn pass<T>(&self, retention: impl FnOnce() -> T) -> Option<T> {
         let _running = self.running.lock();
         if self.is_closed() {
@@ -64,6 +66,7 @@ impl RetentionGate {
     }
 }
 
+/// Publishes the state of backups, and keeps the metrics in step with it.
 #[derive(Clone)]
 pub struct Reporter {
     pub state: watch::Sender<BackupState>,
@@ -78,17 +81,19 @@ impl Reporter {
         });
     }
 
-    /// Counts each failure, and logs the first of a series and the recovery.
+    /// Records the result of `step` in the state, and returns its value if it succeeded. Every
+    /// failure is counted. Every failed backup is logged; for the other steps, only the first of
+    /// consecutive failures is. The next success is logged too.
     pub(super) fn record<T>(&self, step: BackupStep, result: Result<T>) -> Option<T> {
-        let has_failed = self.state.borrow().failures.contains_key(&step);
+        let was_failing = self.state.borrow().failures.contains_key(&step);
         match &result {
-            Ok(_) if has_failed => {
+            Ok(_) if was_failing => {
                 info!(step = step.name(), "backups work again");
                 self.update(|state| drop(state.failures.remove(&step)));
             }
             Ok(_) => {}
             Err(error) => {
-                if !has_failed || step == BackupStep::Backup {
+                if !was_failing || step == BackupStep::Backup {
                     warn!(%error, "{}", step.failure());
                 }
                 self.metrics.count_failure(step);

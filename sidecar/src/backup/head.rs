@@ -1,25 +1,30 @@
-//! The newest objects of a timeline in the object store.
+//! Reads the head of a timeline: its newest objects in the object store.
+//!
+//! A timeline is one history of a cluster without a gap. It consists of backups, of segments of the
+//! Raft log, and of heartbeats, which record that nothing was written until a given time.
 
 use metastore_backups::{
     Archive, BackupName, ErrorKind, Heartbeat, Id, Manifest, Position, Recipients, Result,
     SegmentName,
 };
 
-/// A time that is further ahead was made with a wrong clock.
+/// A stored time that is further in the future than this came from a wrong clock, and is ignored.
 const AHEAD_MAX_MS: i64 = 60_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// The backups of the timeline, ordered by index.
     pub backups: Vec<BackupName>,
+    /// The newest segment.
     pub segment: Option<SegmentName>,
+    /// The newest heartbeat.
     pub heartbeat: Option<Heartbeat>,
-    /// The entry after which the next segment begins. `None` if there is no backup, or if the
-    /// manifest that the log would follow is damaged.
+    /// The entry after which the next segment begins: the end of the newest segment or, without a
+    /// segment, of the first backup. `None` if that backup is missing or its manifest is damaged.
     pub tip: Option<Tip>,
-    /// The last backup. It may be ahead of the log.
+    /// The last entry of the newest backup. It may be ahead of the stored log.
     pub last: Option<Tip>,
-    /// The newest of all timelines in the object store, which may be another than this one.
+    /// The newest timeline in the object store, which may differ from this head's timeline.
     pub newest_timeline: Option<Id>,
 }
 
@@ -28,9 +33,10 @@ pub struct Head {
 pub struct Tip {
     pub timeline: Id,
     pub position: Position,
-    /// Set only for a backup. The checksum of an entry covers its term, but a backup may lack it.
+    /// Set only for a backup, because a backup may lack the checksum that otherwise covers the
+    /// term.
     pub term: Option<u64>,
-    /// Set only for a backup that ends with an empty entry.
+    /// The last entry that contains data. Set only for a backup that ends with an empty entry.
     pub last_with_data: Option<Position>,
     pub revision: i64,
     /// The number of the next segment.
@@ -38,8 +44,9 @@ pub struct Tip {
 }
 
 impl Head {
-    /// Reads the head of `timeline`, or else of the newest timeline. `before` is the result of an
-    /// earlier call, and keeps the listings short.
+    /// Reads the head of `timeline`, or of the newest timeline if none is given. `before` is the
+    /// result of an earlier call. It shortens the listings, and saves reading the same manifests
+    /// again.
     pub fn read(archive: &Archive, timeline: Option<Id>, before: &Self) -> Result<Self> {
         let mut backups = archive.backups()?;
         archive.read_clock();
@@ -69,13 +76,15 @@ impl Head {
         self.backups.first().map(|it| it.timeline)
     }
 
+    /// The highest revision in the stored log or the newest backup; 0 if nothing is stored.
     pub fn revision(&self) -> i64 {
         let of_log = self.tip.map(|it| it.revision);
         let of_last_backup = self.last.map(|it| it.revision);
         of_log.max(of_last_backup).unwrap_or_default()
     }
 
-    /// `now_ms` is by the object store's clock, as the times of backups are.
+    /// The backup with the latest time that is not in the future. `now_ms` must come from the
+    /// object store's clock, as the times of backups do.
     pub fn last_backup(&self, now_ms: i64) -> Option<&BackupName> {
         self.backups.iter().filter(|it| is_past(it.unix_ms, now_ms)).max_by_key(|it| it.unix_ms)
     }
@@ -86,12 +95,14 @@ impl Head {
         times.into_iter().flatten().filter(|it| is_past(*it, now_ms)).max()
     }
 
-    /// Whether objects for these recipients may follow the last backup.
+    /// Whether objects that are encrypted to `recipients` (public keys) may follow the last backup.
+    /// Plain text may follow an encrypted backup only if encryption is explicitly turned off.
     pub fn accepts(&self, recipients: &Recipients) -> bool {
         self.backups.last().is_none_or(|last| recipients.may_follow(last.recipients))
     }
 
-    /// The member that has stored the last backup. The object store has its tables.
+    /// The member that stored the last scheduled backup, and whose SST files the object store
+    /// therefore contains. Backups by the command `backup` have the member id 0, and are skipped.
     pub fn author(&self) -> Option<u64> {
         self.backups.iter().map(|it| it.member.0).rfind(|member| *member != 0)
     }
@@ -102,6 +113,7 @@ impl Head {
     }
 }
 
+/// Whether `unix_ms` is not in the future, with a tolerance of [`AHEAD_MAX_MS`].
 pub(super) fn is_past(unix_ms: i64, now_ms: i64) -> bool {
     unix_ms <= now_ms.saturating_add(AHEAD_MAX_MS)
 }
@@ -117,6 +129,8 @@ impl Tip {
         }
     }
 
+    /// Reads the last entry of a backup from its manifest. Returns `None` if the manifest is
+    /// damaged.
     fn read(archive: &Archive, name: &BackupName) -> Result<Option<Self>> {
         let manifest: Manifest = match archive.manifest(name) {
             Ok(manifest) => manifest,

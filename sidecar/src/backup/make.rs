@@ -1,4 +1,8 @@
-//! Makes one backup: for the schedule, or for the command `backup`.
+//! Makes one backup, for the schedule or for the command `backup`.
+//!
+//! Core provides a RocksDB checkpoint. Its files are uploaded in pieces, and then a manifest that
+//! lists them. The backup joins the stored timeline (a history without a gap) if the member's log
+//! continues that timeline, and otherwise starts a new one.
 
 use std::time::Duration;
 
@@ -14,10 +18,12 @@ use super::member::{Consistency, Member};
 use super::relation::{Relation, entry, relation};
 use super::state::LACKS_RECIPIENTS;
 
-/// A follower applies what the uploader has stored within this time, unless it lags.
+/// The pause between two checks of whether the member has applied an entry.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
+/// The backup fails if the member has not applied a required entry within this time.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
-/// Each election adds an empty entry. This many are searched for the last one with data.
+/// The search for the last entry with data gives up after this many empty entries. Each election
+/// adds one.
 const EMPTY_ENTRIES_MAX: u64 = 64;
 
 pub struct Job<'a> {
@@ -25,9 +31,11 @@ pub struct Job<'a> {
     pub member_name: &'a str,
     pub archive: &'a Archive,
     pub settings: &'a BackupSettings,
-    /// The member's id; 0 for the command, which must not make its member the uploader.
+    /// The member id that is recorded in the backup. The command passes 0, because the member of
+    /// the last backup is expected to make the scheduled ones from then on.
     pub author: Id,
-    /// Names the lock. It differs between processes, also on copies of one volume.
+    /// Names the upload's lock in the object store. It differs between processes, even if they run
+    /// on copies of one volume.
     pub holder: Id,
     /// The lower half of the id of a new timeline. It is random for each process.
     pub tag: u32,
@@ -35,21 +43,21 @@ pub struct Job<'a> {
     pub head: Head,
     /// The timeline to continue, if that is not the newest one.
     pub timeline: Option<Id>,
-    /// Uploads the pieces that the object store has, too.
+    /// Whether to upload even the pieces that the object store already contains.
     pub is_full: bool,
 }
 
 /// How a [`Job`] has ended.
 pub struct Outcome {
     pub manifest: Result<Manifest>,
-    /// A failed backup may have uploaded some, too.
+    /// The bytes that were uploaded, even if the backup then failed.
     pub uploaded_bytes: u64,
 }
 
 /// The timeline in which a backup is stored.
 struct Placement {
     timeline: Id,
-    /// The object store has another history than the member.
+    /// Whether the timeline is new because the member's history differs from the stored one.
     is_fork: bool,
 }
 
@@ -58,14 +66,16 @@ impl Job<'_> {
         let mut uploaded_bytes = 0;
         loop {
             let body_bytes_max = self.archive.body_bytes_max();
-            // This comes first, so an object store that is down costs core no checkpoint.
+            // The upload begins before core is asked for a checkpoint, so core does no work while
+            // the object store is down.
             let upload = Upload::begin(self.archive, &self.settings.recipients, self.holder);
             let made = upload.and_then(|mut upload| {
                 let made = self.upload(&mut upload);
                 uploaded_bytes += upload.uploaded_bytes();
                 made
             });
-            // The limit shrinks when a proxy refuses a piece, and smaller ones may pass.
+            // The size limit shrinks when a proxy refuses a piece as too large. The backup is then
+            // repeated with smaller pieces.
             let may_retry = made.is_err() && self.archive.body_bytes_max() != body_bytes_max;
             if !may_retry {
                 return Outcome { manifest: made, uploaded_bytes };
@@ -74,7 +84,8 @@ impl Job<'_> {
     }
 
     fn upload(&self, upload: &mut Upload) -> Result<Manifest> {
-        // Backups go on if the record cannot be read.
+        // If `verify` has recorded damage, the next backup must be a full one. An unreadable record
+        // counts as no damage, so that it does not stop backups.
         let damage = self.archive.damage().unwrap_or_default().filter(|it| !it.has_full_backup);
         if self.is_full || damage.is_some() {
             upload.reuse_nothing();
@@ -111,32 +122,34 @@ impl Job<'_> {
         Ok(manifest)
     }
 
-    /// The time of the checkpoint, by core's clock and by that of the object store. `before` was
-    /// read just before the checkpoint was made.
+    /// The time of the checkpoint, by core's clock and by the object store's. The latter is clamped
+    /// between `before`, which was read just before the checkpoint was made, and now.
     fn time_of(&self, held: &HeldCheckpoint, before: Reading) -> Reading {
         let after = self.archive.clocks().now();
         let store_ms = held.unix_ms.saturating_add(after.skew_ms);
         Reading::of(held.unix_ms, Some(store_ms.max(before.other_ms()).min(after.other_ms())))
     }
 
-    /// Fails if another history has taken the place of this backup during the upload.
+    /// Fails if, during the upload, another history was stored in this backup's timeline, or
+    /// another process started a new timeline while this backup was starting one.
     fn check_unchanged(&self, before: &Head, timeline: Id) -> Result<()> {
         let head = Head::read(self.archive, before.timeline(), before)?;
-        let is_taken = if before.timeline() == Some(timeline) {
+        let has_conflict = if before.timeline() == Some(timeline) {
             relation(self.member, &head)? == Relation::Differs
         } else {
             // The other timeline may have later writes, which this one would hide.
             head.newest_timeline != before.newest_timeline
         };
-        if is_taken {
+        if has_conflict {
             Err(unavailable("another backup was stored meanwhile: try again"))
         } else {
             Ok(())
         }
     }
 
-    /// The manifest without its files. Without `time`, the cluster may have had later writes, and
-    /// the backup gets the time of its last one.
+    /// Builds the manifest, without its files. `time` is `None` if the member could not confirm
+    /// that its data is current. The cluster may then have later writes, so the backup gets the
+    /// time of the last write that it contains.
     fn describe(
         &self,
         held: &HeldCheckpoint,
@@ -179,8 +192,8 @@ impl Job<'_> {
         })
     }
 
-    /// The entry at `index`, or `None` if the log no longer has it. It waits, because the store has
-    /// an entry a moment before core counts it as applied.
+    /// The entry at `index`, or `None` if the log no longer contains it. Waits until core reports
+    /// the entry as applied, which happens a moment after the entry is written to the store.
     fn applied_entry(&self, index: u64) -> Result<Option<Entry>> {
         let applied = self.wait_for(|| {
             let read = self.member.read_log(index, Consistency::Local)?;
@@ -194,6 +207,7 @@ impl Job<'_> {
         applied.ok_or_else(|| unavailable(behind))
     }
 
+    /// Searches backwards from `last` for an entry that contains data.
     fn last_with_data(&self, mut last: Option<Entry>) -> Result<Option<Entry>> {
         for _ in 0..EMPTY_ENTRIES_MAX {
             match &last {
@@ -206,7 +220,8 @@ impl Job<'_> {
         Ok(None)
     }
 
-    /// The timeline of `head` if the member's log continues it, and otherwise a new one.
+    /// Chooses the timeline of `head` if the member's log continues it, and otherwise a new one.
+    /// `is_current` says that the member has applied every acknowledged write.
     fn placement(&self, head: &Head, is_current: bool) -> Result<Placement> {
         let mut is_fork = false;
         if let Some(tip) = head.tip
@@ -224,7 +239,8 @@ impl Job<'_> {
                 relation => is_fork = relation == Relation::Differs,
             }
         }
-        // A restore takes the newest timeline, so only a member with the cluster's data starts one.
+        // A restore uses the newest timeline, so a member that may lack writes must not start a
+        // timeline that would hide an existing one.
         if head.newest_timeline.is_some() && !is_current {
             return Err(unavailable(
                 "this member has no leader or lags, so its backup could hide newer ones: back up \

@@ -20,12 +20,14 @@ pub trait Log {
 }
 
 pub trait Member: Log + Send + Sync {
-    /// Calls `meanwhile` every few seconds until the checkpoint is made.
+    /// Makes a RocksDB checkpoint. While it waits, it calls `meanwhile` every few seconds, and
+    /// fails if that call fails.
     fn checkpoint(&self, meanwhile: &mut dyn FnMut() -> Result<()>) -> Result<Box<dyn Checkpoint>>;
 }
 
-/// The member keeps the files until this is dropped.
+/// A RocksDB checkpoint. The member keeps its files until this value is dropped.
 pub trait Checkpoint {
+    /// Core's description of the checkpoint: its files, index and revision.
     fn held(&self) -> &HeldCheckpoint;
     fn open(&self, name: &str) -> Result<Box<dyn Read>>;
     /// Fails if the member has withdrawn the checkpoint, or has stopped.

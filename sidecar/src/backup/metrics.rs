@@ -1,4 +1,5 @@
-//! Metrics of backups. The times come from the object store, so every member shows them.
+//! Metrics of backups. The times are read from the object store, so every member reports them, and
+//! not only the member that uploads.
 
 use prometheus::core::Collector;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, Opts};
@@ -11,8 +12,8 @@ use crate::metrics::families::{BACKUP_PREFIX, VALID};
 pub struct BackupMetrics {
     enabled: Gauge,
     is_uploader: Gauge,
-    // The three times are vectors without labels, so that they can be absent until the object
-    // store was read. A time that the object store lacks is 0.
+    // The three times are vectors without labels, so that they are absent until the object store
+    // has been read. After that, 0 means that the event has never happened.
     backup_time: GaugeVec,
     log_time: GaugeVec,
     verified_time: GaugeVec,
@@ -73,6 +74,7 @@ impl BackupMetrics {
         self.failures.with_label_values(&[step.name()]).inc();
     }
 
+    /// Sets the gauges from `state`.
     pub(super) fn show(&self, state: &BackupState) {
         self.enabled.set(u8::from(state.url.is_some()).into());
         self.is_uploader.set(u8::from(state.is_uploader).into());

@@ -5,9 +5,9 @@
 //!                                                             └─► make: a backup, then retention
 //! ```
 //!
-//! Everything here blocks, on threads of its own. So neither a slow object store nor hashing and
-//! encryption delay a probe. Only `threads.rs` and `socket.rs` have threads, clocks and
-//! connections: `sidecar/tests/backup_simulation` runs the rest.
+//! All calls in this module block, and run on dedicated threads, so that a slow object store,
+//! hashing and encryption cannot delay a probe. Only `threads.rs` and `socket.rs` use real threads,
+//! clocks and connections, so `sidecar/tests/backup_simulation` can simulate the rest.
 
 mod context;
 pub mod head;

@@ -1,9 +1,10 @@
-//! Which member uploads, and when. Pure: the clocks are arguments.
+//! Decides which member uploads to the object store, and when. The time is passed as an argument.
 //!
-//! There is no election. The uploader of the log, and that of backups, is the member that has
-//! stored the last one. Every other member watches whether the object store gets what is due, and
-//! stores it itself if not. So it does not matter why the uploader fails: its pod, its network, its
-//! lag, or its removal. Two members that upload at once only waste a request.
+//! There is no election. The *uploader* of the log is the member that stored the last log segment,
+//! and the uploader of backups is the member that stored the last backup. Every other member
+//! watches the object store, and takes over when an upload is overdue. It therefore does not matter
+//! whether the uploader crashed, lost its network, lags, or was removed. If two members upload at
+//! once, they only waste a request.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,22 +14,25 @@ use metastore_messages::admin::{ObserveResponse, Phase, Role};
 use crate::health::response::{lag_behind_leader, voters};
 use crate::health::trend::LAG_MAX;
 
-/// How long the first of the other members waits for the uploader, after the log is due. It is
-/// short: what is not stored is lost with the cluster, and a new uploader of the log costs nothing.
+/// How long the first of the other members waits for the uploader after the log is due. The wait is
+/// short, because unstored entries would be lost with the cluster, and changing the uploader of the
+/// log costs nothing.
 const LOG_GRACE: Duration = Duration::from_secs(2);
-/// The same for a backup, counted from the last sign of an upload.
+/// The corresponding wait for a due backup. It restarts at each sign that an upload is running.
 const BACKUP_GRACE: Duration = Duration::from_secs(15);
-/// Each further member waits this much longer, so that one takes over and not all.
+/// Each further member waits this much longer, so that the members do not all take over at once.
 const LOG_STAGGER: Duration = Duration::from_millis(500);
 const BACKUP_STAGGER: Duration = Duration::from_secs(5);
+/// A member's wait is staggered at most this many times.
 const RANK_MAX: usize = 4;
-/// The age of unstored entries is known to this fraction of the log interval.
+/// The applied index is sampled at most this many times per log interval.
 const SAMPLES: u32 = 32;
 const RETRY_MIN: Duration = Duration::from_secs(2);
-/// So the finding about a failed backup ends within a minute of its cause.
+/// The longest pause before a failed backup is retried. It is short, so that the warning about the
+/// failure ends within a minute after the cause is fixed.
 const RETRY_MAX: Duration = Duration::from_secs(45);
 
-/// What the rules need to know of this member.
+/// The facts about this sidecar's own member on which the decisions depend.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Own {
     pub cluster_id: u64,
@@ -36,11 +40,11 @@ pub struct Own {
     pub boot_id: u64,
     pub name: String,
     pub applied_index: u64,
-    /// The newest committed index that it has heard of.
+    /// The highest index that the member knows to be committed.
     pub commit_index: u64,
     pub revision: i64,
     pub has_leader: bool,
-    /// It votes, has a leader, and does not lag: its data is the cluster's.
+    /// Whether the member is a voter, has a leader, and does not lag.
     pub is_current: bool,
     /// The voters, ordered by name. A scale-down removes the last ones.
     pub voters: Vec<Voter>,
@@ -91,13 +95,13 @@ impl Own {
         if is_uploader_a_voter { grace + for_others } else { for_others }
     }
 
-    /// The age at which this member stores what the uploader has not.
+    /// How long an entry must remain unstored before this member stores it in place of `uploader`.
     pub fn log_delay(&self, uploader: Option<u64>, interval: Duration) -> Duration {
         self.delay(uploader, interval.saturating_add(LOG_GRACE), LOG_STAGGER)
     }
 }
 
-/// Since when this member has seen work that is not done.
+/// Tracks how long log entries and a due backup have been waiting for an upload.
 #[derive(Clone, Debug, Default)]
 pub struct Waits {
     /// Applied indexes that are not stored, and when each was first seen.
@@ -109,8 +113,9 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// `settled_index`: nothing up to it needs to be stored. An uploader that stores, but lags,
-    /// does not end the wait.
+    /// Forgets the samples up to `settled_index`, which need no upload any more, and samples the
+    /// applied index. Later samples keep their age, so an uploader that works but falls behind is
+    /// replaced too.
     pub fn note_log(&mut self, own: &Own, settled_index: u64, interval: Duration, now: Instant) {
         self.log.retain(|(index, _)| *index > settled_index && *index <= own.applied_index);
         let is_new = match self.log.back() {
@@ -146,8 +151,8 @@ impl Waits {
         self.backup.is_some()
     }
 
-    /// Whether this member stores the log. The uploader does so without a leader, too: what it has
-    /// applied is committed.
+    /// Whether it is this member's turn to store the log. The uploader continues even without a
+    /// leader, because every entry that it has applied is committed.
     pub fn stores_log(
         &self,
         own: &Own,
@@ -159,6 +164,7 @@ impl Waits {
         uploader == Some(own.id) || self.log.front().is_some_and(|&(_, since)| now - since >= delay)
     }
 
+    /// Whether it is this member's turn to make a due backup.
     pub fn makes_backup(&self, own: &Own, uploader: Option<u64>, now: Instant) -> bool {
         let delay = own.delay(uploader, BACKUP_GRACE, BACKUP_STAGGER);
         let is_under_way = self.upload.is_some_and(|sign| now - sign < BACKUP_GRACE);
@@ -191,7 +197,8 @@ mod tests {
         }
     }
 
-    /// The first second in which a member stores the log, if the stored log has this end.
+    /// The first second in which member `id` stores the log. `stored` gives the last stored index
+    /// at each second.
     fn takes_log(id: u64, uploader: Option<u64>, stored: impl Fn(u64) -> u64) -> Option<u64> {
         let start = Instant::now();
         let mut waits = Waits::default();

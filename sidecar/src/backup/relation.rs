@@ -1,4 +1,7 @@
-//! Whether a member's log continues what the object store has.
+//! Compares a member's Raft log with the entries in the object store.
+//!
+//! A cluster that was restored or forcibly recovered reuses indexes and terms for different
+//! entries. Entries are therefore compared by checksum, so that two histories are never mixed.
 
 use metastore_backups::{Entry, Id, Position, Result};
 use metastore_messages::admin::LogEntry;
@@ -9,18 +12,19 @@ use super::member::{Consistency, Log};
 /// How a member's log relates to a stored entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Relation {
-    /// It has this entry, so its later entries continue the stored ones.
+    /// The member has the same entry, so its later entries continue the stored ones.
     Continues,
-    /// It has not applied this index, and cannot tell whether its cluster has.
+    /// The member has not applied this index, and cannot tell whether its cluster has.
     Behind,
-    /// It no longer has this index, or nothing is stored.
+    /// The member has truncated its log past this index, or nothing is stored.
     #[default]
     Gone,
-    /// It has another entry there, or its cluster has none: it is of another history.
+    /// The member has a different history: it has another entry at this index, or its cluster has
+    /// not reached the index.
     Differs,
 }
 
-/// What a member has after a stored entry.
+/// The result of [`read_after`].
 #[derive(Debug, Default)]
 pub(super) struct Following {
     pub relation: Relation,
@@ -31,9 +35,11 @@ pub(super) struct Following {
     pub is_linearized: bool,
 }
 
-/// How the member's log relates to `head`.
+/// How the member's log relates to `head`, the newest stored objects.
 ///
-/// The last backup counts too: it may be ahead of the stored log, and of another history.
+/// The newest backup is compared as well as the end of the stored log, because that backup may be
+/// ahead of the log and belong to another history. If the member has truncated the backup's entry,
+/// the comparison with the log decides.
 pub(super) fn relation(log: &dyn Log, head: &Head) -> Result<Relation> {
     let Some(tip) = head.tip else { return Ok(Relation::Gone) };
     let to_log = relation_to(log, tip)?;
@@ -51,7 +57,7 @@ pub(super) fn relation(log: &dyn Log, head: &Head) -> Result<Relation> {
 
 fn relation_to(log: &dyn Log, tip: Tip) -> Result<Relation> {
     let relation = read_after(log, tip.position, tip.term, Consistency::Local)?.relation;
-    // An empty entry does not tell two histories apart, so the last one with data is compared, too.
+    // Two histories may share an empty entry, so the last entry with data is compared too.
     if relation == Relation::Continues
         && let Some(with_data) = tip.last_with_data
         && read_after(log, with_data, None, Consistency::Local)?.relation == Relation::Differs
@@ -83,10 +89,12 @@ pub(super) fn read_after(
             Relation::Differs
         }
         Some(_) => Relation::Continues,
-        // The stored entry was committed before this read began.
+        // The stored entry was committed before this read began, so a linearized read in the same
+        // history would have included it.
         None if applied_index < position.index && is_linearized => Relation::Differs,
         None if applied_index < position.index => Relation::Behind,
-        // The log of the backup's member began just after it. Only the term can be compared.
+        // The backup has no checksum, because its member's log began just after this entry. Only
+        // the term can be compared, which is done below.
         None if position.checksum == Id(0) => Relation::Continues,
         None => Relation::Gone,
     };
@@ -96,6 +104,7 @@ pub(super) fn read_after(
     if relation != Relation::Continues {
         return following(relation, Vec::new());
     }
+    // Later entries exist, but the first response contained none of them.
     if response.entries.is_empty() && applied_index > position.index {
         response = log.read_log(position.index + 1, Consistency::Local)?;
         if response.entries.is_empty() {
@@ -107,7 +116,8 @@ pub(super) fn read_after(
     following(relation, response.entries.into_iter().map(entry).collect())
 }
 
-/// Copies the data, because a part of a response would keep its whole buffer in memory.
+/// Converts an entry of core's response. The data is copied, because a slice of the response would
+/// keep its whole buffer in memory.
 pub(super) fn entry(LogEntry { index, term, revision, unix_ms, payload }: LogEntry) -> Entry {
     Entry { index, term, unix_ms, revision, data: payload.to_vec().into() }
 }

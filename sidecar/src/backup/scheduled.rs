@@ -1,4 +1,5 @@
-//! A scheduled backup, and retention after it. The log is stored meanwhile.
+//! Makes a scheduled backup, and then runs retention, which deletes expired objects. This happens
+//! on a separate thread, so that the log is still stored meanwhile.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Returns whether the backup is stored.
+    /// Returns whether the backup was stored. Failures are reported through the context.
     pub fn run(self) -> bool {
         let Context { settings, member, report, tag, retention, .. } = &*self.context;
         let started = self.archive.clocks().monotonic();

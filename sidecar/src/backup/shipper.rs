@@ -1,7 +1,8 @@
-//! Collects the entries of the next log segment.
+//! Buffers the Raft entries for the next log segment, which is one object in the object store.
 //!
-//! They are read as they are applied. So the size of a segment is known, and what core has applied
-//! just before it stops can still be stored. The buffer holds 8 MiB, and one response more.
+//! Entries are read from core as soon as they are applied. The size of the segment is thus known in
+//! advance, and entries that core applied just before it stopped can still be stored. The buffer
+//! holds at most 8 MiB plus one response.
 
 use metastore_backups::{Entry, Id, Reading, Result, Segment};
 
@@ -14,12 +15,15 @@ const ENTRY_BYTES: u64 = size_of::<Entry>() as u64;
 
 #[derive(Debug, Default)]
 pub(super) struct Shipper {
+    /// The last stored entry. `entries` follow it.
     tip: Tip,
     entries: Vec<Entry>,
     bytes: u64,
-    /// The cluster had no entry after these until this time; 0: not known.
+    /// Until this time, the cluster had no entries beyond the buffered ones; 0 if that is not
+    /// known.
     complete_ms: i64,
-    /// The entries up to this index were made before that time; 0 if the clocks disagreed.
+    /// The entries up to this index were created before `complete_ms`. It is 0 if this host's clock
+    /// disagreed with the object store's.
     older_index: u64,
 }
 
@@ -37,7 +41,8 @@ impl Shipper {
         Self { tip, ..Self::default() }
     }
 
-    /// Drops the entries up to a new tip. Drops all unless the tip is one of them.
+    /// Moves to a new last stored entry. If the buffer contains that entry, only the entries after
+    /// it are kept. Otherwise the buffer is emptied.
     pub(super) fn advance(&mut self, tip: Tip) {
         if tip == self.tip {
             return;
@@ -64,11 +69,12 @@ impl Shipper {
         self.entries.last().map_or(self.tip.position.index, |entry| entry.index)
     }
 
-    pub(super) fn has(&self, bytes: u64) -> bool {
+    /// Whether the buffer occupies at least `bytes`.
+    pub(super) fn has_at_least(&self, bytes: u64) -> bool {
         self.bytes >= bytes
     }
 
-    /// Whether a segment would change anything. The empty entry of a new leader does not.
+    /// Whether any buffered entry contains data, unlike the empty entry of a new leader.
     pub(super) fn has_data(&self) -> bool {
         self.entries.iter().any(|entry| !entry.data.is_empty())
     }
@@ -78,8 +84,9 @@ impl Shipper {
         (self.complete_ms > 0 && !self.has_data()).then_some(self.complete_ms)
     }
 
-    /// Reads the entries that are applied now, until the buffer has `bytes_max`. With `now` the
-    /// read is linearizable, and may show that the buffer is complete until then.
+    /// Reads the entries that the member has applied so far, until the buffer reaches `bytes_max`.
+    /// Returns how the member's log relates to the tip. If `now` is given, the first read is
+    /// linearizable, and can prove that the buffer is complete until that time.
     pub(super) fn fill(
         &mut self,
         log: &dyn Log,
@@ -101,10 +108,12 @@ impl Shipper {
                 if self.entries.is_empty() {
                     return Ok(following.relation);
                 }
-                // These entries were committed, also if core has restarted without them.
+                // The buffered entries were committed, so they are kept even if core has restarted
+                // without them.
                 if following.relation == Relation::Behind && self.has_data() {
                     break;
                 }
+                // The member's log does not continue the buffer, so start again from the tip.
                 *self = Self::after(self.tip);
                 goal = None;
                 continue;
@@ -127,8 +136,9 @@ impl Shipper {
         Ok(Relation::Continues)
     }
 
-    /// The entries up to the last one with data, within `bytes_max` unless the first one is larger.
-    /// Only an entry with data tells one history from another, so a segment must end with one.
+    /// Builds the next segment, or returns `None` if no buffered entry contains data. A segment
+    /// must end with such an entry, because empty entries do not distinguish two histories. It
+    /// stays within `bytes_max`, unless its first entry with data already exceeds that.
     pub(super) fn segment(&self, member: u64, bytes_max: u64) -> Option<Segment> {
         let mut bytes = 0;
         let mut last = None;
@@ -140,7 +150,8 @@ impl Shipper {
                     until_ms = 0;
                     break;
                 }
-                // A restore takes `until_ms` as the latest time of a write that has none.
+                // A restore assumes that a write without a time happened by `until_ms`. That is not
+                // known for this write, so the segment gets no `until_ms`.
                 if entry.unix_ms == 0 && entry.index > self.older_index && entry.is_write() {
                     until_ms = 0;
                 }

@@ -1,4 +1,4 @@
-//! Core's service `Backups`, as blocking calls. Its connection has a thread of its own.
+//! A blocking client of core's gRPC service `Backups`. Its connection runs on a dedicated thread.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -22,13 +22,15 @@ use super::member::{Checkpoint, Consistency, Log, Member};
 use super::policy::Own;
 use crate::admin::client::{CoreError, SocketCore, within};
 
-/// Core reads the log between two iterations of its consensus loop.
+/// The timeout of a read of the log. Core serves it between two iterations of its consensus loop.
 const READ_DEADLINE: Duration = Duration::from_secs(10);
+/// How often a linearizable read polls an earlier release of core until it has caught up.
 const APPLY_ATTEMPTS: usize = 10;
 const APPLY_PAUSE: Duration = Duration::from_millis(50);
 const KEEP_DEADLINE: Duration = Duration::from_secs(2);
-/// Core hashes all its data before it responds.
+/// The timeout of a checkpoint. It is long, because core hashes all its data before it responds.
 const CHECKPOINT_DEADLINE: Duration = Duration::from_secs(4 * 3600);
+/// The interval at which the caller's callback runs during the wait for a checkpoint.
 const WAIT_SLICE: Duration = Duration::from_secs(2);
 /// One entry may be as large as the largest request.
 const RESPONSE_MAX: usize = (1 << 30) + (1 << 20);
@@ -39,15 +41,16 @@ pub struct SocketMember {
     runtime: Runtime,
 }
 
-/// A checkpoint that core holds while the call that has made it stays open.
-struct Stream {
+/// A checkpoint. Core keeps it for as long as the streaming call that requested it stays open.
+struct OpenCheckpoint {
     held: HeldCheckpoint,
-    /// Why core has ended it.
+    /// Set when core ends the call, and thereby withdraws the checkpoint.
     ended: Arc<OnceLock<Error>>,
+    /// Owns the call. Dropping it closes the call.
     _task: JoinSet<()>,
 }
 
-impl Checkpoint for Stream {
+impl Checkpoint for OpenCheckpoint {
     fn held(&self) -> &HeldCheckpoint {
         &self.held
     }
@@ -56,6 +59,7 @@ impl Checkpoint for Stream {
         let path = Path::new(&self.held.directory).join(name);
         let opened =
             SequentialFile::open(&path).map_err(|error| Error::local("read", &path, &error));
+        // A withdrawn checkpoint explains a missing file, so that error takes precedence.
         self.check()?;
         Ok(Box::new(opened?))
     }
@@ -69,7 +73,7 @@ impl Checkpoint for Stream {
 }
 
 impl SocketMember {
-    /// The first call connects.
+    /// Does not connect; the first call does.
     pub fn new(socket: PathBuf) -> Result<Self> {
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("backup-core").enable_all().build();
@@ -82,12 +86,14 @@ impl SocketMember {
     }
 
     pub fn observe(&self) -> Result<ObserveResponse> {
-        self.runtime.block_on(self.core.look()).map_err(failed)
+        self.runtime.block_on(self.core.look()).map_err(unavailable_error)
     }
 
     pub fn keep_log(&self, request: KeepLogRequest) -> Result<KeepLogResponse> {
         let mut client = self.client.clone();
-        self.runtime.block_on(within(KEEP_DEADLINE, client.keep_log(request))).map_err(failed)
+        self.runtime
+            .block_on(within(KEEP_DEADLINE, client.keep_log(request)))
+            .map_err(unavailable_error)
     }
 }
 
@@ -105,19 +111,19 @@ impl Member for SocketMember {
                 meanwhile()?;
                 continue;
             };
-            let (held, mut stream) = made.map_err(|status| failed(status.into()))?;
+            let (held, mut stream) = made.map_err(|status| unavailable_error(status.into()))?;
             let ended = Arc::new(OnceLock::new());
             let mut task = JoinSet::new();
             let end = Arc::clone(&ended);
             let wait_for_end = async move {
                 let status = stream.message().await.err();
                 let status = status.unwrap_or_else(|| Status::aborted("the checkpoint has ended"));
-                end.get_or_init(|| failed(status.into()));
+                end.get_or_init(|| unavailable_error(status.into()));
             };
             task.spawn_on(wait_for_end, self.runtime.handle());
-            return Ok(Box::new(Stream { held, ended, _task: task }));
+            return Ok(Box::new(OpenCheckpoint { held, ended, _task: task }));
         }
-        Err(failed(CoreError::Silent(CHECKPOINT_DEADLINE)))
+        Err(unavailable_error(CoreError::Silent(CHECKPOINT_DEADLINE)))
     }
 }
 
@@ -127,7 +133,7 @@ impl Log for SocketMember {
         let read = || {
             let mut client = self.client.clone();
             let call = client.read_log(ReadLogRequest { from_index, linearizable });
-            self.runtime.block_on(within(READ_DEADLINE, call)).map_err(failed)
+            self.runtime.block_on(within(READ_DEADLINE, call)).map_err(unavailable_error)
         };
         let response = read()?;
         if !linearizable || response.is_linearized.is_some() {
@@ -150,7 +156,7 @@ impl Log for SocketMember {
     }
 }
 
-fn failed(error: CoreError) -> Error {
+fn unavailable_error(error: CoreError) -> Error {
     let message = match error {
         CoreError::Refused { code: Code::Unimplemented, .. } => {
             "this release of core cannot make backups: upgrade it".to_owned()

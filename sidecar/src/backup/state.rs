@@ -1,4 +1,4 @@
-//! What the page, `status` and the findings show about backups.
+//! The state of backups, as the status page, the command `status` and the findings show it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use metastore_backups::Damage;
 use metastore_messages::words::duration;
 use metastore_settings::BackupSettings;
 
-/// A backup is late when this much more than two intervals have passed.
+/// The last backup is late if it is older than two backup intervals plus this time.
 const LATE_AFTER: Duration = Duration::from_secs(600);
 
 pub const LACKS_RECIPIENTS: &str = "the backups of this cluster are encrypted, and \
@@ -17,7 +17,7 @@ pub const LACKS_RECIPIENTS: &str = "the backups of this cluster are encrypted, a
 const MIXED: &str = "the last backup is encrypted, but METASTORE_BACKUP_RECIPIENTS is `none` here, \
     so this sidecar may store the log unencrypted: give every sidecar the same value";
 
-/// What can fail.
+/// The activities whose failures are reported separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupStep {
     List,
@@ -39,6 +39,7 @@ impl BackupStep {
         }
     }
 
+    /// The sentence that reports a failure of this step.
     pub fn failure(self) -> &'static str {
         match self {
             Self::List => "the backups cannot be listed, so none is made",
@@ -59,7 +60,7 @@ pub struct BackupState {
     pub log_interval: Duration,
     /// Whether the last backup is encrypted. Without a backup, the settings decide.
     pub is_encrypted: bool,
-    /// This sidecar stores nothing, because it would not encrypt it.
+    /// The last backup is encrypted, and this sidecar has no public keys, so it stores nothing.
     pub lacks_recipients: bool,
     /// Encryption is turned off here, and the last backup is encrypted.
     pub is_mixed: bool,
@@ -68,12 +69,14 @@ pub struct BackupState {
     pub is_uploader: bool,
     /// The uploader's name.
     pub uploader: Option<String>,
+    /// Whether this sidecar is making a backup.
     pub is_running: bool,
+    /// The time of the last backup.
     pub backup_ms: Option<i64>,
     /// Every write until this time is stored.
     pub log_ms: Option<i64>,
     pub verified_ms: Option<i64>,
-    /// What the last `verify` has found.
+    /// The damage that `metastore-core verify` has found, if any.
     pub damage: Option<Damage>,
     /// The steps whose last attempt has failed, and why.
     pub failures: BTreeMap<BackupStep, String>,
@@ -87,11 +90,12 @@ pub struct BackupState {
 /// The object store has writes that this member lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ahead {
-    /// The source of a restore that has them.
+    /// The location from which those writes can be restored.
     pub source: String,
     pub stored_revision: i64,
     pub own_revision: i64,
-    /// The cluster goes on without them. Otherwise the member has no leader.
+    /// If true, the cluster has continued without those writes. If false, the member has no leader,
+    /// and may merely lag.
     pub is_abandoned: bool,
 }
 
@@ -150,7 +154,8 @@ impl BackupState {
     }
 }
 
-/// The reason and the remedy, if the object store's clock is this far ahead of this host's.
+/// The reason and the remedy of a warning about clocks, or `None` if they agree. `skew_ms` is how
+/// far the object store's clock is ahead of this host's.
 pub fn skew_warning(skew_ms: i64) -> Option<(String, &'static str)> {
     if skew_ms == 0 {
         return None;
@@ -164,7 +169,7 @@ pub fn skew_warning(skew_ms: i64) -> Option<(String, &'static str)> {
     Some((reason, "synchronize both clocks"))
 }
 
-/// Zero for a time in the future.
+/// The time since `unix_ms`; zero if that is in the future.
 pub fn age(unix_ms: i64, now_ms: i64) -> Duration {
     Duration::from_millis(now_ms.saturating_sub(unix_ms).try_into().unwrap_or_default())
 }

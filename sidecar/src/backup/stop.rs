@@ -1,4 +1,8 @@
-//! How soon the log is stored while the sidecar or core stops, and when the sidecar may exit. Pure.
+//! Decides how soon the log is stored while the sidecar or core stops, and when the sidecar may
+//! exit.
+//!
+//! A stopping core first drains its clients (`is_draining`). It then accepts no more writes, and
+//! waits a moment (`is_waiting`) until the sidecar has stored the last entries and *releases* it.
 
 use std::time::Duration;
 
@@ -6,7 +10,7 @@ use metastore_messages::admin::KeepLogResponse;
 
 use super::task::Urgency;
 
-/// How long an exiting sidecar waits until a core that stops takes no more writes.
+/// How long an exiting sidecar waits for a draining core to stop accepting writes.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The phase of the sidecar.
@@ -23,18 +27,20 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Round {
     pub urgency: Urgency,
-    /// Once nothing is left to store: core need not wait any longer.
+    /// Whether to tell core that it need not wait any longer, once nothing is left to store.
     pub releases_core: bool,
-    /// Once nothing is left to store: the thread ends.
+    /// Whether the thread ends, once nothing is left to store.
     pub exits: bool,
 }
 
-/// `core` is core's last response. `is_released` says whether the previous round has released core.
+/// Plans the next round. `core` is core's last response. `is_released` says whether the previous
+/// round released core.
 pub(super) fn round(phase: Phase, core: KeepLogResponse, is_released: bool) -> Round {
-    let takes_writes = core.is_draining && !core.is_waiting;
-    let exits = matches!(phase, Phase::Exiting(time) if !takes_writes || time > DRAIN_DEADLINE);
-    let is_core_held = core.is_waiting && !is_released;
-    let urgency = if exits || is_core_held {
+    let is_still_draining = core.is_draining && !core.is_waiting;
+    let exits =
+        matches!(phase, Phase::Exiting(time) if !is_still_draining || time > DRAIN_DEADLINE);
+    let awaits_release = core.is_waiting && !is_released;
+    let urgency = if exits || awaits_release {
         Urgency::Now
     } else if phase == Phase::Running && !core.is_waiting {
         Urgency::Scheduled

@@ -1,4 +1,7 @@
-//! Starts the threads of backups, and lets them store the rest of the log when the sidecar stops.
+//! Starts the backup threads, and lets them store the rest of the log when the sidecar stops.
+//!
+//! The thread `backup` runs the steps of a [`Task`], `backup-upload` makes one backup, and
+//! `backup-keep-log` tells core which log entries it must keep until they are stored.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -23,9 +26,12 @@ use super::stop::{self, Phase, Round};
 use super::task::{Task, Urgency};
 use crate::health::Observation;
 
+/// The pause between two steps.
 const TICK: Duration = Duration::from_millis(100);
+/// The pause between two reports to core of which entries to keep.
 const KEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// The pause after wrong credentials files, or a panic.
+/// The pause before the thread `backup` starts again after an error, such as invalid credentials,
+/// or a panic.
 const RESTART: Duration = Duration::from_secs(5);
 /// How long the last log segment may delay the sidecar's exit.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(4);
@@ -96,12 +102,13 @@ fn spawn<T: Send + 'static>(
     thread::Builder::new().name(name.into()).spawn(run).map_err(failed)
 }
 
-fn panicked() -> Error {
+fn panic_error() -> Error {
     let message = "a thread of backups has failed, and starts again; see the sidecar's log, and \
         report this bug";
     Error::new(ErrorKind::Local, message)
 }
 
+/// The state of the thread `backup`.
 struct Main {
     location: Location,
     settings: BackupSettings,
@@ -117,11 +124,11 @@ impl Main {
         matches!(*self.phases.borrow(), Phase::Exiting(_))
     }
 
-    /// Returns when the sidecar exits.
+    /// Calls [`Self::run`], and calls it again after an error or a panic, until the sidecar exits.
     fn supervise(&self) {
         while !self.is_exiting() {
             let ended = catch_unwind(AssertUnwindSafe(|| self.run()));
-            let result = ended.unwrap_or_else(|_| Err(panicked()));
+            let result = ended.unwrap_or_else(|_| Err(panic_error()));
             if result.is_ok() {
                 return;
             }
@@ -148,13 +155,14 @@ impl Main {
         let repository = Repository::open(&self.location)?;
         let keeper = Keeper::start(member, &context, repository.clocks())?;
         let mut runner = Runner { context, repository, task: None, backup: None };
-        let mut last = None::<Own>;
+        let mut last_own = None::<Own>;
         let mut exits_since = None::<Instant>;
         loop {
             let mut phase = *self.phases.borrow();
             if let Phase::Exiting(time) = &mut phase {
                 let since = exits_since.get_or_insert_with(|| {
-                    // Core may have got its signal at the same time.
+                    // Core may have received its signal at the same time, so wait a moment and then
+                    // ask whether it is stopping.
                     sleep(TICK);
                     keeper.report();
                     Instant::now()
@@ -164,13 +172,15 @@ impl Main {
             let Round { urgency, releases_core, exits } =
                 stop::round(phase, *keeper.response.borrow(), keeper.is_done.load(Relaxed));
 
-            // What was read from a core that has stopped is still stored.
-            let stale = last.take().map(|own| Own { is_current: false, ..own });
-            last = self.own().or(stale);
+            // If core no longer responds, its last known state is used, so that the entries that
+            // were already read are still stored.
+            let stale = last_own.take().map(|own| Own { is_current: false, ..own });
+            last_own = self.own().or(stale);
             let had_clock = keeper.clocks.store_ms().is_some();
-            let has_more = last.as_ref().is_some_and(|own| runner.step(own, urgency));
+            let has_more = last_own.as_ref().is_some_and(|own| runner.step(own, urgency));
             if !had_clock && keeper.clocks.store_ms().is_some() {
-                // Until core has the object store's clock, it cannot notice that its own is wrong.
+                // Core gets the object store's time as soon as it is known, because core cannot
+                // notice without it that its own clock is wrong.
                 keeper.report();
             }
             if has_more {
@@ -189,6 +199,7 @@ impl Main {
         }
     }
 
+    /// The state of this member, or `None` while core does not respond or has no open store.
     fn own(&self) -> Option<Own> {
         let observation = self.observed.borrow();
         if observation.silence.is_some() {
@@ -198,7 +209,7 @@ impl Main {
     }
 }
 
-/// The task of core's present cluster, and the thread of its backup.
+/// Runs the task for core's current cluster id, and the thread of a backup that the task starts.
 struct Runner {
     context: Arc<Context>,
     repository: Repository,
@@ -211,6 +222,8 @@ impl Runner {
     /// Returns whether another step is due at once.
     fn step(&mut self, own: &Own, urgency: Urgency) -> bool {
         let Self { context, repository, task, backup } = self;
+        // If core now belongs to another cluster, the old task is dropped and its backup is
+        // detached.
         if task.take_if(|task| task.cluster_id() != own.cluster_id).is_some() {
             *backup = None;
         }
@@ -222,7 +235,7 @@ impl Runner {
 
         if let Some(thread) = backup.take_if(|thread| thread.is_finished()) {
             let has_succeeded = thread.join().unwrap_or_else(|_| {
-                record_failure(panicked());
+                record_failure(panic_error());
                 false
             });
             task.backup_ended(has_succeeded);
@@ -247,12 +260,14 @@ struct Keeper {
     member: Arc<SocketMember>,
     context: Arc<Context>,
     clocks: Arc<Clocks>,
+    /// Whether the last entries are stored, so that a stopping core need not wait any longer.
     is_done: AtomicBool,
+    /// Core's last response, or the default after a failed call.
     response: watch::Sender<KeepLogResponse>,
 }
 
 impl Keeper {
-    /// Its thread ends when it is dropped.
+    /// Starts a thread that reports periodically, and that ends when the keeper is dropped.
     fn start(
         member: Arc<SocketMember>,
         context: &Arc<Context>,
@@ -269,7 +284,7 @@ impl Keeper {
         spawn("backup-keep-log", move || {
             while let Some(keeper) = weak.upgrade() {
                 if catch_unwind(AssertUnwindSafe(|| keeper.report())).is_err() {
-                    keeper.context.report.record::<()>(BackupStep::Log, Err(panicked()));
+                    keeper.context.report.record::<()>(BackupStep::Log, Err(panic_error()));
                 }
                 drop(keeper);
                 sleep(KEEP_INTERVAL);
@@ -278,6 +293,7 @@ impl Keeper {
         Ok(keeper)
     }
 
+    /// Sends core the index to keep, the object store's time and `is_done`, and saves the response.
     fn report(&self) {
         if !self.context.settings.stores_log() {
             return;

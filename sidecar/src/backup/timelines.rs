@@ -1,8 +1,10 @@
-//! Which timeline a member writes to, if a copy of its cluster writes to the same prefix.
+//! Chooses the timeline to which a member writes. A timeline is one stored history without a gap.
 //!
-//! A member usually follows the newest timeline. If a rival with the same cluster id starts a newer
-//! one, the member stays with its own, so that each history is stored without a gap. When the rival
-//! has been silent for a while, a backup makes this history the newest one again.
+//! A member usually continues the newest timeline. A *rival* is a copy of the cluster, for example
+//! on cloned volumes, that has the same cluster id and writes to the same prefix. If a rival starts
+//! a newer timeline, the member stays with its own, so that both histories are stored without a
+//! gap. When the rival has been silent for a while, a backup makes the member's history the newest
+//! one again.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +16,8 @@ use super::head::Head;
 use super::policy::Own;
 use super::relation::{Relation, relation};
 
-/// A rival is silent after three log intervals, but not before this time.
+/// A rival counts as silent if it has stored nothing for three log intervals, and for at least this
+/// time.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
@@ -39,6 +42,7 @@ struct Followed {
 }
 
 impl Timelines {
+    /// The newest objects of the timeline to which the member writes.
     pub(super) fn head(&self) -> &Head {
         self.older.as_ref().unwrap_or(&self.newest)
     }
@@ -53,23 +57,27 @@ impl Timelines {
         self.is_active(context, now).then_some(timeline)
     }
 
+    /// Whether a rival has started a newer timeline than the member's.
     pub(super) fn is_overtaken(&self) -> bool {
         self.older.is_some()
     }
 
-    /// Whether the member has gone back to before what is stored, with no rival in sight.
+    /// Whether the cluster has returned to an earlier state: its log differs from the stored one,
+    /// and this process of core has never continued a stored timeline, so no rival explains that.
     pub(super) fn has_gone_back(&self, own: &Own) -> bool {
         self.relation == Some(Relation::Differs) && self.followed(own).is_none()
     }
 
-    /// Whether the rival would continue a new timeline as it has the last one of this process: the
-    /// member has no entry that the rival lacks.
+    /// Whether starting another timeline would be futile. This process started the newest one, and
+    /// the member has applied nothing since, so the active rival that has continued that timeline
+    /// would continue the next one too.
     pub(super) fn would_repeat(&self, context: &Context, own: &Own, now: Instant) -> bool {
         let first =
             self.newest.backups.first().filter(|it| is_started_with(it.timeline, context.tag));
         first.is_some_and(|it| it.index == own.applied_index) && self.is_active(context, now)
     }
 
+    /// The timeline that the log last continued, unless core has restarted since.
     fn followed(&self, own: &Own) -> Option<Id> {
         self.followed.filter(|it| it.boot_id == own.boot_id).map(|it| it.timeline)
     }
@@ -80,8 +88,9 @@ impl Timelines {
         self.changed.is_some_and(|at| now - at < silence)
     }
 
-    /// Whether a copy of this member, which has the same id, writes the newest timeline. The copy's
-    /// first backup may be of the history that both share.
+    /// Whether a copy of this member, with the same member id, writes the newest timeline.
+    /// Comparing the logs may not reveal that, because the copy's first backup may contain only
+    /// shared history.
     fn is_newest_of_a_copy(&self, context: &Context, own: &Own) -> bool {
         let is_started_by_a_copy = self.newest.backups.first().is_some_and(|first| {
             first.member.0 == own.id && !is_started_with(first.timeline, context.tag)
@@ -121,6 +130,9 @@ impl Timelines {
         let followed = self.followed(own);
         let older = followed.filter(|it| Some(*it) < self.newest.timeline());
         let is_of_a_copy = self.is_newest_of_a_copy(context, own);
+        // A rival exists if the stored history has diverged although this process continued it
+        // before, or if an active copy of this member writes a newer timeline. If the logs cannot
+        // be compared, the previous conclusion stands.
         let is_rival = match to_newest {
             Relation::Differs => followed.is_some(),
             Relation::Continues => older.is_some() && is_of_a_copy && self.is_active(context, now),

@@ -191,6 +191,8 @@ fn command() -> clap::Command {
 pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
     let mut words = words.into_iter();
     let program = words.next().unwrap_or_default();
+    // etcd's flags are separated from the words that clap parses. The closure says whether a flag
+    // is etcd's. For `validate`, every flag is, except for the command's own options.
     let (flags, words) =
         metastore_settings::divide(words.collect(), |command, name| match command {
             "validate" => !["explain", "format", "help", "h"].contains(&name),

@@ -29,6 +29,8 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
         let created = create_for_owner(&directory, &settings.admin.socket);
         created.map_err(|error| Error::local("create", &directory, &error))?;
     }
+    // If only another user can enter the directory, its mode already protects the backup, and the
+    // new files must be readable by that user.
     if archive.location().directory().is_some_and(|it| is_private_to_another_user(&it)) {
         open_umask();
     } else {
@@ -40,6 +42,7 @@ fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<S
         member_name: &own.name,
         archive: &archive,
         settings: &settings.backup,
+        // With the id 0, this backup does not change which member makes the scheduled ones.
         author: Id(0),
         holder: Id(rand::random()),
         head: Head::default(),

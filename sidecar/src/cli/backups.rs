@@ -36,7 +36,7 @@ struct Backup {
     revision: i64,
     timeline: Id,
     encrypted: bool,
-    /// Both are `null` if the backup cannot be restored; then `error` says why.
+    /// `bytes` and `member` are `null` if the backup cannot be restored; then `error` says why.
     bytes: Option<u64>,
     member: Option<String>,
     error: Option<String>,
@@ -74,7 +74,8 @@ fn list(repository: &Repository) -> Result<Listing> {
 
 fn cluster(archive: &Archive) -> Result<Cluster> {
     let catalog = archive.catalog()?;
-    // The pieces are listed after the manifests, because each is stored before its manifest.
+    // A backup's files are stored in pieces, before its manifest. Listing the pieces after the
+    // manifests thus ensures that a new backup does not appear to lack any.
     let missing = archive.missing_pieces()?;
     let mut backups = Vec::new();
     let mut intact = Vec::new();
@@ -95,6 +96,8 @@ fn cluster(archive: &Archive) -> Result<Cluster> {
         timeline: span.timeline,
         has_uncertain_times: span.has_uncertain_times,
     };
+    // An unreadable record of the last verification must not fail the listing, so it counts as
+    // none.
     let proof = archive.proof().unwrap_or_default();
     Ok(Cluster {
         cluster_id: id(archive.cluster_id()),
@@ -105,13 +108,15 @@ fn cluster(archive: &Archive) -> Result<Cluster> {
     })
 }
 
-/// `None`: retention has just deleted it.
+/// Describes one backup, or returns `None` if retention has just deleted it. `missing` counts the
+/// pieces of a manifest that the object store lacks.
 fn backup(
     archive: &Archive,
     name: &BackupName,
     missing: &dyn Fn(&Manifest) -> usize,
 ) -> Result<Option<Backup>> {
-    let manifest = match archive.manifest(name) {
+    // A damaged backup is listed with a description of the damage. Other errors fail the listing.
+    let manifest: std::result::Result<Manifest, String> = match archive.manifest(name) {
         Err(error) if error.kind == ErrorKind::Missing => return Ok(None),
         Err(error) if error.kind != ErrorKind::Damaged => return Err(error),
         Err(error) => Err(error.message),
@@ -156,7 +161,8 @@ fn lines(cluster: &Cluster) -> Vec<String> {
         lines.push(format!("  {time:<24}  {revision:>12}  {size:>10}  {note}{encrypted}"));
     }
     let ranges = cluster.restorable.iter().filter(|it| it.from != it.to);
-    let is_one_timeline = ranges.clone().is_sorted_by(|a, b| a.timeline == b.timeline);
+    let first_timeline = ranges.clone().next().map(|range| range.timeline);
+    let is_one_timeline = ranges.clone().all(|range| Some(range.timeline) == first_timeline);
     for range in ranges {
         let Restorable { from, to, from_revision, to_revision, timeline, .. } = range;
         let revisions = format!("revisions {from_revision} to {to_revision}");

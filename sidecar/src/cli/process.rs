@@ -22,6 +22,7 @@ pub(super) fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
+/// Prints `text` on standard output. The exit code says whether that succeeded.
 pub(super) fn output(text: &str) -> ExitCode {
     match io::stdout().write_all(text.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -29,7 +30,8 @@ pub(super) fn output(text: &str) -> ExitCode {
     }
 }
 
-/// Prints to standard error. If that is closed, the exit code remains.
+/// Prints `text` on standard error, and returns the exit code for wrong settings or arguments, even
+/// if printing fails.
 pub(super) fn refuse(text: &str) -> ExitCode {
     drop(io::stderr().write_all(text.as_bytes()));
     ExitCode::from(EXIT_CONFIGURATION)

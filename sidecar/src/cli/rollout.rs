@@ -1,4 +1,5 @@
-//! `metastore-sidecar rollout`: runs the rollout controller until a signal stops it.
+//! `metastore-sidecar rollout`: runs the rollout controller, which replaces the outdated pods of a
+//! StatefulSet without losing the quorum, until a signal stops it.
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::process::ExitCode;

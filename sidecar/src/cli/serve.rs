@@ -21,7 +21,8 @@ pub fn execute() -> ExitCode {
     errors.extend(metastore_settings::sidecar_conflict(&settings));
     let (verbosity, _writer) = telemetry::start(&settings.log);
     if !errors.is_empty() {
-        // In a pod core does not start after this, and so cannot name a store that is elsewhere.
+        // In a pod, core does not start after the sidecar has failed. The sidecar therefore also
+        // reports core's errors about the data directory, such as a store that is in another place.
         errors.extend(metastore_settings::data_dir_errors(&settings));
         return refuse_settings(settings.log.format, &errors);
     }
@@ -49,7 +50,7 @@ fn serve(settings: Settings, warnings: Vec<Warning>, verbosity: Verbosity) -> Ex
         }
     };
     let code = runtime.block_on(run(settings, warnings, verbosity));
-    // A measurement of the disk may hang: the process does not wait for it.
+    // The process does not wait for blocking tasks, because a measurement of the disk may hang.
     runtime.shutdown_background();
     code
 }

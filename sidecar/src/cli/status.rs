@@ -32,7 +32,8 @@ const RESPONSE_MAX: usize = 4 << 20;
 const PERIOD: Duration = Duration::from_secs(2);
 /// `--may-stop` waits this long for facts that are newer than the command.
 const FRESH_TIMEOUT: Duration = Duration::from_secs(20);
-/// After a restart, the other members learn of its new links within this time.
+/// `--may-stop` retries a refusal for this long. After a member restarts, the other members learn
+/// of its new connections within this time.
 const SETTLE: Duration = Duration::from_secs(6);
 
 const TOO_OLD: &str = "the running sidecar or its core is of a release that cannot answer this; \
@@ -139,9 +140,9 @@ fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered
     Ok(Rendered { passes: !findings.iter().any(Finding::is_problem), text })
 }
 
-/// Whether the member may stop, and why. A permission relies only on facts that are newer than the
-/// command, because the operator may just have stopped another member. A refusal must last,
-/// because the operator may just have started one.
+/// Reports whether the member may stop, and why. The answer is yes only on facts that are newer
+/// than this command, because the operator may just have stopped another member. The answer is no
+/// only after [`SETTLE`], because the operator may just have started one.
 fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered, String> {
     let started = Instant::now();
     let mut refused_at = Duration::ZERO;
@@ -153,7 +154,8 @@ fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<Rende
         if !answer.allowed {
             refused_at = waited;
         }
-        // A voter that comes and goes must not pass in one good moment.
+        // A permission is stale if its facts are older than this command, or than the last refusal.
+        // A voter that keeps disconnecting thus cannot cause a permission in one good moment.
         let is_stale = answer.allowed && age.saturating_add(refused_at) > waited;
         let awaits_newer_facts = is_stale && waited < FRESH_TIMEOUT;
         let may_yet_be_allowed = !answer.allowed && waited < SETTLE;
@@ -179,20 +181,20 @@ fn json_line(value: &impl Serialize) -> String {
 
 /// The report as the sidecar has sent it, and parsed.
 fn fetch_report(address: SocketAddr) -> Result<(String, Report), String> {
-    let another = |what: String| {
+    let foreign_response = |what: String| {
         format!("another program, or a sidecar of another version, answers on {address}: {what}")
     };
     match http::get(address, "/report.json", TIMEOUT, RESPONSE_MAX) {
         Ok(Response { status: 200, body }) => match serde_json::from_str(&body) {
             Ok(report) => Ok((body, report)),
-            Err(error) => Err(another(error.to_string())),
+            Err(error) => Err(foreign_response(error.to_string())),
         },
         Ok(Response { status: 429, .. }) => {
             Err(format!("the sidecar on {address} gets too many requests from here; try again"))
         }
-        Ok(Response { status, .. }) => Err(another(format!("status {status}"))),
+        Ok(Response { status, .. }) => Err(foreign_response(format!("status {status}"))),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Err(another("its response is not HTTP".to_owned()))
+            Err(foreign_response("its response is not HTTP".to_owned()))
         }
         Err(error) => Err(format!(
             "no sidecar answers on {address}: {error}; set {LISTEN} to the sidecar's value"

@@ -1,5 +1,5 @@
-//! `metastore-sidecar usage`: the heaviest prefixes of the running core. It calls the admin socket,
-//! because the sidecar's port must not know all names.
+//! `metastore-sidecar usage`: shows the key prefixes that occupy the most space in the running
+//! core. It calls the admin socket, because the sidecar's HTTP port must not reveal all key names.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::cli::process::{
 };
 use crate::server::json;
 
-/// Added to the time for which core waits.
+/// The call times out this long after the time for which core was asked to wait for the scan.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why there is no report.
@@ -32,7 +32,8 @@ struct Failure {
 pub fn execute(usage: Usage) -> ExitCode {
     let Usage { prefix, limit, depth, wait, json, format } = usage;
     let prefix = unescaped_key(prefix.unwrap_or_default().as_bytes());
-    // Core keeps no earlier result of such a scan, and does not continue it after the call.
+    // A prefix or a limit requires a scan for this call alone. Core keeps no earlier result of such
+    // a scan, and does not continue it after the call.
     let is_own_scan = !prefix.is_empty() || limit.is_some();
     if is_own_scan && wait == Some(0) {
         return refuse("error: a prefix or --limit requires a new scan; omit --wait 0\n");
@@ -45,7 +46,8 @@ pub fn execute(usage: Usage) -> ExitCode {
     };
     with_settings(|settings| {
         match fetch(&settings.admin.socket, request) {
-            // An earlier release ignores both, and does not count the prefixes that it leaves out.
+            // An earlier release of core ignores the prefix and the limit. It is recognized by its
+            // empty list `omitted`.
             Ok(report) if is_own_scan && report.omitted.is_empty() => {
                 complain("error", "this core supports neither a prefix nor --limit; upgrade it");
                 ExitCode::from(EXIT_UNAVAILABLE)
@@ -67,17 +69,17 @@ fn fetch(socket: &Path, request: MeasureRequest) -> Result<UsageReport, Failure>
         Ok(runtime) => runtime.block_on(measure(socket.to_owned(), request)),
         Err(error) => return Err(Failure { exit_code: EXIT_SOFTWARE, message: error.to_string() }),
     };
-    newest(response.map_err(|error| explained(&error, &socket.display().to_string()))?)
+    extract_report(response.map_err(|error| explain_error(&error, &socket.display().to_string()))?)
 }
 
 async fn measure(socket: PathBuf, request: MeasureRequest) -> Result<MeasureResponse, CoreError> {
-    // Core bounds the number of names and their length.
+    // The response needs no size limit, because core bounds the number and length of the names.
     let mut client =
         UsageClient::new(SocketCore::new(socket).channel()).max_decoding_message_size(usize::MAX);
     within(Duration::from_millis(request.wait_ms) + RESPONSE_TIMEOUT, client.measure(request)).await
 }
 
-fn explained(error: &CoreError, socket: &str) -> Failure {
+fn explain_error(error: &CoreError, socket: &str) -> Failure {
     let message = match error {
         CoreError::Refused { code: Code::DataLoss, message } => {
             return Failure { exit_code: EXIT_DAMAGED, message: message.clone() };
@@ -101,8 +103,9 @@ fn explained(error: &CoreError, socket: &str) -> Failure {
     Failure { exit_code: EXIT_UNAVAILABLE, message }
 }
 
-/// Warns if the report is not that of the requested scan.
-fn newest(response: MeasureResponse) -> Result<UsageReport, Failure> {
+/// Returns the report of the last finished scan, or fails if there is none. Prints a warning if a
+/// newer scan is still running.
+fn extract_report(response: MeasureResponse) -> Result<UsageReport, Failure> {
     let running = response.scanned_percent.map(|percent| {
         format!(
             "the scan is {percent}% complete, and continues; run the command again, or raise --wait"

@@ -21,6 +21,7 @@ pub fn execute(explain: bool, format: Format) -> ExitCode {
     warnings.extend(endpoint::warnings(settings));
     warnings.extend(metastore_settings::unit_warnings(settings, Process::Sidecar));
     let report = runtime.block_on(report::report(review));
+    // The process does not wait for a check that still hangs.
     runtime.shutdown_background();
     let printed = output(&match format {
         Format::Text => print::text(&report, explain),

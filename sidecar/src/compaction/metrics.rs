@@ -9,7 +9,7 @@ use super::state::{CompactionState, Outcome, Skip};
 use crate::metrics::families::{VALID, gauge, opts};
 use crate::wall_clock::unix_ms;
 
-/// Buckets, up to the deadline of a compaction.
+/// The buckets of the duration histogram. The last one is the deadline of a compaction.
 const SECONDS: [f64; 7] = [0.001, 0.01, 0.05, 0.25, 1.0, 5.0, 30.0];
 
 /// Clones share their values.
@@ -96,6 +96,7 @@ impl CompactionMetrics {
         }
     }
 
+    /// Sets the gauges from `state`.
     pub fn show(&self, state: &CompactionState) {
         self.next_due.set(state.next_due.map_or(0.0, seconds));
         self.lag.set(state.lag.map_or(f64::NAN, |revisions| revisions as f64));

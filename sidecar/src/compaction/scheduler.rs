@@ -1,5 +1,5 @@
-//! When history is compacted: 30 s after the start and then each interval, by the leader's
-//! sidecar. While the leader has none, the other sidecars do it ([`stand_in`]).
+//! Schedules the compaction of history. The leader's sidecar compacts 30 s after its start, and
+//! then at each interval. While the leader has no sidecar, the other sidecars do so ([`stand_in`]).
 //!
 //! A run that is due while core is not ready for it counts as skipped and stays due: it starts as
 //! soon as the reason has ended. A member that becomes leader, or a sidecar that restarts often,
@@ -31,7 +31,7 @@ use crate::wall_clock::{WallClock, ms, unix_ms};
 
 /// The time from a failure to the next run. It doubles with each failure, up to the interval.
 const RETRY: Duration = Duration::from_secs(10);
-/// Committed entries that core may still have to apply when a run starts.
+/// A run is skipped while core has more committed entries than this to apply.
 const LAG_MAX: u64 = 5_000;
 
 /// The only task that compacts. One run at a time.
@@ -136,6 +136,7 @@ impl<C: CoreClient> Scheduler<C> {
         self.finish(Outcome::Skipped(skip), Duration::ZERO);
     }
 
+    /// Decides what a run does now. `Ok(None)` means that there is nothing to compact.
     fn plan(&self, settings: &CompactionSettings) -> Result<Option<Plan>, Skip> {
         let observation = self.observed.borrow();
         let verdict = evaluate(&observation, &self.tunable.borrow().health, Instant::now());
@@ -149,7 +150,7 @@ impl<C: CoreClient> Scheduler<C> {
         if verdict.role != Role::Leader && !stands_in(response, settings) {
             return Err(Skip::NotLeader);
         }
-        if let Some(skip) = response.and_then(busy) {
+        if let Some(skip) = response.and_then(skip_if_behind) {
             return Err(skip);
         }
         Ok(response.and_then(|response| {
@@ -166,7 +167,8 @@ impl<C: CoreClient> Scheduler<C> {
         let history = response.history.as_ref()?;
         let now_ms = policy::now_ms(history, unix_ms((self.clock)()));
         let needs_space = response.disk.is_some_and(|disk| disk.wants_room);
-        // One follower's full disk must not cost the history of all.
+        // A follower that compacts in place of the leader ignores its own shortage of space,
+        // because one full disk must not shorten the history of the whole cluster.
         let retention = match stand_in::retention(response, settings) {
             Some(longer) => longer,
             None if needs_space => policy::urgent(settings),
@@ -225,6 +227,7 @@ impl<C: CoreClient> Scheduler<C> {
         });
     }
 
+    /// The number of revisions that a run would remove now; `None` before core has reported them.
     fn lag(&self, settings: &CompactionSettings) -> Option<u64> {
         let observation = self.observed.borrow();
         let response = observation.response()?;
@@ -252,6 +255,7 @@ impl Schedule {
     }
 }
 
+/// Whether this sidecar compacts in place of the leader's.
 fn stands_in(response: Option<&ObserveResponse>, settings: &CompactionSettings) -> bool {
     response.is_some_and(|response| stand_in::retention(response, settings).is_some())
 }
@@ -263,7 +267,7 @@ fn with_jitter(pause: Duration) -> Duration {
 }
 
 /// A reason to skip the run if core has more than 5,000 committed entries to apply.
-fn busy(response: &ObserveResponse) -> Option<Skip> {
+fn skip_if_behind(response: &ObserveResponse) -> Option<Skip> {
     let lag = lag(response);
     (lag > LAG_MAX).then_some(Skip::Behind(lag))
 }
@@ -275,7 +279,7 @@ async fn changed<T>(receiver: &mut watch::Receiver<T>) {
     }
 }
 
-/// The pause after a number of consecutive failures.
+/// The pause before the next run: `interval` after a success, and a backoff after failures.
 fn pause(interval: Duration, failures: u32) -> Duration {
     match failures.checked_sub(1) {
         None => interval,

@@ -189,9 +189,9 @@ async fn a_skipped_run_is_counted_by_its_reason() {
         assert!(calls.try_recv().is_err(), "{reason}");
     }
     // A member with such a lag is not ready either, which comes first.
-    assert_eq!(busy(&behind), Some(Skip::Behind(LAG_MAX + 1)));
+    assert_eq!(skip_if_behind(&behind), Some(Skip::Behind(LAG_MAX + 1)));
     behind.consensus.as_mut().unwrap().applied_index = 1;
-    assert_eq!(busy(&behind), None);
+    assert_eq!(skip_if_behind(&behind), None);
 }
 
 #[tokio::test(start_paused = true)]

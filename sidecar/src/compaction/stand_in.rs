@@ -1,11 +1,12 @@
-//! When a follower's sidecar compacts in place of the leader's, and what it then keeps. Pure.
+//! Decides whether a follower's sidecar compacts history in place of the leader's sidecar, and how
+//! much history it then keeps.
 
 use metastore_messages::admin::{ObserveResponse, Sidecar};
 use metastore_settings::{CompactionSettings, compaction as policy};
 
-/// A sidecar that restarts is back sooner.
+/// A sidecar counts as absent after this much silence. A restart takes less time.
 const SILENCE_MAX_MS: u64 = 30_000;
-/// The leader reports every 2 s.
+/// An older report of the leader is ignored. The leader normally reports every 2 s.
 const REPORT_AGE_MAX_MS: u64 = 10_000;
 
 /// Whether a member's core hears nothing from a sidecar.
@@ -24,8 +25,9 @@ pub fn of_leader(response: &ObserveResponse) -> Option<&Sidecar> {
     leader.facts.as_ref()?.sidecar.as_ref()
 }
 
-/// The retention with which this sidecar compacts for another member that leads; `None`: it does
-/// not.
+/// The settings with which this sidecar compacts in place of the leader's: the longer of its own
+/// retention and the leader's. Returns `None` if it must not compact, for example because the
+/// leader's sidecar is running, or the leader's core compacts by itself.
 pub(super) fn retention(
     response: &ObserveResponse,
     own: &CompactionSettings,

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::admin::client::CoreError;
 
-/// The scheduler publishes each change.
+/// The state of compaction, which the scheduler publishes after each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CompactionState {
     /// `METASTORE_AUTO_COMPACT`.
@@ -22,7 +22,7 @@ pub struct CompactionState {
     pub next_due: Option<SystemTime>,
     /// Revisions that a run would remove now; `None` before core has answered.
     pub lag: Option<u64>,
-    /// This sidecar compacts, because the leader has none.
+    /// Whether this follower's sidecar compacts because the leader has no sidecar.
     pub stands_in: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct Run {
     pub took: Duration,
 }
 
-/// The result of a run, in a word and in a sentence.
+/// The result of a run. [`Outcome::result`] gives its metric label, and `Display` a sentence.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Outcome {
     #[error("compacted to revision {revision}, {removed} revisions removed")]

@@ -1,4 +1,4 @@
-//! What the state of the disk means for probes and operators. Pure.
+//! Turns the state of the disk into a health check.
 
 use metastore_settings::DiskSettings;
 use tokio::time::Instant;
@@ -26,6 +26,7 @@ pub fn check(state: &DiskState, settings: &DiskSettings, now: Instant) -> Check 
         .aged(state.measured_at.map(|at| now.duration_since(at)))
 }
 
+/// The free amount of the scarcer resource (bytes or inodes), with its warning threshold.
 fn reading(state: &DiskState, settings: &DiskSettings) -> Option<Reading> {
     Some(match state.scarcer()? {
         Resource::Bytes(Space { total, free }) => {

@@ -1,26 +1,27 @@
-//! When the disk will be full, if it fills as in the last minutes. Pure.
+//! Predicts when the disk will be full, if it keeps filling at its recent rate.
 //!
-//! What is free falls in steps: a file is copied, a table is written, a log begins a new file. One
-//! or two are no trend, so the two steepest falls between samples are left out, with the time that
-//! they took: a steady fall has the same slope without them, a single step has none. The steepest
-//! rise is left out likewise: one file that was deleted does not hide a disk that fills.
+//! Free space often falls in steps, for example when a file is copied or an SST file is written.
+//! One or two steps are not a trend, so the two intervals with the steepest falls are ignored,
+//! together with their duration. That leaves the slope of a steady fall unchanged, and removes an
+//! isolated step. The steepest rise is ignored too, so that one deleted file does not hide a disk
+//! that is filling.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Fewer pieces between samples show no trend.
-const PIECES_MIN: usize = 5;
-/// A later time is not forecast.
+/// No forecast is made from fewer intervals between samples.
+const INTERVALS_MIN: usize = 5;
+/// No forecast is made if the disk would last longer than this.
 const HORIZON: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Recent samples of free bytes.
 #[derive(Clone, Debug)]
 pub struct Forecast {
-    /// The last seconds: notices soon that something fills.
+    /// Covers the last few seconds, to detect a sudden fall quickly.
     seconds: Ring,
-    /// The last minutes: sees what fills slowly, and in steps.
+    /// Covers the last ten minutes, to detect a slow or stepwise fall.
     minutes: Ring,
 }
 
@@ -46,7 +47,7 @@ impl Forecast {
     }
 }
 
-/// Samples that are at least `spacing` apart; the newest `length` of them.
+/// The newest `length` samples, which are at least `spacing` apart.
 #[derive(Clone, Debug)]
 struct Ring {
     spacing: Duration,
@@ -62,13 +63,13 @@ struct Sample {
 
 /// From one sample to the next.
 #[derive(Clone, Copy, Debug)]
-struct Piece {
+struct Interval {
     seconds: f64,
     /// Negative when more is free afterwards.
     consumed: f64,
 }
 
-impl Piece {
+impl Interval {
     fn slope(self) -> f64 {
         self.consumed / self.seconds
     }
@@ -91,40 +92,40 @@ impl Ring {
 
     fn full_in(&self) -> Option<Duration> {
         let free = self.samples.back()?.free;
-        let slope = trend(&self.pieces())?;
-        let seconds = number(free) / slope;
+        let slope = trend(&self.intervals())?;
+        let seconds = to_f64(free) / slope;
         Duration::try_from_secs_f64(seconds).ok().filter(|left| *left <= HORIZON)
     }
 
-    fn pieces(&self) -> Vec<Piece> {
+    fn intervals(&self) -> Vec<Interval> {
         let pairs = self.samples.iter().zip(self.samples.iter().skip(1));
-        let piece = |(before, after): (&Sample, &Sample)| Piece {
+        let interval = |(before, after): (&Sample, &Sample)| Interval {
             seconds: (after.at - before.at).as_secs_f64(),
-            consumed: number(before.free) - number(after.free),
+            consumed: to_f64(before.free) - to_f64(after.free),
         };
-        pairs.map(piece).collect()
+        pairs.map(interval).collect()
     }
 }
 
 /// The bytes consumed per second; `None` unless that is above 0.
-fn trend(pieces: &[Piece]) -> Option<f64> {
-    if pieces.len() < PIECES_MIN {
+fn trend(intervals: &[Interval]) -> Option<f64> {
+    if intervals.len() < INTERVALS_MIN {
         return None;
     }
-    let mut pieces = pieces.to_vec();
-    pieces.sort_by(|a, b| a.slope().total_cmp(&b.slope()));
-    let [rise, middle @ .., _second, _steepest] = pieces.as_slice() else { return None };
-    // Where nothing rises, the flattest piece is a piece like the others.
-    let flattest = Some(rise).filter(|piece| piece.consumed >= 0.0);
+    let mut intervals = intervals.to_vec();
+    intervals.sort_by(|a, b| a.slope().total_cmp(&b.slope()));
+    let [lowest, middle @ .., _second, _steepest] = intervals.as_slice() else { return None };
+    // The interval with the lowest slope is ignored only if free space really rose in it.
+    let flattest = (lowest.consumed >= 0.0).then_some(lowest);
     let kept = middle.iter().chain(flattest);
-    let seconds: f64 = kept.clone().map(|piece| piece.seconds).sum();
-    let consumed: f64 = kept.map(|piece| piece.consumed).sum();
+    let seconds: f64 = kept.clone().map(|interval| interval.seconds).sum();
+    let consumed: f64 = kept.map(|interval| interval.consumed).sum();
     Some(consumed / seconds).filter(|slope| *slope > 0.0)
 }
 
 /// Exact up to 8 PiB.
 #[expect(clippy::cast_precision_loss, reason = "an estimate needs no more")]
-fn number(count: u64) -> f64 {
+fn to_f64(count: u64) -> f64 {
     count as f64
 }
 

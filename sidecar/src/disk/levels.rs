@@ -1,4 +1,4 @@
-//! How scarce free space is. Pure.
+//! Classifies the free space of the disk as one of three levels.
 
 use metastore_settings::Share;
 
@@ -26,9 +26,11 @@ impl Level {
     }
 }
 
-/// The level of the member's share of the volume. It is `Low` if `is_low`: core has raised NOSPACE
-/// for its disk. A warning begins when less is free than `warn`, in bytes or inodes, and ends when
-/// a tenth more than that is free.
+/// The level that follows `before`. `share` is the part of the volume that the member may use.
+///
+/// The level is `Low` if `is_low`, which means that core has raised the alarm NOSPACE for its disk.
+/// Otherwise it becomes `Warn` when the free bytes or inodes fall below `warn`. It returns to `Ok`
+/// only at 10 % above that threshold, so that it does not flap.
 pub fn next_level(before: Level, share: &Volume, warn: Share, is_low: bool) -> Level {
     let tenths = if before == Level::Ok { 10 } else { 11 };
     let is_scarce = |free: u64, mark: u64| free < mark / 10 * tenths;

@@ -59,7 +59,7 @@ impl Default for DiskMetrics {
 }
 
 impl DiskMetrics {
-    /// `now` is the time of day.
+    /// Sets the gauges from `state`. If the measurement succeeded, `now` is recorded as its time.
     pub(super) fn show(&self, state: &DiskState, now: SystemTime) {
         self.show_figures(state);
         if state.space.is_some() {
@@ -70,15 +70,15 @@ impl DiskMetrics {
 
     fn show_figures(&self, state: &DiskState) {
         let units = |space: Option<Space>, of: fn(Space) -> u64| {
-            space.map_or(f64::NAN, |space| number(of(space)))
+            space.map_or(f64::NAN, |space| to_f64(of(space)))
         };
         self.total.set(units(state.space, |space| space.total));
         self.free.set(units(state.space, |space| space.free));
         self.inodes_total.set(units(state.inodes, |inodes| inodes.total));
         self.inodes_free.set(units(state.inodes, |inodes| inodes.free));
         for level in Level::ALL {
-            let is_it = u8::from(level == state.level);
-            self.level.with_label_values(&[level.as_str()]).set(is_it.into());
+            let is_current = u8::from(level == state.level);
+            self.level.with_label_values(&[level.as_str()]).set(is_current.into());
         }
         self.full_in.set(state.full_in.map_or(f64::NAN, |left| left.as_secs_f64()));
     }
@@ -105,7 +105,7 @@ impl DiskMetrics {
 
 /// Exact up to 8 PiB.
 #[expect(clippy::cast_precision_loss, reason = "a gauge has no other number")]
-fn number(count: u64) -> f64 {
+fn to_f64(count: u64) -> f64 {
     count as f64
 }
 

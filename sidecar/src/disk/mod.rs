@@ -1,4 +1,5 @@
-//! The file system of the data directory: measured each second for warnings, metrics and the page.
+//! Measures the file system of the data directory each second, for warnings, metrics and the status
+//! page.
 //!
 //! ```text
 //!  watch (a loop): space (measures) ──► levels, forecast ──► DiskState ──► check, metrics, report

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use metastore_messages::admin::ObserveResponse;
 use sysinfo::{DiskRefreshKind, Disks};
 
-/// Bytes, or inodes.
+/// The total and the free amount of bytes or of inodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
     pub total: u64,
@@ -20,7 +20,8 @@ pub struct Space {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Volume {
     pub bytes: Space,
-    /// `None` where the file system has no fixed number (btrfs) or does not tell it (network).
+    /// `None` if the file system has no fixed number of inodes (btrfs), or does not report it
+    /// (network file systems).
     pub inodes: Option<Space>,
 }
 
@@ -43,8 +44,9 @@ impl Space {
 }
 
 impl Volume {
-    /// The member's share. `capacity` is `METASTORE_DISK_CAPACITY_BYTES`; core reports what it has
-    /// used.
+    /// The part of the volume that the member may use. `capacity` is
+    /// `METASTORE_DISK_CAPACITY_BYTES`. The member's usage is the size of its files plus the
+    /// ballast, the files that reserve space.
     pub fn share(&self, response: Option<&ObserveResponse>, capacity: u64) -> Self {
         let disk = response.and_then(|response| response.disk).unwrap_or_default();
         let files = u64::try_from(disk.physical_bytes).unwrap_or(0);
@@ -53,11 +55,11 @@ impl Volume {
     }
 }
 
-/// Measures the file system of a directory, or of its nearest parent while core has not created it.
-/// May hang.
+/// Measures the file system of `directory`, or of its nearest existing parent if core has not
+/// created it yet. The call hangs if the file system does.
 ///
-/// `sysinfo` does not list every mount (tmpfs, network, below `/run`) and has no inodes: `statvfs`
-/// has the rest.
+/// The bytes come from `sysinfo` if it lists the mount. `statvfs` provides the inodes, and the
+/// bytes of the other mounts (tmpfs, network file systems, and mounts below `/run`).
 pub fn measure(directory: &Path) -> io::Result<Volume> {
     let existing = nearest_existing(directory)?;
     let device = fs::metadata(&existing)?.dev();
@@ -71,7 +73,8 @@ fn nearest_existing(directory: &Path) -> io::Result<PathBuf> {
     existing.map(Path::to_path_buf).ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
-/// Measures this device only: another file system may hang.
+/// The bytes of `device` according to `sysinfo`. No other device is queried, because another file
+/// system may hang.
 fn listed(device: u64) -> Option<Space> {
     let mut disks = Disks::new_with_refreshed_list_specifics(DiskRefreshKind::nothing()).ok()?;
     let disk = disks.iter_mut().find(|disk| disk.id() == Some(device))?;

@@ -21,7 +21,8 @@ pub struct DiskState {
     pub level: Level,
     /// When the disk is full at the present pace; `None` if it does not fill.
     pub full_in: Option<Duration>,
-    /// When core's alarm of the disk was last seen to be raised or cleared. `level` says which.
+    /// When the sidecar last saw core raise or clear the alarm NOSPACE for its disk. The alarm is
+    /// raised if `level` is `Low`.
     pub alarm_changed_at: Option<Instant>,
 }
 
@@ -33,7 +34,7 @@ pub enum Resource {
 }
 
 impl DiskState {
-    /// The scarcer of bytes and inodes.
+    /// Bytes or inodes, whichever has the higher percentage in use.
     pub fn scarcer(&self) -> Option<Resource> {
         match (self.space, self.inodes) {
             (Some(bytes), Some(inodes)) if inodes.used_percent() > bytes.used_percent() => {

@@ -51,7 +51,7 @@ impl DiskWatch {
         let mut has_failed = false;
         let mut forecast = Forecast::default();
         loop {
-            match self.measured(&measure).await {
+            match self.measure_once(&measure).await {
                 Ok(volume) => {
                     has_failed = false;
                     self.publish_volume(&volume, &mut forecast);
@@ -62,7 +62,7 @@ impl DiskWatch {
                         warn!(directory, %error, "the sidecar cannot measure the disk; check METASTORE_DATA_DIR");
                     }
                     has_failed = true;
-                    // The level stays.
+                    // The level keeps its last known value.
                     self.publish.send_modify(|state| {
                         state.space = None;
                         state.inodes = None;
@@ -75,8 +75,8 @@ impl DiskWatch {
         }
     }
 
-    /// One measurement at a time, however long it takes.
-    async fn measured(&self, measure: &impl Measure) -> io::Result<Volume> {
+    /// Runs one measurement on a blocking thread, and waits for it however long it takes.
+    async fn measure_once(&self, measure: &impl Measure) -> io::Result<Volume> {
         let mut measuring = pin!(spawn_blocking(measure.clone()));
         let measured = match timeout(HANGS, &mut measuring).await {
             Ok(measured) => measured,

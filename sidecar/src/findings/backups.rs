@@ -9,7 +9,8 @@ use super::{Facts, Finding, Kind, Severity};
 use crate::backup::BackupState;
 use crate::backup::state::{Ahead, BackupStep};
 
-/// A shorter outage of the object store is no problem for the log, which is stored afterwards.
+/// A failure to store the log remains a notice for at least this long, because the entries are
+/// stored after a short outage.
 const LOG_OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 const FAILING: &str = "A restore would lose the writes that are not stored. Check the object store, \
@@ -26,7 +27,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         |evidence, advice| Finding::new(Kind::BackupFailing, "Backups fail", evidence, advice);
     let mut found = Vec::new();
     for (step, why) in &state.failures {
-        let is_problem = has_failed_twice(state, *step, now_ms);
+        let is_problem = is_overdue(state, *step, now_ms);
         let advice = if *step == BackupStep::Retention { NOT_DELETED } else { FAILING };
         let finding = failing(format!("{}: {why}", step.failure()), advice);
         let level = if is_problem { Severity::Warning } else { Severity::Notice };
@@ -48,8 +49,9 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     found
 }
 
-/// Whether the step has missed two of its turns. Without any known backup, one failure is enough.
-fn has_failed_twice(state: &BackupState, step: BackupStep, now_ms: i64) -> bool {
+/// Whether the last success of a failing step is more than two of its intervals ago, or no success
+/// is known.
+fn is_overdue(state: &BackupState, step: BackupStep, now_ms: i64) -> bool {
     let is_older = |stored_ms: Option<i64>, limit: Duration| {
         stored_ms.is_none_or(|stored_ms| state.age(stored_ms, now_ms) > limit)
     };
@@ -65,7 +67,8 @@ fn has_failed_twice(state: &BackupState, step: BackupStep, now_ms: i64) -> bool 
     }
 }
 
-/// The object store has the writes of another history.
+/// Notices that the object store contains writes that this member lacks, or that another cluster
+/// writes to the same prefix.
 fn of_history(state: &BackupState) -> impl Iterator<Item = Finding> {
     let shared = state.shared_id.map(|cluster| {
         format!(

@@ -9,10 +9,12 @@ use crate::compaction::stand_in;
 use crate::compaction::state::policy_in_words;
 use crate::health::response::is_short;
 
-/// For the store and for prefixes, as the alert `MetastorePrefixQuotaAlmostFull`.
+/// The store or a prefix is almost full when it uses this part of its quota. The alert
+/// `MetastorePrefixQuotaAlmostFull` has the same threshold.
 const WARN_PERMILLE: u64 = 800;
 /// A quota counts as full for a minute after a refusal.
 const REFUSAL_RECENT_MS: u64 = 60_000;
+/// A finding names at most this many prefixes.
 const NAMES_MAX: usize = 5;
 
 const PREFIX_FULL: &str = "Delete keys with that prefix, or raise its limit in \
@@ -58,7 +60,8 @@ fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = 
         let finding = Finding::new(Kind::FilesDamaged, "Damaged files", &report.damage, DAMAGE);
         found.push(finding.at(Severity::Critical));
     }
-    // The sidecar knows its own member's memory and disk before core knows the members.
+    // For this sidecar's own member, `findings` reports memory and disk from local data, which is
+    // available before core knows the members.
     if !facts.is_own(member.member) {
         if let Some(finding) = low_memory(report.memory) {
             found.push(finding);
@@ -105,7 +108,8 @@ fn refused_calls(response: &ObserveResponse) -> Option<Finding> {
     Some(Finding::new(Kind::CallsRefused, "Calls are refused", evidence, THROTTLING))
 }
 
-/// The smallest quota counts, because its member raises the alarm for all.
+/// Warns if the store has almost reached its quota. The smallest quota of all members applies,
+/// because that member raises the alarm NOSPACE for the whole cluster.
 fn store_quota(
     facts: &Facts<'_>,
     response: &ObserveResponse,
@@ -136,6 +140,7 @@ fn store_quota(
         bytes(quota),
         history.map(|size| format!(", of which {} are history", bytes(size))).unwrap_or_default()
     );
+    // `history` is `None` if core has not reported its size.
     let remedy = match history {
         _ if facts.is_standby() => "A standby needs the quota of its source".to_owned(),
         None => {
@@ -173,7 +178,8 @@ fn prefix_quotas(quotas: &[PrefixQuota]) -> impl Iterator<Item = Finding> {
     full.into_iter().chain(almost_full)
 }
 
-/// The larger share of the two limits; `None` until the prefix is measured.
+/// How much of its quota a prefix uses, in bytes or in keys, whichever is higher. `None` until the
+/// prefix is measured.
 pub fn used_permille(quota: &PrefixQuota) -> Option<u64> {
     let share = |used: i64, limit: Option<i64>| match limit {
         None => 0,
@@ -185,7 +191,8 @@ pub fn used_permille(quota: &PrefixQuota) -> Option<u64> {
     Some(of_bytes.max(share(quota.used_keys?, quota.limit_keys)))
 }
 
-/// Whether it refuses writes. A large write is refused below the limit, too. A trial is never full.
+/// Whether the quota refuses writes: its limit is reached, or it has recently refused a write, as
+/// it does with a large one below the limit. A trial quota refuses nothing, so it is never full.
 pub fn is_full(quota: &PrefixQuota) -> bool {
     let has_refused = quota.refused_age_ms.is_some_and(|age_ms| age_ms < REFUSAL_RECENT_MS);
     !quota.is_trial && (has_refused || used_permille(quota) >= Some(1000))

@@ -5,7 +5,7 @@ use metastore_messages::words::counted;
 
 use super::{Facts, Finding, Kind, Severity};
 
-/// Time to renew a certificate, also across holidays.
+/// A file is reported this long before it expires, which leaves time to renew it across holidays.
 pub const EXPIRY_NEAR_SECONDS: i64 = 14 * 86_400;
 
 const EXPIRING: &str = "Renew it; core reads the new file without a restart.";
@@ -44,14 +44,15 @@ fn of_port(port: &TlsPort) -> impl Iterator<Item = Finding> {
 }
 
 fn of_expiry(expiry: &TlsExpiry) -> Finding {
-    let is_list = expiry.file.contains("crl");
-    let what = if is_list { "a revocation list" } else { "a certificate" };
+    let is_revocation_list = expiry.file.contains("crl");
+    let what = if is_revocation_list { "a revocation list" } else { "a certificate" };
     let subject = format!("{what} in METASTORE_{}", expiry.file.to_ascii_uppercase());
     let Ok(left_seconds) = u64::try_from(expiry.left_seconds) else {
         let evidence = format!("{subject} has expired");
         let finding =
             Finding::new(Kind::CertificateExpired, "Certificate expired", evidence, EXPIRED);
-        // A file of CAs may only still contain a CA that was replaced.
+        // An expired CA is only a warning, because it may have been replaced and merely left in the
+        // file.
         let is_own_certificate = expiry.file.ends_with("cert_file");
         return finding.at(if is_own_certificate { Severity::Critical } else { Severity::Warning });
     };
@@ -59,6 +60,6 @@ fn of_expiry(expiry: &TlsExpiry) -> Finding {
     let evidence = format!("{subject} expires within {days}");
     let finding =
         Finding::new(Kind::CertificateExpiring, "Certificate expires", evidence, EXPIRING);
-    // A revocation list is often made for one week only.
-    finding.at(if is_list { Severity::Notice } else { Severity::Warning })
+    // For a revocation list this is only a notice, because such a list is often valid for one week.
+    finding.at(if is_revocation_list { Severity::Notice } else { Severity::Warning })
 }

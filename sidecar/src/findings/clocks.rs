@@ -4,7 +4,7 @@ use metastore_messages::words::milliseconds;
 
 use super::{Facts, Finding, Kind};
 
-/// etcd warns at the same difference.
+/// Two clocks that differ by more than this disagree. etcd warns at the same difference.
 const SKEW_MAX_MS: u64 = 1000;
 
 const ADVICE: &str = "Consensus and leases do not depend on the clocks, but certificates, tokens \
@@ -15,8 +15,8 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let offsets = || reporting.iter().filter_map(|it| it.member.clock_offset_ms);
     let differ = |one: i64, other: i64| one.abs_diff(other) > SKEW_MAX_MS;
     let dissenters = |offset: i64| offsets().filter(|other| differ(offset, *other)).count();
-    // The common clock is the one with which the most others agree. Among equals, it is the nearest
-    // to this member's.
+    // Each offset is relative to this member's clock. The reference is the clock with which the
+    // fewest others disagree. In a tie, it is the clock nearest to this member's.
     let common_ms = offsets().min_by_key(|it| (dissenters(*it), it.unsigned_abs())).unwrap_or(0);
 
     let mut found = Vec::new();

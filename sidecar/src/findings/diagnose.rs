@@ -1,4 +1,5 @@
-//! Applies all rules.
+//! Collects the findings of all rules. A finding states what is wrong, at which member, and what to
+//! do.
 
 use super::{Facts, Finding, Kind, Severity};
 use super::{
@@ -9,9 +10,10 @@ use super::{
 pub struct Diagnosis {
     /// Causes come before their symptoms, and notices come last.
     pub findings: Vec<Finding>,
-    /// Advice about the settings and the machine, one sentence each. It may stand for months.
+    /// Advice about the settings and the machine, one sentence each. It is not urgent.
     pub advice: Vec<String>,
-    /// The older list `warnings`: the findings for which no probe fails, and then the advice.
+    /// The same content as plain sentences, for the older field `warnings` of the report: all
+    /// findings except the one about a failing probe, and then the advice.
     pub warnings: Vec<String>,
 }
 

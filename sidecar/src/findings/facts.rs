@@ -1,4 +1,5 @@
-//! The input of the rules.
+//! The facts from which findings are derived: the sidecar's own state, and the reports that core
+//! has received from each member about that member's condition.
 
 use std::time::Duration;
 
@@ -11,12 +12,15 @@ use crate::health::response::name;
 use crate::health::{Observation, Verdict};
 use crate::tunable::Tunable;
 
-/// A report counts for this time. A member that lacks CPU or loses packets misses many pings, and
-/// its last report then has the cause.
+/// A member's report is ignored once it is older than this. The limit is generous, because a member
+/// that lacks CPU or loses packets misses many pings, and its last report shows the cause.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
-/// Every write waits for a sync. A network volume takes a few milliseconds.
+/// A disk is slow if a sync takes longer than this. Even a network volume takes only a few
+/// milliseconds.
 pub(super) const SYNC_SLOW_US: u64 = 100_000;
-/// Core ranks the voters with the same two thresholds (`core/domain/src/cluster/leadership/`).
+/// A member is throttled if its CPU limit pauses it in this part of the scheduler's periods. Core
+/// ranks the voters by this threshold and [`SYNC_SLOW_US`] too
+/// (`core/domain/src/cluster/leadership/`).
 const THROTTLED_PERMILLE: u64 = 500;
 
 pub struct Facts<'a> {
@@ -75,9 +79,9 @@ impl<'a> Facts<'a> {
         self.consensus().is_some_and(|consensus| consensus.member_id == member.id)
     }
 
-    /// Whether the member leads, or this one knows no leader.
+    /// Whether `member` may be the leader: it is the known leader, or no leader is known.
     pub(super) fn may_lead(&self, member: &ClusterMember) -> bool {
-        self.consensus().is_some_and(|consensus| [0, member.id].contains(&consensus.leader_id))
+        self.consensus().is_some_and(|it| it.leader_id == 0 || it.leader_id == member.id)
     }
 
     pub(super) fn member(&self, id: u64) -> Option<&'a ClusterMember> {

@@ -1,5 +1,5 @@
-//! A finding as a value. `/report.json` and `/health` return its JSON, so the names of its fields
-//! and kinds must not change.
+//! A finding states what is wrong, at which member, and what to do. `/report.json` and `/health`
+//! return its JSON, so the names of its fields and kinds must not change.
 
 use std::fmt;
 
@@ -61,7 +61,7 @@ impl fmt::Display for Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// It is not a problem, so the banner stays green.
+    /// For information only. The banner of the status page stays green.
     Notice,
     Warning,
     Critical,
@@ -97,7 +97,8 @@ impl Finding {
         }
     }
 
-    /// The sidecar does not know its member's name before core has responded.
+    /// Attributes the finding to `member`. An empty name means no member: the sidecar does not know
+    /// its member's name until core has responded.
     pub(super) fn about(self, member: &str) -> Self {
         Self { member: Some(member.to_owned()).filter(|name| !name.is_empty()), ..self }
     }

@@ -1,4 +1,6 @@
-//! Findings about members that take no part in the cluster, and about broken links between members.
+//! Findings about members that take no part in the cluster, and about broken links. A link is the
+//! connection that one member opens to another. A member is *stalled* if it responds but receives
+//! no log entries.
 
 use metastore_messages::admin::{ClusterMember, Link};
 use metastore_messages::words::milliseconds;
@@ -10,9 +12,11 @@ use crate::health::response::{
     connection_failure, is_unreachable, name, unreachable_voters, voters,
 };
 
-/// A link is briefly down, and a log briefly stands still, at each restart and each election.
+/// A broken link or a stalled member is reported only after this time, because both occur briefly
+/// at each restart and each election.
 const LASTING_MS: u64 = 10_000;
-/// A connection that a wrong MTU has blocked is replaced within this time.
+/// A stall is blamed on the leader's link only if that link has been down for this long. A
+/// connection that a wrong MTU has blocked is replaced sooner.
 const RECONNECT_MS: u64 = 2000;
 
 const MEMBER_DOWN: &str = "Start the member if it is down. If it runs, check whether it hangs, and the \
@@ -30,7 +34,7 @@ const KEEP_OTHERS: &str = "Stop no other member meanwhile.";
 /// The voters, as this member sees them.
 pub(super) struct Quorum {
     voters: usize,
-    /// The names of those that it has no contact with.
+    /// The names of the voters with which this member has no contact.
     pub unreachable: Vec<String>,
     /// The number of voters that are unreachable, or receive no entries.
     absent: usize,
@@ -52,7 +56,7 @@ impl Quorum {
         }
     }
 
-    /// How many more voters may fail; `None`: the others are no majority.
+    /// How many more voters may fail; `None` if the remaining voters are already no majority.
     pub(super) fn spare(&self) -> Option<usize> {
         (self.voters.saturating_sub(1) / 2).checked_sub(self.absent)
     }
@@ -62,7 +66,8 @@ impl Quorum {
         format!("{} of {} members", self.voters - self.absent, self.voters)
     }
 
-    /// A finding about an absent voter, with what the next failure means.
+    /// Builds a finding about an absent voter, and adds how many more failures the cluster
+    /// survives.
     fn finding(&self, kind: Kind, Absence { cause, remedy }: Absence) -> Finding {
         let (evidence, advice) = match self.spare() {
             None => (cause, remedy.to_owned()),
@@ -153,7 +158,9 @@ fn unreachable(
             format!("it has been silent for {}", milliseconds(voter.contact_age_ms.unwrap_or(0)))
         }
     };
-    // Right after a crash, the last reports of the others still have their links.
+    // If another member still reaches the voter, the link is at fault and not the voter. That is
+    // trusted only after this member's link has been broken for a while, because right after a
+    // crash the others' last reports still show working links.
     let links = || links_to(reporting, voter);
     let has_lasted = links().any(|(from, link)| facts.is_own(from) && is_broken(link));
     let is_recent = |from: &ClusterMember| from.facts_age_ms < LASTING_MS / 2;
@@ -167,7 +174,8 @@ fn unreachable(
     Some(Absence { cause, remedy })
 }
 
-/// Another member says that it serves no clients. The probes say that of this one.
+/// Reports another member that says that it serves no clients. For this sidecar's own member, the
+/// probes report that.
 fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
     let Reporting { member, name, facts: report } = other;
     let is_explained = facts.is_own(member) || is_unreachable(member) || is_stalled(member);
@@ -178,12 +186,13 @@ fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
     Some(Finding::new(Kind::NotReady, "A member is not ready", evidence, UNREADY).about(name))
 }
 
-/// The broken links of other members, whose ends this member reaches.
+/// Reports the broken links that other members open, if this member has a steady link to both ends.
 fn broken(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
     let Some(own) = reporting.iter().find(|member| facts.is_own(member.member)) else {
         return Vec::new();
     };
-    // After a restart, the last reports of the others still lack their new links.
+    // The link must have been up for a while, because just after a member restarts, the others'
+    // last reports do not show their new links to it yet.
     let is_steady = |id: u64| {
         let is_up = |link: &Link| link.failure.is_empty() && link.unchanged_ms >= LASTING_MS;
         own.member.id == id || own.facts.links.iter().any(|link| link.to == id && is_up(link))

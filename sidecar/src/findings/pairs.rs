@@ -1,4 +1,5 @@
-//! Attributes links that are broken or slow to the members that they have in common.
+//! Groups broken or slow links (connections between two members) by the member that they have in
+//! common, so that one faulty member causes one finding.
 
 use std::collections::BTreeSet;
 
@@ -40,8 +41,9 @@ impl Group<'_> {
     }
 }
 
-/// Repeatedly takes the member with the most links. If two ends have as many, it prefers one that
-/// receives no entries, then one that does not lead, and then the one that is called.
+/// Repeatedly picks the member with the most remaining links, and makes a group of those links. In
+/// a tie, it prefers a member that receives no log entries, then a member that is not the leader,
+/// and then the member at which a link ends.
 pub(super) fn by_member<'a>(facts: &Facts<'_>, mut pairs: Vec<Pair<'a>>) -> Vec<Group<'a>> {
     let suspicion = |end: &str| {
         let member = facts.members().iter().find(|member| name(member) == end)?;
@@ -50,6 +52,7 @@ pub(super) fn by_member<'a>(facts: &Facts<'_>, mut pairs: Vec<Pair<'a>>) -> Vec<
     let mut groups = Vec::new();
     loop {
         let callers = pairs.iter().map(|pair| &pair.from);
+        // The targets come last, because `max_by_key` returns the last of equal elements.
         let ends = callers.chain(pairs.iter().map(|pair| &pair.to));
         let links_of = |end: &str| pairs.iter().filter(|pair| pair.has(end)).count();
         let suspect = ends.max_by_key(|end| (links_of(end), suspicion(end)));

@@ -1,4 +1,4 @@
-//! The finding for the most serious probe of this member that fails.
+//! Builds the finding for the most serious of this member's failing probes.
 
 use metastore_messages::words::duration;
 
@@ -48,6 +48,7 @@ fn most_serious(facts: &Facts<'_>) -> Option<Finding> {
     Some(unhealthy.about(member))
 }
 
+/// A critical finding for the first failing check of `probe`, if there is one.
 fn failure(facts: &Facts<'_>, probe: Probe, kind: Kind, title: &str) -> Option<Finding> {
     let mut checks = facts.verdict.checks_of(probe);
     let (check, reason) = checks.find_map(|check| Some((check.name, check.failure()?)))?;
@@ -97,7 +98,8 @@ fn no_quorum(facts: &Facts<'_>) -> Option<Finding> {
     Some(finding.at(Severity::Critical))
 }
 
-/// Whether core's last list of members lacked this one. Core may exit before the sidecar sees that.
+/// Whether this member is missing from core's last member list. A removal can go unnoticed, because
+/// core may exit before the sidecar has seen the new list.
 fn is_removed(facts: &Facts<'_>) -> bool {
     let consensus = facts.observation.response().and_then(|response| response.consensus.as_ref());
     consensus.is_some_and(|consensus| {

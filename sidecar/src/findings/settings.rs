@@ -1,4 +1,5 @@
-//! Advice about the settings and the machine. It is no problem, and may stand for months.
+//! Advice about the settings and the machine. Unlike a finding, advice does not indicate a current
+//! problem, and may remain for months.
 
 use metastore_messages::admin::{ClusterMember, CommonSettings};
 use metastore_messages::words::{bytes, count, milliseconds};
@@ -7,10 +8,11 @@ use super::facts::Reporting;
 use super::{Facts, sidecars};
 use crate::health::response::voters;
 
+/// Formats the value of one setting.
 type Shown = fn(&CommonSettings) -> String;
 
-/// The settings that should be equal. They are compared as they are shown, so the default quotas of
-/// volumes that differ by a few blocks are equal.
+/// The settings that should be equal on all members. Their rounded, formatted values are compared,
+/// so the default quotas of volumes that differ by a few blocks count as equal.
 const COMMON: [(&str, Shown); 5] = [
     ("METASTORE_HEARTBEAT_INTERVAL", |it| milliseconds(it.heartbeat_interval_ms)),
     ("METASTORE_ELECTION_TIMEOUT", |it| milliseconds(it.election_timeout_ms)),
@@ -19,7 +21,7 @@ const COMMON: [(&str, Shown); 5] = [
     ("METASTORE_MAX_TXN_OPS", |it| count(it.max_txn_ops)),
 ];
 
-/// One sentence each. What concerns the whole cluster comes first.
+/// Returns all advice, one sentence each. Advice about the whole cluster comes first.
 pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
     let reporting = facts.reporting();
     let is_finding = |warning: &&String| {
@@ -47,8 +49,8 @@ pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
     all
 }
 
-/// Whether a sentence begins like `METASTORE_X="1": …`. Such advice must not hide what has just
-/// happened, such as a change that was refused.
+/// Whether a sentence begins like `METASTORE_X="1": …`. Such advice is sorted last, so that it does
+/// not hide a recent event, such as a refused change of the settings.
 fn is_about_a_value(sentence: &str) -> bool {
     let subject = sentence.split_once(['=', ':']).map_or("", |(subject, _)| subject);
     ["METASTORE_", "ETCD_"].iter().any(|it| subject.starts_with(*it)) && !subject.contains(' ')

@@ -9,7 +9,8 @@ use super::facts::Reporting;
 use super::{Facts, Finding, Kind};
 use crate::compaction::{Outcome, stand_in};
 
-/// A run may wait for this long after a restart or an election.
+/// How long a restart or an election may delay a compaction. This is added to the time after which
+/// a compaction is overdue.
 const RUN_DELAY_MAX: Duration = Duration::from_secs(60);
 
 const LOST: &str = "It has no probes, page or backups, and nothing warns of its disk. Read the end \
@@ -37,7 +38,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     facts.reporting().iter().filter_map(lost).chain(overdue(facts)).collect()
 }
 
-/// The members that have never had a sidecar since their start.
+/// Advice that names the members that have had no sidecar since their start.
 pub(super) fn advice(members: &[Reporting<'_>]) -> Option<String> {
     let has_none = |member: &&Reporting<'_>| {
         member.facts.sidecar.as_ref().is_some_and(|it| !it.is_expected && stand_in::is_silent(it))
@@ -49,7 +50,8 @@ pub(super) fn advice(members: &[Reporting<'_>]) -> Option<String> {
     })
 }
 
-/// History that should have been removed two runs ago is still there.
+/// Reports history that should have been compacted two runs ago. The longer of this member's
+/// retention and the leader's applies.
 fn overdue(facts: &Facts<'_>) -> Option<Finding> {
     let response = facts.current().filter(|response| response.standby.is_none())?;
     let of_leader = stand_in::of_leader(response)?.retention.as_ref()?;

@@ -8,11 +8,15 @@ use super::links::is_stalled;
 use super::pairs::{self, Pair};
 use super::{Facts, Finding, Kind};
 
-/// Throttling also pauses a sync, but not for this long.
+/// The threshold of a slow disk for a member whose CPU is throttled. It is higher, because
+/// throttling also prolongs a sync.
 const SYNC_SLOW_THROTTLED_US: u64 = 1_000_000;
+/// A member is reported if at least this part of its clients' calls times out.
 const TIMED_OUT_PERMILLE: u64 = 10;
+/// A member is reported if it applies writes at least this much later than the others.
 const LAG_LONG_MS: u64 = 5000;
-/// As in etcd's alert, and one and a half times the default heartbeat interval.
+/// A link with a longer round trip is slow. This is the threshold of etcd's alert, and 1.5 times
+/// the default heartbeat interval.
 const ROUND_TRIP_SLOW_US: u64 = 150_000;
 
 const CPU: &str = "Its clients wait, and all clients do while it leads. Raise its CPU limit or \
@@ -51,7 +55,8 @@ fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
     if member.facts.sync_us <= limit_us {
         return None;
     }
-    // At first the sustained figure includes faster syncs from before.
+    // The newest duration is shown if it is longer, because at first the reported figure still
+    // includes the faster syncs from before the slowdown.
     let sync_us = member.facts.sync_us.max(member.member.sync_us.unwrap_or(0));
     let others = facts.members().iter().filter(|other| other.id != member.member.id);
     let fastest = others.filter_map(|other| other.sync_us).min().filter(|it| *it <= SYNC_SLOW_US);
@@ -82,7 +87,8 @@ fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
     Some(Finding::new(Kind::CallsTimeOut, "Calls time out", evidence, TIMEOUTS))
 }
 
-/// A member that is throttled or stalled has late pings, and a finding of its own.
+/// Reports slow links. The links of a throttled or stalled member are skipped: its pings are late
+/// for that reason, and it has a finding of its own.
 fn network(facts: &Facts<'_>, members: &[Reporting<'_>]) -> Vec<Finding> {
     let is_paused = |id| {
         facts.member(id).is_some_and(is_stalled)
@@ -90,7 +96,8 @@ fn network(facts: &Facts<'_>, members: &[Reporting<'_>]) -> Vec<Finding> {
     };
     let mut slow = Vec::new();
     for from in members.iter().filter(|from| !is_paused(from.member.id)) {
-        // A longer heartbeat interval says that the distance is intended.
+        // The limit rises to 1.5 heartbeat intervals, because a long interval shows that the
+        // operator expects a slow network.
         let heartbeat_ms = from.facts.settings.map_or(0, |it| it.heartbeat_interval_ms);
         let limit_us = ROUND_TRIP_SLOW_US.max(heartbeat_ms.saturating_mul(1500));
         let is_slow = |link: &&Link| link.failure.is_empty() && link.round_trip_us > limit_us;

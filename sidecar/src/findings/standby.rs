@@ -1,10 +1,10 @@
-//! Findings about a standby that does not follow its source.
+//! Findings about a standby (a live copy of another cluster) that does not follow its source.
 
 use metastore_messages::words::milliseconds;
 
 use super::{Facts, Finding, Kind, Severity};
 
-/// A standby usually lags by milliseconds.
+/// A standby is reported if it lags by more than this. It usually lags by milliseconds.
 pub const LAG_LONG_MS: u64 = 30_000;
 
 const NEW_COPY: &str =
@@ -22,7 +22,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         Finding::new(kind, title, &failure.reason, NOT_FOLLOWING).about(facts.own_name())
     });
     let mut found: Vec<_> = failing.collect();
-    // A lost connection fails several tasks for one reason.
+    // A lost connection fails several tasks with the same reason, which is reported only once.
     found.dedup();
     let critical = |kind, title, evidence| {
         Finding::new(kind, title, evidence, NEW_COPY).at(Severity::Critical)

@@ -115,7 +115,8 @@ pub fn meaning(check: &str) -> &'static str {
     row(check).map_or("", |row| row.meaning)
 }
 
-/// The name for people. The probes and the JSON keep the names that were released.
+/// The name of a check as it is displayed. The probes and the JSON keep the original names, for
+/// compatibility.
 pub fn label(check: &str) -> &str {
     match check {
         "observed" => "recent status",

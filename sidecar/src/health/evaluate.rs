@@ -1,4 +1,5 @@
-//! From an observation to the result of each check. Pure; `evaluate_tests.rs` is the specification.
+//! Computes the result of each health check from what the sidecar has observed of core.
+//! `evaluate_tests.rs` is the specification. The table shows which probes each check affects.
 //!
 //! Liveness fails only on positive evidence that lasted for the whole window: core answered before
 //! and does not answer any more, or its loops make no progress although core reports no long
@@ -46,8 +47,8 @@ use super::trend::{Debounced, LAG_MAX, Streak, Thresholds};
 use super::verdict::{Check, OBSERVED, Part, Probe, Reading, Status, Verdict};
 use crate::admin::client::CoreError;
 
-/// Liveness needs 3 consecutive bad observations as evidence. Fewer prove nothing: the sidecar or
-/// the machine may have been paused between two observations.
+/// Liveness fails only after this many consecutive bad observations. Fewer prove nothing, because
+/// the sidecar or the machine may have been paused between two observations.
 const PROOF_MIN: u32 = 3;
 
 /// Evaluates all checks for an observation.
@@ -58,8 +59,11 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
     let observed = observed(observation, age, settings.observation_max_age);
     let current = if observed == Status::Ok { observation.response() } else { None };
     let check = |rule: fn(&ObserveResponse) -> Status| current.map_or(Status::Unknown, rule);
-    let loops =
-        Loops { observation, window: settings.liveness_window, is_current: current.is_some() };
+    let live = LivenessChecks {
+        observation,
+        window: settings.liveness_window,
+        is_current: current.is_some(),
+    };
     let trend = &observation.trend;
     let thresholds = Thresholds::from(settings);
     let consensus = current.and_then(|response| response.consensus.as_ref());
@@ -76,30 +80,30 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
     let read_reading = liveness.is_some().then(|| contrary_responses(trend.local_read, thresholds));
     let lag_reading = current.map(|it| Reading::count(lag_behind_leader(it), LAG_MAX, "entries"));
     let reads_linearizably = linearizable_read(serving_consensus, trend.leader);
-    let reads_locally = reads(current, trend.local_read);
+    let reads_locally = serializable_read(current, trend.local_read);
     let disk_status = liveness.map_or(Status::Unknown, disk_responds);
 
     let checks = vec![
         Check::new(OBSERVED, Store, &[Startup, Ready, Health], observed)
             .reading(age.map(|age| Reading::seconds(age, settings.observation_max_age))),
-        loops.answering(),
-        loops.ticking(),
-        loops.applying(),
+        live.answering(),
+        live.ticking(),
+        live.applying(),
         Check::new("opened", Store, &[Startup], opened),
         Check::new("serving", Store, &[Ready, Health], check(serving)),
         Check::new("accepting", Store, &[Ready, Health], accepting(serving_consensus)),
         Check::new("data_corruption", Store, &[Ready, Health], check(no_corruption)),
         Check::new("space", Disk, &[Health], check(no_other_alarm)),
         Check::new("linearizable_read", Raft, quorum, reads_linearizably).reading(leader_reading),
-        Check::new("non_learner", Raft, &[Ready], is_voter(consensus)),
+        Check::new("non_learner", Raft, &[Ready], non_learner(consensus)),
         Check::new("serializable_read", Store, &[Startup, Ready, Health], reads_locally)
             .reading(read_reading)
             .aged(read_age(liveness, age)),
-        loops.local_read(),
+        live.local_read(),
         Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up))
             .reading(lag_reading),
         Check::new("disk_responds", Disk, &[Health], disk_status),
-        Check::new("writable", Disk, &[Health], check(is_writable)),
+        Check::new("writable", Disk, &[Health], check(writable)),
     ];
     let checks = checks.into_iter().map(|check| match check.age {
         None => check.aged(age),
@@ -123,7 +127,7 @@ fn observed(observation: &Observation, age: Option<Duration>, age_max: Duration)
 }
 
 /// The checks of liveness.
-struct Loops<'a> {
+struct LivenessChecks<'a> {
     observation: &'a Observation,
     window: Duration,
     /// Whether core's newest response is fresh. In a stale response a failure still counts, and a
@@ -131,7 +135,7 @@ struct Loops<'a> {
     is_current: bool,
 }
 
-impl Loops<'_> {
+impl LivenessChecks<'_> {
     /// Fails if core was silent for the whole window. The silence is measured up to the last failed
     /// call, not up to now: while the sidecar does not call core, it has no evidence.
     fn answering(&self) -> Check {
@@ -156,8 +160,9 @@ impl Loops<'_> {
             .reading(Reading::seconds(lasted.unwrap_or_default(), self.window))
     }
 
-    /// Needs two responses of the same process: after a pause of the whole machine, core may answer
-    /// once before its loop has moved again.
+    /// Fails if the consensus loop is stuck in two consecutive responses of the same process. One
+    /// is not enough: after a pause of the whole machine, core may answer before its loop runs
+    /// again.
     fn ticking(&self) -> Check {
         let stuck = |response| stuck_for(response).filter(|age| *age > self.window);
         let previous = self.observation.previous.as_ref();
@@ -203,6 +208,8 @@ impl Loops<'_> {
         self.observation.response().filter(|response| response.liveness.is_some())
     }
 
+    /// The status and the duration of a streak of bad responses. The status is a failure, with the
+    /// text `reason(seconds)`, once the streak has [`PROOF_MIN`] responses and covers the window.
     fn lasting(
         &self,
         streak: Option<&Streak>,
@@ -282,7 +289,7 @@ fn no_corruption(response: &ObserveResponse) -> Status {
     ok_if(!raised, || "ALARM CORRUPT".to_owned())
 }
 
-/// The texts are etcd's, also that of an alarm of an unknown kind.
+/// Fails for any alarm other than CORRUPT. All messages are the same as etcd's.
 fn no_other_alarm(response: &ObserveResponse) -> Status {
     let raised = |kind| response.alarms.iter().any(|alarm| alarm.kind() == kind);
     if raised(AlarmKind::Nospace) {
@@ -296,7 +303,8 @@ fn linearizable_read(consensus: Option<&Consensus>, leader: Debounced) -> Status
     match consensus {
         None => Status::Unknown,
         Some(_) if !leader.holds() => Status::Failed("RAFT NO LEADER".to_owned()),
-        // Core has waited longer than an election takes, so this needs no debouncing.
+        // Core reports a failed read only after waiting longer than an election takes, so the
+        // failure counts at once.
         Some(Consensus { read_failure, .. }) => {
             ok_if(read_failure.is_empty(), || format!("RANGE ERROR:{read_failure}"))
         }
@@ -308,7 +316,7 @@ fn accepting(consensus: Option<&Consensus>) -> Status {
     failure.map_or(Status::Unknown, |why| ok_if(why.is_empty(), || why.clone()))
 }
 
-fn is_voter(consensus: Option<&Consensus>) -> Status {
+fn non_learner(consensus: Option<&Consensus>) -> Status {
     match consensus.map(Consensus::role) {
         None | Some(Role::Unspecified) => Status::Unknown,
         Some(Role::Learner) => Status::Failed("the member is a learner".to_owned()),
@@ -317,7 +325,7 @@ fn is_voter(consensus: Option<&Consensus>) -> Status {
 }
 
 /// Core reads its own store only while it serves.
-fn reads(current: Option<&ObserveResponse>, local_read: Debounced) -> Status {
+fn serializable_read(current: Option<&ObserveResponse>, local_read: Debounced) -> Status {
     match current {
         Some(response) if response.liveness.is_some() && phase(response) == Phase::Serving => {
             ok_if(local_read.holds(), || "RANGE ERROR:a local read failed".to_owned())
@@ -338,8 +346,9 @@ fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
         return Status::Unknown;
     };
     let Some(consensus) = &response.consensus else { return Status::Unknown };
-    // Without a leader a member gets no more entries, so the entries that it knows of decide.
-    // This applies only after 10 s of uptime: until then a leader may exist unnoticed.
+    // Without a leader, a member receives no more entries, so it has caught up once it has applied
+    // nearly all that it knows of. This applies only after 10 s of uptime, because until then the
+    // member may not have heard from an existing leader.
     let uptime_ms = response.process.as_ref().map_or(0, |process| process.uptime_ms);
     let has_no_leader = consensus.leader_id == 0 && uptime_ms > LEADER_HEARD_MS;
     let lag = lag_behind_leader(response);
@@ -358,7 +367,7 @@ fn disk_responds(liveness: &Liveness) -> Status {
 }
 
 /// Unknown before core serves: core tests its data directory only after it has opened it.
-fn is_writable(response: &ObserveResponse) -> Status {
+fn writable(response: &ObserveResponse) -> Status {
     match response.disk {
         Some(disk) if phase(response) == Phase::Serving => {
             ok_if(disk.writable, || "the data directory is not writable".to_owned())

@@ -1,4 +1,5 @@
-//! What the sidecar knows of core, and since when. Times are monotonic.
+//! What the sidecar has observed of core: its last responses and failed calls, with monotonic
+//! times.
 
 use metastore_messages::admin::{ObserveResponse, Role};
 use tokio::time::Instant;
@@ -6,7 +7,7 @@ use tokio::time::Instant;
 use super::trend::{Thresholds, Trend};
 use crate::admin::client::CoreError;
 
-/// The basis of every verdict. It is empty until core answers for the first time.
+/// The input of all health checks.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
     /// The newest response.
@@ -15,8 +16,9 @@ pub struct Observation {
     pub previous: Option<ObserveResponse>,
     /// Set while the newest calls have no response.
     pub silence: Option<Silence>,
-    /// Set while core refuses to be observed, for example because it has another version.
+    /// Set while core responds with an error, for example because it has an incompatible version.
     pub refusal: Option<CoreError>,
+    /// The facts that depend on several consecutive responses, such as a lasting lack of a leader.
     pub trend: Trend,
     /// The thresholds of `trend`. The observer copies them from the settings at each response.
     pub thresholds: Thresholds,
@@ -53,8 +55,8 @@ impl Observation {
         self.refusal = None;
     }
 
-    /// A call got no response. An error status from core ends `silence`, because it shows that
-    /// core runs.
+    /// Records a failed call. An error status from core ends `silence`, because it shows that core
+    /// is running. Any other failure starts or extends `silence`.
     pub fn record_failure(&mut self, sent: Instant, gave_up: Instant, cause: CoreError) {
         if matches!(cause, CoreError::Refused { .. }) {
             self.silence = None;

@@ -1,7 +1,8 @@
 //! Polls core's state, and publishes what is known.
 //!
-//! The usual pause between two calls is `METASTORE_OBSERVE_INTERVAL`. While core starts or is
-//! absent it is 100 ms: kubelet may start core again and probe it within that interval.
+//! The usual pause between two calls is `METASTORE_OBSERVE_INTERVAL`. While core is starting or
+//! absent, the pause is only 100 ms, because kubelet may restart core and probe it before the usual
+//! interval has passed.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use crate::wall_clock::ms;
 
 /// The pause between two calls while core starts or is absent.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
-/// A shorter silence is normal when core starts, restarts or stops.
+/// A warning is logged after this much silence. A shorter silence is normal when core starts,
+/// restarts or stops.
 const SILENCE_LONG: Duration = Duration::from_secs(10);
 
 /// The only task that writes the observation.
@@ -43,8 +45,8 @@ impl<C: CoreClient> Observer<C> {
             self.observe_once(sent).await;
             select! {
                 () = sleep_until(sent + self.pause()) => {}
-                // The pause also limits the calls to a core that closes each connection at
-                // once.
+                // A closed connection brings the next call forward. The short pause prevents a busy
+                // loop if core closes every connection at once.
                 () = self.core.disconnected() => {
                     sleep_until(sent + SHORT_PAUSE.min(self.interval)).await;
                 }
@@ -62,7 +64,7 @@ impl<C: CoreClient> Observer<C> {
         if is_short { SHORT_PAUSE.min(self.interval) } else { self.interval }
     }
 
-    /// What core tells the other members about this sidecar.
+    /// Builds the request. It describes this sidecar, and core passes it on to the other members.
     fn request(&self) -> ObserveRequest {
         ObserveRequest {
             interval_ms: ms(self.interval),
@@ -113,6 +115,7 @@ fn has_restarted(before: &Process, now: &Process) -> bool {
     before.boot_id != 0 && before.boot_id != now.boot_id
 }
 
+/// What to log about a failed call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum News {
     None,

@@ -7,7 +7,7 @@ use metastore_messages::words::{bytes, count, id};
 
 use crate::earlier_releases;
 
-/// Members that run have contact every 2 s.
+/// A member is unreachable after this much silence. Running members have contact every 2 s.
 const SILENCE_LONG_MS: u64 = 10_000;
 
 pub fn phase(response: &ObserveResponse) -> Phase {
@@ -49,16 +49,18 @@ fn may_wait(phase: Phase) -> bool {
     matches!(phase, Phase::Starting | Phase::Opening | Phase::Replaying)
 }
 
-/// Whether core is a pod that waits without data.
+/// Whether core runs in a pod that has no data yet, and is waiting to join or create a cluster.
 pub fn has_no_data(response: &ObserveResponse) -> bool {
     let Some(consensus) = &response.consensus else { return false };
     let by_text = || earlier_releases::has_no_data(&consensus.waits_for);
     may_wait(phase(response)) && consensus.has_no_data.unwrap_or_else(by_text)
 }
 
-/// Whether core has no data, and waits because this pod may have some and does not respond.
+/// Whether core, which has no data, is waiting for `pod` because `pod` may have data and does not
+/// respond.
 pub fn waits_for_silent_pod(consensus: &Consensus, pod: &str) -> bool {
-    // A core that sets `has_no_data` also lists the pods.
+    // Only an earlier release leaves `has_no_data` unset, and it does not fill `silent_pods`
+    // either.
     if consensus.has_no_data.is_none() {
         return earlier_releases::names_silent_pod(&consensus.waits_for, pod);
     }
@@ -150,7 +152,7 @@ pub fn is_same_process(one: &ObserveResponse, other: &ObserveResponse) -> bool {
     boot(one) == boot(other)
 }
 
-/// A member that has never started has only an id.
+/// The member's name, or its id if it has never started and so has no name.
 pub fn name(member: &ClusterMember) -> String {
     if member.name.is_empty() { id(member.id) } else { member.name.clone() }
 }

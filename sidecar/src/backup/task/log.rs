@@ -1,4 +1,6 @@
-//! Reads core's log, and stores it as segments, or stores a heartbeat if it has nothing new.
+//! Stores core's Raft log in the object store. New entries are uploaded as a *segment*. If there
+//! are none, a *heartbeat* records that nothing was written until now. Normally one member, the
+//! uploader, does both; the others step in when it is overdue.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,7 +8,7 @@ use std::sync::atomic::Ordering;
 use metastore_backups::{Heartbeat, Id, SEGMENT_BYTES, STEP_BACK_MS};
 use tracing::debug;
 
-use super::state::{Label, Task, Urgency};
+use super::state::{OwnHeartbeat, Task, Urgency};
 use crate::backup::context::Context;
 use crate::backup::head::Tip;
 use crate::backup::member::Consistency;
@@ -16,13 +18,15 @@ use crate::backup::state::{BackupStep, age};
 /// Why a member reads its log.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
-    /// It fills the next segment.
+    /// To fill the next segment.
     Upload,
-    /// It reads only enough to know whether there is something to store.
+    /// Only to learn whether there is anything to store.
     Watch,
 }
 
 impl Task {
+    /// Reads core's new entries into the buffer, unless core's log does not continue the stored
+    /// log.
     pub(super) fn read_log(&mut self, purpose: Purpose, consistency: Consistency) {
         if !self.continues() {
             return;
@@ -42,8 +46,10 @@ impl Task {
         }
     }
 
-    /// A new timeline needs the entries after its checkpoint, so core keeps all until it begins.
-    pub(super) fn keep_log(&self) {
+    /// Lets core truncate the entries that are stored. This is skipped while a backup may be
+    /// starting a new timeline, because that timeline will need all entries after the backup's
+    /// checkpoint.
+    pub(super) fn advance_keep_from(&self) {
         let may_start_timeline = self.running.is_some_and(|backup| backup.may_start_timeline);
         if self.continues() && !may_start_timeline {
             self.context.keep_from.store(self.shipper.tip().position.index, Ordering::Relaxed);
@@ -51,48 +57,59 @@ impl Task {
     }
 
     /// Stores a segment or a heartbeat if that is due. Returns whether another segment is due.
-    /// `is_fresh` says that this step has just listed the object store.
-    pub(super) fn log(&mut self, own: &Own, urgency: Urgency, is_fresh: bool) -> bool {
-        let is_turn = self.is_log_turn(own) || urgency == Urgency::Now;
+    /// `is_just_listed` says that this step has just listed the object store.
+    pub(super) fn store_log_if_due(
+        &mut self,
+        own: &Own,
+        urgency: Urgency,
+        is_just_listed: bool,
+    ) -> bool {
+        let is_turn = self.poll_log_turn(own) || urgency == Urgency::Now;
         if is_turn && (urgency == Urgency::Soon || own.applied_index > self.shipper.last_index()) {
             self.read_log(Purpose::Upload, Consistency::Local);
         }
 
-        let is_late = self.is_older(self.shipped, self.context.settings.log_interval);
+        let has_interval_passed =
+            self.is_older(self.log_attempted_at, self.context.settings.log_interval);
         let is_due = if self.shipper.has_data() {
             let has_failed =
                 self.context.report.state.borrow().failures.contains_key(&BackupStep::Log);
-            let is_full = self.shipper.has(self.archive.body_bytes_max());
-            is_turn && (is_late || urgency != Urgency::Scheduled || (is_full && !has_failed))
+            let is_full = self.shipper.has_at_least(self.archive.body_bytes_max());
+            // A full buffer is stored early, but a failed upload waits for the interval.
+            let stores_early = urgency != Urgency::Scheduled || (is_full && !has_failed);
+            is_turn && (has_interval_passed || stores_early)
         } else {
-            urgency == Urgency::Now || (is_late && self.is_heartbeat_turn(own, is_fresh))
+            urgency == Urgency::Now
+                || (has_interval_passed && self.is_heartbeat_turn(own, is_just_listed))
         };
         if !is_due || !self.continues() {
             return false;
         }
 
         let started = self.now();
-        // Another member may have stored these entries meanwhile.
-        let is_fresh = is_fresh || self.refresh(own);
-        if !is_fresh || self.is_unencrypted() {
-            self.shipped = Some(started);
+        // The object store is listed again, because another member may have stored these entries.
+        let is_just_listed = is_just_listed || self.refresh(own);
+        if !is_just_listed || self.lacks_recipients() {
+            self.log_attempted_at = Some(started);
             return false;
         }
         let is_still_turn = if self.shipper.has_data() {
-            self.is_log_turn(own)
+            self.poll_log_turn(own)
         } else {
-            self.is_heartbeat_turn(own, is_fresh)
+            self.is_heartbeat_turn(own, is_just_listed)
         };
         if !is_still_turn && urgency != Urgency::Now {
             return false;
         }
 
-        self.shipped = Some(started);
+        self.log_attempted_at = Some(started);
         self.read_log(Purpose::Upload, Consistency::Linearizable);
         self.continues() && self.store(own, urgency)
     }
 
-    pub(super) fn is_log_turn(&mut self, own: &Own) -> bool {
+    /// Updates the age of the unstored entries, and returns whether it is this member's turn to
+    /// store them.
+    pub(super) fn poll_log_turn(&mut self, own: &Own) -> bool {
         let interval = self.context.settings.log_interval;
         let now = self.now();
         let settled = if self.shipper.has_data() {
@@ -106,7 +123,7 @@ impl Task {
 
     /// Whether this member stores the next heartbeat: it is the uploader, has already stepped in
     /// for the uploader, or steps in now.
-    fn is_heartbeat_turn(&self, own: &Own, is_fresh: bool) -> bool {
+    fn is_heartbeat_turn(&self, own: &Own, is_just_listed: bool) -> bool {
         let head = self.head();
         let now = self.archive.clocks().now();
         let delay = own.log_delay(head.uploader(), self.context.settings.log_interval);
@@ -116,7 +133,8 @@ impl Task {
         let is_uploader = head.uploader() == Some(own.id);
         let has_stepped_in =
             head.heartbeat.is_some_and(|it| it.member.0 == own.id && it.index == tip_index);
-        let is_overdue = is_fresh && last_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay);
+        let is_overdue =
+            is_just_listed && last_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay);
         own.has_leader && (is_uploader || has_stepped_in || is_overdue)
     }
 
@@ -132,19 +150,19 @@ impl Task {
         let stored = self.archive.put_segment(segment, &settings.recipients);
         if stored.is_err() && self.archive.body_bytes_max() < bytes_max {
             // A proxy has refused the segment, and a smaller one may pass.
-            self.shipped = None;
+            self.log_attempted_at = None;
             return true;
         }
         let Some((name, bytes)) = report.record(BackupStep::Log, stored) else { return false };
         debug!(first = name.first, last = name.last, bytes, "a log segment is stored");
         report.metrics.uploaded_bytes.inc_by(bytes);
 
-        let was_full = self.shipper.has(bytes_max);
+        let was_full = self.shipper.has_at_least(bytes_max);
         let head = self.timelines.head_mut();
         head.segment = Some(name);
         head.tip = Some(Tip::of(&name));
         self.shipper.advance(Tip::of(&name));
-        self.keep_log();
+        self.advance_keep_from();
         self.publish(own);
         was_full || (urgency != Urgency::Scheduled && self.shipper.has_data())
     }
@@ -155,32 +173,40 @@ impl Task {
         let member = Id(own.id);
         let index = position.index;
         let checksum = position.checksum;
-        let last_ms = self.last_label_ms();
-        // With a clock that is known to be behind, a heartbeat would look like a step back.
-        let is_behind = self.archive.clocks().now().skew_ms != 0;
-        let until_ms = if is_behind { until_ms.max(last_ms) } else { until_ms };
-        // The heartbeats around a step back stay: a restore may have no other sign of it.
+        let last_ms = self.last_recorded_ms();
+        // If this host's clock disagrees with the object store's, `until_ms` is a low estimate. It
+        // is raised to the last recorded time, so that the clock does not appear to have been set
+        // back.
+        let has_skew = self.archive.clocks().now().skew_ms != 0;
+        let until_ms = if has_skew { until_ms.max(last_ms) } else { until_ms };
+        // A heartbeat normally replaces the previous one. If the clock was set back, the heartbeats
+        // before and after that step are both kept, because a restore may have no other sign of it.
         let went_back = last_ms - until_ms > STEP_BACK_MS;
         let new = Heartbeat { timeline, index, until_ms, checksum, member };
         let old = self.heartbeat.filter(|old| old.timeline == timeline && !went_back);
         let stored = self.archive.put_heartbeat(&new, old);
         if self.context.report.record(BackupStep::Log, stored).is_some() {
             self.heartbeat = if went_back { None } else { Some(new) };
-            self.labelled = Some(Label { heartbeat: new, after: self.head().segment });
+            self.last_own_heartbeat =
+                Some(OwnHeartbeat { heartbeat: new, after: self.head().segment });
             self.publish(own);
         }
     }
 
-    /// The time of this process's last heartbeat, or that of a later segment.
-    fn last_label_ms(&self) -> i64 {
+    /// The time of this process's last heartbeat in this timeline, or of a segment that was stored
+    /// after it, whichever is later. Without such a heartbeat, it is the time of the last segment.
+    fn last_recorded_ms(&self) -> i64 {
         let segment = self.head().segment;
         let timeline = self.shipper.tip().timeline;
-        let Some(label) = self.labelled.filter(|it| it.heartbeat.timeline == timeline) else {
+        let Some(recorded) = self.last_own_heartbeat.filter(|it| it.heartbeat.timeline == timeline)
+        else {
             return segment.map_or(0, |it| it.until_ms);
         };
         match segment {
-            Some(later) if label.after != segment => label.heartbeat.until_ms.max(later.until_ms),
-            _ => label.heartbeat.until_ms,
+            Some(later) if recorded.after != segment => {
+                recorded.heartbeat.until_ms.max(later.until_ms)
+            }
+            _ => recorded.heartbeat.until_ms,
         }
     }
 }

@@ -1,4 +1,7 @@
-//! What the page, the metrics and the log learn from the task.
+//! Publishes the state of the backup task for the status page and the metrics, and logs warnings.
+//!
+//! A stored history is *abandoned* if the cluster has gone back to an earlier state, for example by
+//! a forced recovery, and has continued without some of the stored writes.
 
 use std::time::Duration;
 
@@ -11,20 +14,21 @@ use crate::backup::policy::Own;
 use crate::backup::relation::Relation;
 use crate::backup::state::{Ahead, BackupStep, LACKS_RECIPIENTS};
 
-/// How long the page names a history that the cluster has left.
+/// How long the status page reports an abandoned history.
 const ABANDONED_SHOWN: Duration = Duration::from_secs(24 * 3600);
 
 impl Task {
     /// Reads what `verify` has recorded, at most once in `interval`.
     pub(super) fn read_verification(&mut self, interval: Duration) {
-        if self.is_older(self.proof_read, interval) {
-            self.proof_read = Some(self.now());
+        if self.is_older(self.verification_read_at, interval) {
+            self.verification_read_at = Some(self.now());
             match self.archive.proof() {
                 Ok(proof) => {
-                    let verified_ms = proof.and_then(|it| self.at_least(it.verified_ms));
+                    let verified_ms = proof.and_then(|it| self.earliest_ms(it.verified_ms));
                     self.context.report.update(|it| it.verified_ms = verified_ms);
                 }
-                // The proof grows old then, which the alert reports. Backups do not need it.
+                // Backups do not need this record. The reported time of the last verification then
+                // grows old, which raises an alert.
                 Err(error) => debug!(%error, "the sidecar cannot read the last proof"),
             }
             // Known damage stays in the report while the record cannot be read.
@@ -34,8 +38,8 @@ impl Task {
         }
     }
 
-    /// Warns once of each stored history that the cluster has left.
-    pub(super) fn note_gone_back(&mut self, own: &Own) {
+    /// Remembers that the stored history was abandoned, if it was, and warns once for each history.
+    pub(super) fn note_abandoned_history(&mut self, own: &Own) {
         if self.timelines.has_gone_back(own) && self.running.is_none() {
             let ahead = Ahead { is_abandoned: true, ..self.ahead(own) };
             if self.abandoned.as_ref().is_none_or(|known| known.ahead.source != ahead.source) {
@@ -45,6 +49,7 @@ impl Task {
         }
     }
 
+    /// Describes how far the stored history is ahead of this member.
     fn ahead(&self, own: &Own) -> Ahead {
         let timeline = self.head().timeline().unwrap_or_default();
         Ahead {
@@ -66,9 +71,10 @@ impl Task {
         }
     }
 
-    /// The earliest that a time of the object store's clock can mean. So no wrong clock silences an
-    /// alert. `None` for a time in the future.
-    fn at_least(&self, unix_ms: i64) -> Option<i64> {
+    /// Converts a time of the object store's clock to this host's clock, if that makes it earlier.
+    /// A clock that is ahead thus cannot make an old backup look recent, and silence an alert.
+    /// Returns `None` for a time in the future.
+    fn earliest_ms(&self, unix_ms: i64) -> Option<i64> {
         let now = self.archive.clocks().now();
         is_past(unix_ms, now.other_ms()).then(|| unix_ms - now.skew_ms.max(0))
     }
@@ -76,18 +82,19 @@ impl Task {
     pub(super) fn publish(&self, own: &Own) {
         let head = self.head();
         let now = self.archive.clocks().now();
-        let backup_ms = head.last_backup(now.other_ms()).and_then(|it| self.at_least(it.unix_ms));
-        let own_ms = self.shipper.complete_ms().max(head.logged_ms(now.other_ms()));
+        let backup_ms =
+            head.last_backup(now.other_ms()).and_then(|it| self.earliest_ms(it.unix_ms));
+        let complete_ms = self.shipper.complete_ms().max(head.logged_ms(now.other_ms()));
         let log_ms = match self.timelines.relation {
             Some(Relation::Differs) => None,
-            _ => own_ms.max(backup_ms),
+            _ => complete_ms.max(backup_ms),
         };
         let uploader = head.uploader();
         let uploading_voter = own.voters.iter().find(|voter| Some(voter.id) == uploader);
         let uploader_name = uploading_voter.map(|voter| voter.name.clone());
         let ahead = self.shown_ahead(own);
 
-        let lacks_recipients = self.is_unencrypted();
+        let lacks_recipients = self.lacks_recipients();
         if lacks_recipients && !self.context.report.state.borrow().lacks_recipients {
             warn!("{LACKS_RECIPIENTS}");
         }
@@ -95,11 +102,13 @@ impl Task {
         self.context.report.update(|state| {
             state.lacks_recipients = lacks_recipients;
             if let Some(last) = head.backups.last() {
-                let is_off = self.context.settings.recipients.is_empty() && !lacks_recipients;
-                state.is_encrypted = last.recipients != Id(0) && !is_off;
-                state.is_mixed = last.recipients != Id(0) && is_off;
+                let is_encryption_off =
+                    self.context.settings.recipients.is_empty() && !lacks_recipients;
+                state.is_encrypted = last.recipients != Id(0) && !is_encryption_off;
+                state.is_mixed = last.recipients != Id(0) && is_encryption_off;
             }
-            // Another member has done what has failed here.
+            // A failure of this member is cleared once another member has stored a newer backup or
+            // log.
             if head.author() != Some(own.id) && backup_ms > state.backup_ms {
                 state
                     .failures
@@ -116,7 +125,7 @@ impl Task {
             state.log_ms = log_ms.max(state.log_ms.filter(|it| is_past(*it, now.other_ms())));
             state.skew_ms = now.skew_ms;
             state.ahead = ahead;
-            state.shared_id = self.is_rivalled().then_some(own.cluster_id);
+            state.shared_id = self.has_recent_rival().then_some(own.cluster_id);
         });
     }
 }

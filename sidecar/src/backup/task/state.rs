@@ -1,4 +1,5 @@
-//! What the backup thread remembers between its steps.
+//! What the backup thread remembers between its steps. The thread stores backups and the Raft log
+//! in an object store: the log as segments, or as heartbeats while there are no new entries.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,13 +16,15 @@ use crate::backup::shipper::Shipper;
 use crate::backup::state::Ahead;
 use crate::backup::timelines::Timelines;
 
-/// How often the object store is listed while nothing is due, and while something is.
+/// The longest interval between two listings of the object store while nothing is due.
 pub(super) const IDLE_POLL: Duration = Duration::from_secs(60);
+/// The longest interval between two listings while a backup is due or something fails.
 pub(super) const DUE_POLL: Duration = Duration::from_secs(5);
 
 /// How soon the log has to be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
+    /// At each log interval.
     Scheduled,
     /// The pod is stopping: the uploader stores each entry at once, and no backup starts.
     Soon,
@@ -29,11 +32,13 @@ pub enum Urgency {
     Now,
 }
 
+/// What the caller must do after a step.
 #[derive(Default)]
 pub struct Next {
     /// Another step is due at once.
     pub has_more: bool,
-    /// To be run beside the next steps. [`Task::backup_ended`] must follow.
+    /// A backup that the caller must run concurrently with the next steps. The caller must then
+    /// call [`Task::backup_ended`].
     pub backup: Option<Backup>,
 }
 
@@ -46,13 +51,13 @@ pub(super) struct Listing {
 
 /// A heartbeat that this process has stored.
 #[derive(Clone, Copy)]
-pub(super) struct Label {
+pub(super) struct OwnHeartbeat {
     pub heartbeat: Heartbeat,
     /// The last segment at that time.
     pub after: Option<SegmentName>,
 }
 
-/// A stored history that the cluster has left.
+/// A stored history whose last writes the cluster has lost, for example by a forced recovery.
 pub(super) struct Abandoned {
     pub noticed_at: Instant,
     pub ahead: Ahead,
@@ -78,20 +83,21 @@ pub struct Task {
     /// The last attempt to list the object store.
     pub(super) listed: Option<Listing>,
     /// When the results of `verify` were last read.
-    pub(super) proof_read: Option<Instant>,
-    /// The last sign that another process uploads a backup.
+    pub(super) verification_read_at: Option<Instant>,
+    /// The time of the last sign that another process is uploading a backup.
     pub(super) upload_activity: Option<i64>,
     pub(super) waits: Waits,
+    /// The buffer of entries that are not stored yet.
     pub(super) shipper: Shipper,
     /// When this member last tried to store a segment or a heartbeat.
-    pub(super) shipped: Option<Instant>,
+    pub(super) log_attempted_at: Option<Instant>,
     /// The heartbeat that the next one replaces.
     pub(super) heartbeat: Option<Heartbeat>,
     /// The last heartbeat of this process.
-    pub(super) labelled: Option<Label>,
+    pub(super) last_own_heartbeat: Option<OwnHeartbeat>,
     pub(super) abandoned: Option<Abandoned>,
-    /// When a backup last started that runs retention even if it fails.
-    pub(super) pruned: Option<Instant>,
+    /// When the last backup started that was to run retention even after a failure.
+    pub(super) pruned_at: Option<Instant>,
     pub(super) running: Option<RunningBackup>,
     /// The last backup of this process.
     pub(super) ended: Option<EndedBackup>,
@@ -105,15 +111,15 @@ impl Task {
             archive,
             timelines: Timelines::default(),
             listed: None,
-            proof_read: None,
+            verification_read_at: None,
             upload_activity: None,
             waits: Waits::default(),
             shipper: Shipper::default(),
-            shipped: None,
+            log_attempted_at: None,
             heartbeat: None,
-            labelled: None,
+            last_own_heartbeat: None,
             abandoned: None,
-            pruned: None,
+            pruned_at: None,
             running: None,
             ended: None,
         }
@@ -127,7 +133,7 @@ impl Task {
         self.archive.clocks().monotonic()
     }
 
-    /// Whether `time` has passed since `since`. What has never happened counts as older.
+    /// Whether at least `time` has passed since `since`. True if `since` is `None`.
     pub(super) fn is_older(&self, since: Option<Instant>, time: Duration) -> bool {
         since.is_none_or(|since| self.now() - since >= time)
     }
@@ -141,12 +147,15 @@ impl Task {
         self.timelines.relation == Some(Relation::Continues)
     }
 
-    /// Whether this sidecar would store plain text after encrypted backups. It then stores nothing.
-    pub(super) fn is_unencrypted(&self) -> bool {
+    /// Whether the last backup is encrypted and this sidecar has no public keys. The sidecar then
+    /// stores nothing.
+    pub(super) fn lacks_recipients(&self) -> bool {
         !self.head().accepts(&self.context.settings.recipients)
     }
 
-    pub(super) fn is_rivalled(&self) -> bool {
+    /// Whether a copy of this cluster, with the same id, was recently seen writing to the same
+    /// prefix.
+    pub(super) fn has_recent_rival(&self) -> bool {
         !self.is_older(self.timelines.rivalled, self.context.settings.interval.max(IDLE_POLL))
     }
 }

@@ -1,5 +1,6 @@
-//! One step of the backup thread: looks at the object store and at core, and does what is due. This
-//! includes the decision when this member makes a backup.
+//! One step of the backup thread: it lists the object store, compares it with core's log, stores
+//! the log, and starts a backup if one is due. A backup is also due when the stored timeline (a
+//! history without a gap) cannot be continued, because only a backup can start a new one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,32 +22,37 @@ use crate::backup::state::{BackupStep, age};
 impl Task {
     pub fn step(&mut self, own: &Own, urgency: Urgency) -> Next {
         if urgency == Urgency::Now && self.context.settings.stores_log() {
-            // Core may be gone before the object store responds.
+            // The log is read first, because core may exit before the object store responds.
             self.read_log(Purpose::Upload, Consistency::Linearizable);
         }
 
         let is_due = self.is_older(self.listed.map(|it| it.at), self.poll_interval());
-        let is_fresh = (is_due || urgency == Urgency::Now) && self.refresh(own);
+        let is_just_listed = (is_due || urgency == Urgency::Now) && self.refresh(own);
         let is_listed = self.listed.is_some_and(|it| it.has_succeeded);
         if !is_listed && urgency == Urgency::Scheduled {
             return Next::default();
         }
-        if self.is_unencrypted() {
+        if self.lacks_recipients() {
             return Next::default();
         }
 
-        let has_more = self.context.settings.stores_log() && self.log(own, urgency, is_fresh);
-        // A backup starts only if it is still due by a new listing.
+        let has_more = self.context.settings.stores_log()
+            && self.store_log_if_due(own, urgency, is_just_listed);
+        // The decision is repeated after a new listing, because another member may have stored a
+        // backup meanwhile.
         let starts = urgency == Urgency::Scheduled
-            && self.is_own_backup_due(own)
+            && self.poll_backup_turn(own)
             && self.refresh(own)
-            && !self.is_unencrypted()
-            && self.is_own_backup_due(own);
+            && !self.lacks_recipients()
+            && self.poll_backup_turn(own);
         Next { has_more, backup: starts.then(|| self.start_backup(own)) }
     }
 
+    /// The pause between two listings of the object store. It is shortest while something fails or
+    /// is due, and longest while this member has nothing to wait for.
     fn poll_interval(&self) -> Duration {
         let BackupSettings { interval, log_interval, .. } = self.context.settings;
+        // The stored log cannot be continued, or a copy of the cluster has a newer timeline.
         let is_interrupted =
             !log_interval.is_zero() && (!self.continues() || self.timelines.is_overtaken());
         let log_interval = if log_interval.is_zero() { IDLE_POLL } else { log_interval };
@@ -66,7 +72,8 @@ impl Task {
         let is_listed = self.context.report.record(BackupStep::List, listed).is_some();
         self.listed = Some(Listing { at: self.now(), has_succeeded: is_listed });
         if !is_listed {
-            // The uploader is not to blame for this time.
+            // An outage of the object store is not the uploader's fault, so the waits after which
+            // this member takes over start again.
             self.waits = Waits::default();
             return false;
         }
@@ -77,9 +84,9 @@ impl Task {
             } else {
                 self.read_log(Purpose::Watch, Consistency::Linearizable);
             }
-            self.keep_log();
+            self.advance_keep_from();
         }
-        self.note_gone_back(own);
+        self.note_abandoned_history(own);
         self.publish(own);
         true
     }
@@ -107,7 +114,9 @@ impl Task {
         Ok(())
     }
 
-    /// Whether the stored log cannot go on, or be the newest one, without a new backup.
+    /// Whether a backup must start a new timeline: because the member's log cannot continue the
+    /// stored one, or because a copy of the cluster has started a newer timeline and then fallen
+    /// silent.
     fn needs_new_timeline(&mut self, own: &Own) -> bool {
         let Some(tip) = self.head().tip else { return true };
         if !self.context.settings.stores_log() {
@@ -116,24 +125,29 @@ impl Task {
         let timelines = &self.timelines;
         let now = self.now();
         match timelines.relation {
-            // A member that has just joined lacks the entry too, although the uploader goes on.
+            // The last stored entry is no longer in this member's log. That is also true of a
+            // member that has just joined, so a member other than the uploader first waits for its
+            // turn.
             Some(Relation::Gone) => {
                 self.head().uploader() == Some(own.id)
-                    || (own.revision != tip.revision && self.is_log_turn(own))
+                    || (own.revision != tip.revision && self.poll_log_turn(own))
             }
             Some(Relation::Differs) => !timelines.would_repeat(&self.context, own, now),
             _ => timelines.is_overtaken() && timelines.stays_with(&self.context, now).is_none(),
         }
     }
 
-    fn is_own_backup_due(&mut self, own: &Own) -> bool {
+    /// Records whether a backup is due, and returns whether this member should start it now.
+    fn poll_backup_turn(&mut self, own: &Own) -> bool {
         let needs_timeline = self.needs_new_timeline(own);
         let author = self.head().author();
         let interval = self.context.settings.interval;
         let recipients = self.context.settings.recipients.id();
         let now_ms = self.archive.clocks().now().other_ms();
         let is_scheduled = self.head().last_backup(now_ms).is_none_or(|last| {
-            // Any sidecar that has recipients turns encryption on, which stops those without them.
+            // Changed public keys make a backup due at the member that stored the last one. If that
+            // backup is unencrypted, any sidecar with keys may turn encryption on, after which the
+            // sidecars without keys store nothing.
             let may_change = author == Some(own.id) || last.recipients == Id(0);
             age(last.unix_ms, now_ms) >= interval || (may_change && last.recipients != recipients)
         });
@@ -158,9 +172,9 @@ impl Task {
             self.context.keep_from.store(0, Ordering::Relaxed);
         }
         let prunes_after_failure = !self.head().backups.is_empty()
-            && self.is_older(self.pruned, self.context.settings.interval);
+            && self.is_older(self.pruned_at, self.context.settings.interval);
         if prunes_after_failure {
-            self.pruned = Some(self.now());
+            self.pruned_at = Some(self.now());
         }
         self.running = Some(RunningBackup { may_start_timeline: starts_timeline });
         self.publish(own);
@@ -171,16 +185,17 @@ impl Task {
             own: own.clone(),
             head: self.head().clone(),
             timeline,
-            prunes: !self.is_rivalled(),
+            prunes: !self.has_recent_rival(),
         }
     }
 
+    /// Records the end of a backup, and makes the next step read the object store again.
     pub fn backup_ended(&mut self, has_succeeded: bool) {
         let failures_before = self.ended.map_or(0, |it| it.failures);
         let failures = if has_succeeded { 0 } else { failures_before.saturating_add(1) };
         self.ended = Some(EndedBackup { at: self.now(), failures });
         self.running = None;
         self.listed = None;
-        self.proof_read = None;
+        self.verification_read_at = None;
     }
 }

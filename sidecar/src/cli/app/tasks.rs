@@ -83,16 +83,16 @@ fn spawn(
         tunable,
         observed: observed.clone(),
     };
-    let disk = parts.watch_disk(&settings.member.data_dir);
-    parts.observe(settings.sidecar.observe_interval, disk.clone(), publish);
-    let hour = parts.sample(&disk, &backups.state);
-    let core_metrics = parts.fetch_metrics();
-    let compaction = parts.compact();
+    let disk = parts.spawn_disk_watch(&settings.member.data_dir);
+    parts.spawn_observer(settings.sidecar.observe_interval, disk.clone(), publish);
+    let hour = parts.spawn_sampler(&disk, &backups.state);
+    let core_metrics = parts.spawn_core_metrics();
+    let compaction = parts.spawn_compaction();
     let (for_core, wanted) = watch::channel(None);
-    let core_settings = parts.configure(&wanted);
-    let scaling = parts.scale(settings.pod.as_ref());
-    let pod = parts.watch_pod(&settings);
-    parts.measure_itself();
+    let core_settings = parts.spawn_core_settings(&wanted);
+    let scaling = parts.spawn_scaling(settings.pod.as_ref());
+    let pod = parts.spawn_pod_watch(&settings);
+    parts.spawn_process_metrics();
 
     let reloads = ReloadMetrics::default();
     parts.families.extend(reloads.families());
@@ -146,7 +146,8 @@ fn spawn(
 
 const CLOCK: WallClock = SystemTime::now;
 
-/// What several tasks need.
+/// The inputs that several tasks share. Each method starts one task, and most return a receiver of
+/// the state that the task publishes.
 struct Parts {
     tasks: JoinSet<()>,
     /// The metrics of all tasks.
@@ -157,7 +158,7 @@ struct Parts {
 }
 
 impl Parts {
-    fn observe(
+    fn spawn_observer(
         &mut self,
         interval: Duration,
         disk: watch::Receiver<DiskState>,
@@ -174,7 +175,7 @@ impl Parts {
         });
     }
 
-    fn watch_disk(&mut self, directory: &Path) -> watch::Receiver<DiskState> {
+    fn spawn_disk_watch(&mut self, directory: &Path) -> watch::Receiver<DiskState> {
         let (publish, disk) = watch::channel(DiskState::default());
         let directory = directory.to_owned();
         let observed = self.observed.clone();
@@ -195,7 +196,7 @@ impl Parts {
         disk
     }
 
-    fn sample(
+    fn spawn_sampler(
         &mut self,
         disk: &watch::Receiver<DiskState>,
         backup: &watch::Receiver<BackupState>,
@@ -211,7 +212,7 @@ impl Parts {
         hour
     }
 
-    fn fetch_metrics(&mut self) -> watch::Receiver<Bytes> {
+    fn spawn_core_metrics(&mut self) -> watch::Receiver<Bytes> {
         let (publish, core_metrics) = watch::channel(Bytes::new());
         let socket = self.socket.clone();
         spawn_supervised(&mut self.tasks, "core metrics", move || {
@@ -221,7 +222,7 @@ impl Parts {
         core_metrics
     }
 
-    fn configure(
+    fn spawn_core_settings(
         &mut self,
         wanted: &watch::Receiver<Option<ForCore>>,
     ) -> watch::Receiver<Arc<[String]>> {
@@ -244,7 +245,7 @@ impl Parts {
         findings
     }
 
-    fn scale(&mut self, pod: Option<&PodSettings>) -> watch::Receiver<Arc<[String]>> {
+    fn spawn_scaling(&mut self, pod: Option<&PodSettings>) -> watch::Receiver<Arc<[String]>> {
         let (publish, findings) = watch::channel(Arc::from([]));
         let Some(pod) = pod.filter(|pod| pod.manage_members).cloned() else { return findings };
         let socket = self.socket.clone();
@@ -263,7 +264,7 @@ impl Parts {
         findings
     }
 
-    fn watch_pod(&mut self, settings: &Settings) -> watch::Receiver<PodState> {
+    fn spawn_pod_watch(&mut self, settings: &Settings) -> watch::Receiver<PodState> {
         let (publish, state) = watch::channel(PodState::default());
         if let Some(watch) = PodWatch::new(settings, self.observed.clone(), publish) {
             spawn_supervised(&mut self.tasks, "pod", move || watch.clone().run());
@@ -271,13 +272,13 @@ impl Parts {
         state
     }
 
-    fn measure_itself(&mut self) {
+    fn spawn_process_metrics(&mut self) {
         let metrics = ProcessMetrics::default();
         self.families.extend(metrics.families());
         spawn_supervised(&mut self.tasks, "own memory", move || metrics.clone().run());
     }
 
-    fn compact(&mut self) -> watch::Receiver<CompactionState> {
+    fn spawn_compaction(&mut self) -> watch::Receiver<CompactionState> {
         let (publish, compaction) = watch::channel(CompactionState::default());
         let socket = self.socket.clone();
         let observed = self.observed.clone();
@@ -323,7 +324,8 @@ fn spawn_supervised<F>(
     });
 }
 
-/// Answers probes while core stops.
+/// Waits until core has stopped, `grace` has passed, or a second signal arrives. The other tasks
+/// keep answering probes meanwhile.
 async fn linger(mut observed: watch::Receiver<Observation>, grace: Duration, stop: &mut Stop) {
     info!("the sidecar stops when core has stopped");
     let absent = timeout(grace, observed.wait_for(Observation::is_core_absent));
@@ -358,13 +360,16 @@ impl Stop {
     }
 }
 
-/// Only core's preStop hook knows its limit. Kubelet ends the pod after its grace period.
+/// The time allowed for core's preStop hook, which waits until the quorum can spare the member. It
+/// is practically unlimited, because the sidecar does not know the hook's limit, and kubelet ends
+/// the pod after its grace period anyway.
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// How long the sidecar waits for core after SIGTERM; `None`: it exits at once.
 ///
-/// In a pod both get the signal, core after its hook, and core's probes need the sidecar until
-/// then. On a host the sidecar is often restarted alone, so it waits only if the variable is set.
+/// In a pod, both programs receive the signal, but core only after its preStop hook, and the
+/// sidecar must answer core's probes until then. On a host, the sidecar is often restarted alone,
+/// so it waits only if `METASTORE_SIDECAR_SHUTDOWN_GRACE` is set.
 pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
     let is_set = settings.effective.iter().any(|setting| {
         setting.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE"

@@ -37,7 +37,7 @@ impl Verbosity {
     /// Logs messages of this level and of more severe levels from now on.
     pub fn set(&self, level: LogLevel) {
         // Fails only if the subscriber was dropped, and it lives as long as the process.
-        drop(self.0.reload(chosen(level)));
+        drop(self.0.reload(level_filter(level)));
     }
 }
 
@@ -54,7 +54,7 @@ pub fn start(settings: &LogSettings) -> (Verbosity, WorkerGuard) {
         .thread_name("log")
         .finish(Stderr::default());
     dropped_lines::count_queue(writer.error_counter());
-    let (filter, handle) = reload::Layer::new(chosen(settings.level));
+    let (filter, handle) = reload::Layer::new(level_filter(settings.level));
     let lines = fmt::layer().with_writer(writer).with_target(false);
     let lines = match settings.format {
         LogFormat::Text => lines.with_ansi(io::IsTerminal::is_terminal(&io::stderr())).boxed(),
@@ -64,8 +64,8 @@ pub fn start(settings: &LogSettings) -> (Verbosity, WorkerGuard) {
     (Verbosity(handle), guard)
 }
 
-/// The level is that of the sidecar's own messages; libraries log warnings and errors only.
-fn chosen(level: LogLevel) -> Targets {
+/// Applies `level` to the sidecar's own messages. Libraries log at most warnings and errors.
+fn level_filter(level: LogLevel) -> Targets {
     let level = match level {
         LogLevel::Error => LevelFilter::ERROR,
         LogLevel::Warn => LevelFilter::WARN,

@@ -25,8 +25,9 @@ pub fn monotonic_ms_at(moment: Instant) -> i64 {
     i64::try_from(moment.saturating_duration_since(start()).as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The wall-clock time, in milliseconds since the epoch. This clock may jump while core runs, so it
-/// is used only for certificates, for backups, and to initialize the clock of a new store
+/// The wall-clock time, in milliseconds since the epoch. This clock may jump while core runs, so
+/// leases and timeouts do not use it. It serves for the expiry of certificates and JWTs, for
+/// timestamps, to compare the members' clocks, and to initialize the clock of a new store
 /// (`replica/timing/steady_time.rs`).
 pub fn unix_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,13 +1,12 @@
 //! Disables transparent huge pages for every command. With huge pages, touching one byte can take 2
 //! MiB of memory, or 512 MiB on arm64 with a page size of 64 KiB.
 
-/// The loader calls this before Rust's runtime starts, which allocates memory before `main`. The
-/// priority 100 also puts it before the initialisation of mimalloc.
-#[used]
-#[expect(unsafe_code, reason = "there is no safe way to run a function before main")]
 /// Makes the loader call `disable` at startup. A call in `main` would be too late, because Rust's
 /// runtime allocates memory before it. The priority 100 in the section's name also puts the call
 /// before the initialisation of mimalloc.
+#[used]
+#[expect(unsafe_code, reason = "there is no safe way to run a function before main")]
+// SAFETY: the section contains pointers to C functions, and this one only makes a system call.
 #[unsafe(link_section = ".init_array.00100")]
 static BEFORE_MAIN: extern "C" fn() = disable;
 

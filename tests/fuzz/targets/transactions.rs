@@ -70,8 +70,9 @@ fn apply(
             let client = Clients::default().connect(([127, 0, 0, 1], 1).into(), drop);
             let memory = Budget::new(BUDGET_BYTES).share(Held::Responses, &client.client.memory);
             let mut builder = ResponseBuilder::new(memory);
-            let source = (&reader, &reader.keep());
-            let built = responses::txn(&mut builder, source, response, ResponseHeader::default());
+            let kept = reader.keep();
+            let header = ResponseHeader::default();
+            let built = responses::txn(&mut builder, &reader, &kept, response, header);
             built.expect("what the response names is there");
             let encoded = builder.into_response();
             if encoded.rest.is_empty() && encoded.later.is_none() {

@@ -39,8 +39,8 @@ impl Replica {
     /// leader. If the log exceeds its size limit, those entries are removed too, and the lagging
     /// member will need a snapshot.
     fn truncation_index(&self, index: u64) -> u64 {
-        // In a cluster of two voters, the size limit does not apply. The two form a quorum only
-        // together, so each keeps every entry that the other may lack.
+        // In a cluster of two voters and no learners, the size limit does not apply. The two form a
+        // quorum only together, so each keeps every entry that the other may lack.
         let Roles { voters, learners } = self.membership.roles();
         let is_pair = voters.len() == 2 && learners.is_empty();
         let is_too_long = self.driver.log_bytes() > self.config.log_bytes_max && !is_pair;

@@ -13,6 +13,10 @@ use super::links::{Link, Links};
 use crate::clock::CLOCK_TOLERANCE_MS;
 use crate::format::names::{BackupName, Heartbeat, Id, SegmentName};
 
+/// A span has uncertain times if a segment is dated more than this (one minute) before the previous
+/// segment, or if the first segment is dated that much before the backup.
+const UNCERTAIN_STEP_BACK_MS: i64 = 30 * CLOCK_TOLERANCE_MS;
+
 /// The names of a cluster's objects, from one listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
@@ -59,20 +63,26 @@ impl Stretch<'_> {
         self.links.last().map_or(self.first.index, |link| link.last)
     }
 
-    pub(super) fn span(&self) -> Span {
+    fn has_uncertain_times(&self) -> bool {
         let mut previous_ms = self.first.unix_ms;
-        let is_uncertain = |Link { segment, .. }| {
-            let goes_back = previous_ms.saturating_sub(segment.until_ms) > 30 * CLOCK_TOLERANCE_MS;
+        for Link { segment, .. } in self.links.iter() {
+            let lacks_time = segment.first_ms == 0;
+            if lacks_time || previous_ms.saturating_sub(segment.until_ms) > UNCERTAIN_STEP_BACK_MS {
+                return true;
+            }
             previous_ms = segment.until_ms;
-            segment.first_ms == 0 || goes_back
-        };
+        }
+        false
+    }
+
+    pub(super) fn span(&self) -> Span {
         Span {
             timeline: self.first.timeline,
             first_ms: self.first.unix_ms,
             last_ms: self.complete_ms.max(self.witness.unwrap_or(self.first).unix_ms),
             first_revision: self.first.revision,
             last_revision: self.last_revision,
-            has_uncertain_times: self.links.iter().any(is_uncertain),
+            has_uncertain_times: self.has_uncertain_times(),
         }
     }
 }
@@ -85,6 +95,21 @@ fn find_spanning(all: &Links, index: u64) -> Option<(usize, Link)> {
     let (position, link) =
         (start..).zip(later.iter()).find(|(_, link)| link.segment.first <= index)?;
     Some((position, Link { last: index, ..link }))
+}
+
+/// Counts the first of `links` that continue the log after the entry `start_index` without a gap.
+fn count_without_gap(links: &Links, start_index: u64) -> usize {
+    let mut reached_index = start_index;
+    let mut count = 0;
+    for link in links.iter() {
+        let preceding_index = link.segment.first - 1;
+        if preceding_index > reached_index {
+            break;
+        }
+        reached_index = link.last;
+        count += 1;
+    }
+    count
 }
 
 impl Catalog {
@@ -182,7 +207,7 @@ impl Catalog {
         let mut backwards = (0..all.len()).rev().zip(all.iter().rev()).peekable();
         // The lowest index in the segments visited so far. If it is above the index that is needed,
         // no segment spans that index, and the search is skipped.
-        let mut lowest = u64::MAX;
+        let mut lowest_index = u64::MAX;
         // The selected segments, newest first, as ranges of adjacent positions in `all`. Each range
         // is paired with the last entry that is used from it.
         let mut runs: Vec<(Range<usize>, u64)> = Vec::new();
@@ -191,22 +216,28 @@ impl Catalog {
         while let Some((position, Link { segment, last, .. })) = next {
             match runs.last_mut() {
                 Some((run, _)) if run.start == position + 1 && last == segment.last => {
+                    // A whole segment directly before the current run extends that run.
                     run.start -= 1;
                 }
                 _ => runs.push((position..position + 1, last)),
             }
 
-            let index = segment.first.saturating_sub(1);
+            let preceding_index = segment.first.saturating_sub(1);
             let mut exact = None;
-            while let Some((position, link)) = backwards.next_if(|(_, link)| link.last >= index) {
-                lowest = lowest.min(link.segment.first);
-                if link.last == index && [link.segment.checksum, Id(0)].contains(&segment.follows) {
+            while let Some((position, link)) =
+                backwards.next_if(|(_, link)| link.last >= preceding_index)
+            {
+                lowest_index = lowest_index.min(link.segment.first);
+                // A `follows` of 0 is an unknown checksum, which matches any segment.
+                let is_expected =
+                    segment.follows == link.segment.checksum || segment.follows == Id(0);
+                if link.last == preceding_index && is_expected {
                     exact = Some((position, link));
                 }
             }
             next = exact;
-            if next.is_none() && lowest <= index {
-                next = find_spanning(&all, index);
+            if next.is_none() && lowest_index <= preceding_index {
+                next = find_spanning(&all, preceding_index);
             }
             next = next.or(backwards.peek().copied());
         }
@@ -242,39 +273,20 @@ impl Catalog {
         chain: &Links,
     ) -> Stretch<'a> {
         let (before, later) = chain.split_at(chain.partition_point(|it| it.last <= first.index));
-        // This becomes the last entry that the log reaches without a gap.
-        let mut index = first.index;
-        let follows = |link: &Link| {
-            let follows = link.segment.first - 1 <= index;
-            if follows {
-                index = link.last;
-            }
-            follows
-        };
-        let (links, after_gap) = later.split_at(later.iter().take_while(follows).count());
-        let (backups, beyond) = backups.split_at(backups.partition_point(|it| it.index <= index));
+        let (links, after_gap) = later.split_at(count_without_gap(&later, first.index));
+        let last_index = links.last().map_or(first.index, |link| link.last);
+        let (backups, later_backups) =
+            backups.split_at(backups.partition_point(|it| it.index <= last_index));
 
-        // The segment whose last entry ends the stretch, if there is one.
-        let end = links.last().or(before.last()).filter(|link| link.last == index);
-        let end = end.map(|link| link.segment).filter(|segment| segment.last == index);
-        let is_at_end = |heartbeat: &&Heartbeat| {
-            heartbeat.timeline == first.timeline
-                && heartbeat.index == index
-                && end.is_none_or(|end| end.checksum == heartbeat.checksum)
-        };
-        let times = self.heartbeats.iter().filter(is_at_end).map(|it| it.until_ms);
-        let complete_ms = times.chain(end.map(|it| it.until_ms)).max().unwrap_or_default();
+        let last_link = links.last().or(before.last());
+        let complete_ms = self.complete_ms(first.timeline, last_index, last_link);
         let written_ms = links.last().map_or(0, |link| link.latest_ms());
+        let lost_end = self.heartbeat_after_lost_end(first.timeline, last_index);
 
+        // The revision in a segment's name applies only if the segment is used to its end.
         let whole = links.iter().filter(|link| link.last == link.segment.last);
         let revisions = whole.map(|link| link.segment.revision);
         let revision = revisions.chain(backups.iter().map(|it| it.revision)).max().unwrap_or(0);
-
-        // A heartbeat always refers to a stored entry. If no segment reaches that entry, the end of
-        // the log has been lost.
-        let stored = self.segments_of(first.timeline).last().map_or(index, |it| it.last.max(index));
-        let is_beyond = |it: &&Heartbeat| it.timeline == first.timeline && it.index > stored;
-        let lost_end = self.heartbeats.iter().rfind(is_beyond);
 
         // If the first backup after the stretch has the same revision, no key changed in between.
         // It is a witness only if no stored entries were lost, because those may have changed users
@@ -284,11 +296,12 @@ impl Catalog {
             let is_expired = |next: Link| links.is_empty() && next.segment.first > idle.index;
             lost_end.is_none() && after_gap.get(0).is_none_or(is_expired)
         };
-        let idle = beyond.first().filter(|it| it.revision == revision).filter(has_no_loss);
-        let backup_at_end = backups.last().filter(|it| it.index == index);
+        let idle = later_backups.first().filter(|it| it.revision == revision).filter(has_no_loss);
+        let backup_at_end = backups.last().filter(|it| it.index == last_index);
         let witness = idle.or(backup_at_end).copied();
 
-        let next_backup = beyond.iter().find(|it| it.revision > revision).map(|it| it.index);
+        // The gap ends where the log resumes or was lost, or at the first backup with other keys.
+        let next_backup = later_backups.iter().find(|it| it.revision > revision).map(|it| it.index);
         let next_segment = after_gap.get(0).map(|link| link.segment.first - 1);
         let next_segment = next_segment.or(lost_end.map(|it| it.index));
         let last_missing = next_segment.into_iter().chain(next_backup).min();
@@ -300,8 +313,31 @@ impl Catalog {
             complete_ms,
             written_ms,
             witness,
-            gap: last_missing.map(|last| (index + 1, last)),
+            gap: last_missing.map(|last| (last_index + 1, last)),
         }
+    }
+
+    /// Returns [`Stretch::complete_ms`] for a stretch that ends with the entry `last_index`.
+    /// `last_link` is the last link of the chain that does not go beyond that entry.
+    fn complete_ms(&self, timeline: Id, last_index: u64, last_link: Option<Link>) -> i64 {
+        // The segment whose last entry ends the stretch, if there is one.
+        let end = last_link.filter(|link| link.last == last_index);
+        let end = end.map(|link| link.segment).filter(|segment| segment.last == last_index);
+        let is_at_end = |heartbeat: &&Heartbeat| {
+            heartbeat.timeline == timeline
+                && heartbeat.index == last_index
+                && end.is_none_or(|end| end.checksum == heartbeat.checksum)
+        };
+        let times = self.heartbeats.iter().filter(is_at_end).map(|it| it.until_ms);
+        times.chain(end.map(|it| it.until_ms)).max().unwrap_or_default()
+    }
+
+    /// Returns the last heartbeat of a timeline that is beyond both `last_index` and all segments.
+    /// A heartbeat always refers to a stored entry, so it shows that the end of the log is lost.
+    fn heartbeat_after_lost_end(&self, timeline: Id, last_index: u64) -> Option<&Heartbeat> {
+        let last_link = self.segments_of(timeline).last();
+        let last_stored = last_link.map_or(last_index, |link| link.last.max(last_index));
+        self.heartbeats.iter().rfind(|it| it.timeline == timeline && it.index > last_stored)
     }
 
     /// Returns the periods that can be restored, sorted by timeline and index. A backup without a

@@ -91,8 +91,8 @@ struct Write {
 }
 
 impl Write {
-    fn is_after(&self, unix_ms: i64) -> bool {
-        self.time.is_some_and(|time| time.earliest_ms() > unix_ms)
+    fn is_after(&self, target_ms: i64) -> bool {
+        self.time.is_some_and(|time| time.earliest_ms() > target_ms)
     }
 
     fn label(&self) -> Label {
@@ -100,39 +100,43 @@ impl Write {
         Label { index, revision, earliest_ms: time.map_or(0, Reading::earliest_ms), latest_ms }
     }
 
-    fn as_next(&self) -> Next {
+    fn as_next(&self) -> NextWrite {
         let Label { index, earliest_ms, .. } = self.label();
-        Next { index, earliest_ms }
+        NextWrite { index, earliest_ms }
     }
 }
 
 /// The first write after a cut, which proves that the target time has passed. If the stretch has no
 /// such write but is known to be complete up to the target, `index` is [`END`].
 #[derive(Clone, Copy)]
-struct Next {
+struct NextWrite {
     index: u64,
     earliest_ms: i64,
 }
 
-/// Returns the cuts for the time `unix_ms` in a stretch. There is no cut if the time is outside the
-/// stretch, and there may be several if a clock went back.
+/// Returns the cuts for the time `target_ms` in a stretch. There is no cut if the time is outside
+/// the stretch, and there may be several if a clock went back.
 pub(super) fn cuts(
     catalog: &Catalog,
     stretch: &Stretch<'_>,
-    unix_ms: i64,
+    target_ms: i64,
     contents: &dyn Contents,
 ) -> Result<Vec<Cut>> {
-    let places = places(&stretch.links, unix_ms);
-    let search = Search::new(catalog, stretch, unix_ms, contents);
+    let places = places(&stretch.links, target_ms);
+    let search = Search::new(catalog, stretch, target_ms, contents);
     let search = Search { has_one_place: places.len() == 1, ..search };
     if places.len() > PLACES_MAX {
         return Ok(vec![search.cut_anywhere(Uncertainty::WentBack)]);
     }
-    let found = places.into_iter().filter_map(|at| search.cut_around(at).transpose());
-    let mut found: Vec<_> = found.collect::<Result<_>>()?;
+    let mut found = Vec::new();
+    for place in places {
+        if let Some(cut) = search.cut_around(place)? {
+            found.push(cut);
+        }
+    }
 
     // If the cluster was idle after a step, only heartbeats show that the time occurred again.
-    if let Some(Label { revision, .. }) = search.labels.returned_to(unix_ms)
+    if let Some(Label { revision, .. }) = search.labels.returned_to(target_ms)
         && found.iter().all(|cut| cut.revision() < revision)
     {
         found.push(went_back(vec![Choice::new(revision, Basis::AfterStep)]));
@@ -153,13 +157,14 @@ pub(super) fn cuts(
 pub(super) fn cut_at_end(
     catalog: &Catalog,
     stretch: &Stretch<'_>,
-    unix_ms: i64,
+    target_ms: i64,
     contents: &dyn Contents,
 ) -> Result<Option<Cut>> {
+    // A `first_ms` of 0 marks a segment with uncertain times.
     if stretch.links.last().is_none_or(|it| it.segment.first_ms != 0) {
         return Ok(None);
     }
-    let search = Search::new(catalog, stretch, unix_ms, contents);
+    let search = Search::new(catalog, stretch, target_ms, contents);
     if search.is_too_early() {
         return Ok(None);
     }
@@ -180,17 +185,20 @@ fn went_back(choices: Vec<Choice>) -> Cut {
     Cut::Uncertain { cause: Uncertainty::WentBack, choices }
 }
 
-/// Returns the positions of the links at which the labels pass `unix_ms`. The position
+/// Returns the positions of the links at which the labels pass `target_ms`. The position
 /// `links.len()` means that the labels end before that time.
-fn places(links: &Links, unix_ms: i64) -> Vec<usize> {
+fn places(links: &Links, target_ms: i64) -> Vec<usize> {
     let mut places = Vec::new();
     let mut is_before = true;
-    for (at, Link { segment, .. }) in links.iter().enumerate() {
-        if is_before && segment.until_ms > unix_ms {
-            places.push(at);
+    for (link_at, Link { segment, .. }) in links.iter().enumerate() {
+        if is_before && segment.until_ms > target_ms {
+            places.push(link_at);
             is_before = false;
         }
-        is_before |= unix_ms.saturating_sub(segment.until_ms) > STEP_BACK_MS;
+        // A label that is clearly before the target lets the labels pass the target again.
+        if target_ms.saturating_sub(segment.until_ms) > STEP_BACK_MS {
+            is_before = true;
+        }
     }
     if is_before {
         places.push(links.len());
@@ -198,10 +206,10 @@ fn places(links: &Links, unix_ms: i64) -> Vec<usize> {
     places
 }
 
-/// The search for one target time, `unix_ms`, in one stretch.
+/// The search for one target time, `target_ms`, in one stretch.
 struct Search<'a> {
     stretch: &'a Stretch<'a>,
-    unix_ms: i64,
+    target_ms: i64,
     contents: &'a dyn Contents,
     labels: Labels,
     /// The earliest time of the first backup.
@@ -214,7 +222,7 @@ impl<'a> Search<'a> {
     fn new(
         catalog: &Catalog,
         stretch: &'a Stretch<'a>,
-        unix_ms: i64,
+        target_ms: i64,
         contents: &'a dyn Contents,
     ) -> Self {
         // The name of a backup contains only one clock's time, and its manifest contains both. The
@@ -222,39 +230,44 @@ impl<'a> Search<'a> {
         let has_log = stretch.links.get(0).is_some();
         let manifest = if has_log { contents.manifest(&stretch.first).ok() } else { None };
         let start_ms = manifest.map_or(stretch.first.unix_ms, |it| it.time().earliest_ms());
-        let latest_ms = |name: &BackupName| {
+        let fetch_latest_ms = |name: &BackupName| {
             contents.manifest(name).map_or(name.unix_ms, |it| it.time().latest_ms())
         };
         // Labels in the future reveal a wrong clock. But if the target itself is in the future,
         // this host's clock disagrees with the operator's, and the current time is ignored.
         let host_ms = contents.now_ms();
-        let now_ms = if unix_ms - host_ms <= STEP_BACK_MS { host_ms } else { i64::MAX };
-        let labels = Labels::of(catalog, stretch, start_ms, now_ms, &latest_ms);
-        Self { stretch, unix_ms, contents, labels, start_ms, has_one_place: false }
+        let now_ms = if target_ms - host_ms <= STEP_BACK_MS { host_ms } else { i64::MAX };
+        let labels = Labels::of(catalog, stretch, start_ms, now_ms, &fetch_latest_ms);
+        Self { stretch, target_ms, contents, labels, start_ms, has_one_place: false }
     }
 
     /// Finds the cut near a place. It reads forwards to the first write that is certainly after the
     /// target, and then searches backwards from that write.
     fn cut_around(&self, place: usize) -> Result<Option<Cut>> {
-        let Self { stretch, unix_ms, .. } = *self;
+        let Self { stretch, target_ms, .. } = *self;
         if place == 0 && self.is_too_early() {
             return Ok(None);
         }
 
-        for (at, link) in (place..).zip(stretch.links.slice(place..place + SEGMENTS_MAX).iter()) {
+        for (link_at, link) in
+            (place..).zip(stretch.links.slice(place..place + SEGMENTS_MAX).iter())
+        {
             // The name shows that the whole segment is after the target. It is not read, so it may
             // be damaged.
-            if link.segment.first_ms > unix_ms {
-                let next = Next { index: self.first_index(at), earliest_ms: link.segment.first_ms };
-                return self.search_backwards(at, Vec::new(), Some(next));
+            if link.segment.first_ms > target_ms {
+                let next = NextWrite {
+                    index: self.first_index(link_at),
+                    earliest_ms: link.segment.first_ms,
+                };
+                return self.search_backwards(link_at, Vec::new(), Some(next));
             }
-            let mut writes = self.read_writes(at)?;
-            let Some(later) = writes.iter().position(|it| it.is_after(unix_ms)) else { continue };
+            let mut writes = self.read_writes(link_at)?;
+            let Some(later) = writes.iter().position(|it| it.is_after(target_ms)) else { continue };
             let rest = writes.split_off(later);
-            let cut = self.search_backwards(at, writes, rest.first().map(Write::as_next))?;
+            let cut = self.search_backwards(link_at, writes, rest.first().map(Write::as_next))?;
 
             // If a subsequent write is dated well before the target, a clock went back.
-            let is_earlier = |it: &&Write| unix_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
+            let is_earlier = |it: &&Write| target_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
             let Some(earlier) = rest.iter().rfind(is_earlier) else { return Ok(cut) };
             let mut choices = vec![Choice::new(earlier.revision, Basis::AfterStep)];
             if let Some(cut) = cut {
@@ -267,10 +280,10 @@ impl<'a> Search<'a> {
         if end - place > SEGMENTS_MAX {
             return Ok(Some(self.cut_anywhere(Uncertainty::NoTime)));
         }
-        let next = self.complete_ms()?.map(|earliest_ms| Next { index: END, earliest_ms });
+        let next = self.complete_ms()?.map(|earliest_ms| NextWrite { index: END, earliest_ms });
         // While a clock is behind, the last segments have later writes than their labels say. If
         // the labels pass the time at an earlier place, the search from there finds those writes.
-        let may_hide_later_write = stretch.written_ms > unix_ms
+        let may_hide_later_write = stretch.written_ms > target_ms
             && (place < end || self.has_one_place)
             && !self.is_too_early();
         if next.is_some() || may_hide_later_write {
@@ -282,7 +295,7 @@ impl<'a> Search<'a> {
 
     /// Whether the target is before the first backup of the stretch.
     fn is_too_early(&self) -> bool {
-        self.start_ms.saturating_sub(self.unix_ms) > CLOCK_TOLERANCE_MS
+        self.start_ms.saturating_sub(self.target_ms) > CLOCK_TOLERANCE_MS
     }
 
     /// Returns an uncertain cut whose only bounds are the two ends of the stretch.
@@ -296,55 +309,56 @@ impl<'a> Search<'a> {
     /// Returns the earliest time, at or after the target, up to which the stretch is known to
     /// contain all writes. Returns `None` if writes before the target may be missing.
     fn complete_ms(&self) -> Result<Option<i64>> {
-        let Self { stretch, unix_ms, contents, .. } = *self;
-        if unix_ms <= stretch.complete_ms {
-            let labels = self.labels.times_from(stretch.last_index()).filter(|it| *it >= unix_ms);
+        let Self { stretch, target_ms, contents, .. } = *self;
+        if target_ms <= stretch.complete_ms {
+            let labels = self.labels.times_from(stretch.last_index()).filter(|it| *it >= target_ms);
             return Ok(labels.min().or(Some(stretch.complete_ms)));
         }
-        let Some(witness) = stretch.witness.filter(|it| unix_ms <= it.unix_ms) else {
+        let Some(witness) = stretch.witness.filter(|it| target_ms <= it.unix_ms) else {
             return Ok(None);
         };
         // The witness is a backup with the same keys as the end of the stretch. If it begins the
         // next stretch, its own time belongs to that stretch. Without a log, users and roles must
         // also be equal in both backups.
-        let is_own = witness.index == stretch.last_index();
+        let is_witness_in_stretch = witness.index == stretch.last_index();
         let manifest = contents.manifest(&witness)?;
         let users = |it: &Manifest| (it.auth_changes, it.auth_checksum);
-        if !is_own
+        if !is_witness_in_stretch
             && stretch.links.is_empty()
             && users(&contents.manifest(&stretch.first)?) != users(&manifest)
         {
             return Ok(None);
         }
         let witness_ms = manifest.time().earliest_ms();
-        let is_covered = if is_own { unix_ms <= witness_ms } else { unix_ms < witness_ms };
+        let is_covered =
+            if is_witness_in_stretch { target_ms <= witness_ms } else { target_ms < witness_ms };
         Ok(is_covered.then_some(witness_ms))
     }
 
     /// Searches backwards for the last write that is certainly not after the target. The search
-    /// begins with `writes`, which are the first writes of link `at`. It may go far back, because
-    /// the labels of segments are too early while a clock is behind.
+    /// begins with `writes`, which are the first writes of link `link_at`. It may go far back,
+    /// because the labels of segments are too early while a clock is behind.
     ///
     /// `next` is the write that follows `writes`. If it is `None`, a certain cut requires that the
     /// search itself finds a write after the target.
     fn search_backwards(
         &self,
-        at: usize,
+        link_at: usize,
         mut writes: Vec<Write>,
-        next: Option<Next>,
+        mut next: Option<NextWrite>,
     ) -> Result<Option<Cut>> {
         // The last write that may be on either side of the target.
         let mut uncertain = None;
         let mut has_found_later_write = false;
-        let mut next = next;
-        let mut earlier = (0..=at).rev().take(SEGMENTS_MAX);
+        // Each step reads what precedes this link: the previous link, or the backup before link 0.
+        let mut searched_links = (0..=link_at).rev().take(SEGMENTS_MAX);
         loop {
             while let Some(write) = writes.pop() {
-                if write.is_after(self.unix_ms) {
+                if write.is_after(self.target_ms) {
                     uncertain = None;
                     has_found_later_write = true;
                     next = Some(write.as_next());
-                } else if write.latest_ms > self.unix_ms {
+                } else if write.latest_ms > self.target_ms {
                     uncertain.get_or_insert(write);
                 } else if let Some(last) = uncertain {
                     return self.uncertain_cut(Some(write), last).map(Some);
@@ -352,12 +366,14 @@ impl<'a> Search<'a> {
                     return Ok(next.map(|next| self.cut_between(&writes, write, next)));
                 }
             }
-            writes = match earlier.next() {
+            writes = match searched_links.next() {
                 Some(0) => vec![self.first_backup_as_write()?],
                 Some(link) => self.read_writes(link - 1)?,
                 None => break,
             };
         }
+        // No write is certainly before the target. Uncertain writes still yield a cut, unless the
+        // last of them has no time and the search has found a write after the target.
         match uncertain {
             Some(last) if !has_found_later_write || last.time.is_some() => {
                 self.uncertain_cut(None, last).map(Some)
@@ -368,7 +384,7 @@ impl<'a> Search<'a> {
 
     /// Returns the cut between `write` and `next`. It is uncertain if a clock went back before
     /// `write` or after `next`. `earlier` are the writes before `write` in its segment.
-    fn cut_between(&self, earlier: &[Write], write: Write, next: Next) -> Cut {
+    fn cut_between(&self, earlier: &[Write], write: Write, next: NextWrite) -> Cut {
         let Write { position, revision, latest_ms, .. } = write;
         if let Some(back) = self.labels.earlier_after(next.index, revision, next.earliest_ms) {
             return went_back(vec![
@@ -388,7 +404,7 @@ impl<'a> Search<'a> {
         // the clock had caught up again by the target time.
         let backups = self.stretch.backups.iter().filter(|it| it.index >= position.index);
         let mut later = self.labels.times_from(position.index).chain(backups.map(|it| it.unix_ms));
-        if later.any(|it| (high.earliest_ms..=self.unix_ms).contains(&it)) {
+        if later.any(|it| (high.earliest_ms..=self.target_ms).contains(&it)) {
             return Cut::At { position, revision };
         }
         went_back(vec![
@@ -452,13 +468,14 @@ impl<'a> Search<'a> {
             let writes = self.read_writes(middle)?;
             let is_past = |write: &&Write| {
                 write.position.index <= last
-                    && write.time.map_or(write.latest_ms, clock) <= self.unix_ms
+                    && write.time.map_or(write.latest_ms, clock) <= self.target_ms
             };
             match writes.iter().rfind(is_past) {
                 Some(write) => {
                     revision = write.revision;
                     low = middle + 1;
                 }
+                // A link without writes gives no direction, and the search goes on after it.
                 None if writes.is_empty() => low = middle + 1,
                 None => high = middle,
             }
@@ -480,38 +497,38 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The first entry that is taken from link `at`.
-    fn first_index(&self, at: usize) -> u64 {
-        let previous = at.checked_sub(1).and_then(|it| self.stretch.links.get(it));
+    /// The first entry that is taken from link `link_at`.
+    fn first_index(&self, link_at: usize) -> u64 {
+        let previous = link_at.checked_sub(1).and_then(|it| self.stretch.links.get(it));
         previous.map_or(self.stretch.first.index, |it| it.last) + 1
     }
 
-    /// Reads the writes that the stretch uses from link `at`.
-    fn read_writes(&self, at: usize) -> Result<Vec<Write>> {
-        let Some(link) = self.stretch.links.get(at) else { return Ok(Vec::new()) };
-        let indexes = self.first_index(at)..=link.last;
+    /// Reads the writes that the stretch uses from link `link_at`.
+    fn read_writes(&self, link_at: usize) -> Result<Vec<Write>> {
+        let Some(link) = self.stretch.links.get(link_at) else { return Ok(Vec::new()) };
+        let indexes = self.first_index(link_at)..=link.last;
         let entries = self.contents.entries(&link)?;
         // If the clocks agreed, a write without a time was made before the segment's `until_ms`.
         let is_exact = entries.iter().filter_map(Entry::time).all(|it| it.skew_ms == 0);
         let until_ms = link.segment.until_ms;
-        let stored_ms = if until_ms > 0 && is_exact { until_ms } else { i64::MAX };
+        let undated_latest_ms = if until_ms > 0 && is_exact { until_ms } else { i64::MAX };
 
-        let earlier = self.stretch.links.iter().take(at).filter(|it| it.last == it.segment.last);
-        let mut known =
+        let earlier =
+            self.stretch.links.iter().take(link_at).filter(|it| it.last == it.segment.last);
+        let mut known_revision =
             earlier.map(|it| it.segment.revision).fold(self.stretch.first.revision, i64::max);
-        let write = |entry: &Entry| {
-            let position = entry.position();
+        let mut writes = Vec::new();
+        for entry in entries.iter().filter(|it| indexes.contains(&it.index) && it.is_write()) {
             let time = entry.time();
-            known = known.max(entry.revision);
-            Write {
-                position,
-                revision: known,
+            known_revision = known_revision.max(entry.revision);
+            writes.push(Write {
+                position: entry.position(),
+                revision: known_revision,
                 is_revision_known: entry.revision != 0,
                 time,
-                latest_ms: time.map_or(stored_ms, Reading::latest_ms),
-            }
-        };
-        let taken = entries.iter().filter(|it| indexes.contains(&it.index) && it.is_write());
-        Ok(taken.map(write).collect())
+                latest_ms: time.map_or(undated_latest_ms, Reading::latest_ms),
+            });
+        }
+        Ok(writes)
     }
 }

@@ -48,59 +48,25 @@ pub(super) struct Labels {
 
 impl Labels {
     /// Collects the labels. `start_ms` is the earliest possible time of the first backup.
-    /// `latest_ms` fetches the latest possible time of a backup, and is called only for backups
-    /// whose names suggest a step.
+    /// `fetch_latest_ms` fetches the latest possible time of a backup, and is called only for
+    /// backups whose names suggest a step.
     pub(super) fn of(
         catalog: &Catalog,
         stretch: &Stretch<'_>,
         start_ms: i64,
         now_ms: i64,
-        latest_ms: &dyn Fn(&BackupName) -> i64,
+        fetch_latest_ms: &dyn Fn(&BackupName) -> i64,
     ) -> Self {
-        let Stretch { first, ref links, .. } = *stretch;
-        let index = first.index;
-        let revision = first.revision;
-        let earliest_ms = if start_ms > now_ms { start_ms } else { start_ms - CHECKPOINT_MS };
-        let start = Label { index, revision, earliest_ms, latest_ms: i64::MAX };
+        let mut stored = stored_labels(catalog, stretch, start_ms, now_ms);
 
-        let label = |Link { segment, written_ms, .. }, earliest_ms: i64| Label {
-            index: segment.last,
-            revision: segment.revision,
-            earliest_ms,
-            latest_ms: earliest_ms.max(written_ms),
-        };
-        let is_whole = |link: &Link| link.segment.last == link.last;
-        let of_heartbeat = |heartbeat: &Heartbeat| {
-            let until_ms = heartbeat.until_ms;
-            if heartbeat.index == first.index {
-                // An idle cluster also has heartbeats at this index from before the backup. They
-                // are skipped, unless the backup is dated in the future.
-                let label = Label { earliest_ms: until_ms, latest_ms: until_ms, ..start };
-                return (until_ms >= start_ms || start_ms > now_ms).then_some(label);
-            }
-            let link = links.get(links.partition_point(|link| link.last < heartbeat.index))?;
-            let follows_link =
-                link.last == heartbeat.index && link.segment.checksum == heartbeat.checksum;
-            (follows_link && is_whole(&link)).then(|| label(link, until_ms))
-        };
-        let heartbeats = catalog.heartbeats().iter().filter(|it| it.timeline == first.timeline);
-        let segments = links.iter().filter(is_whole).map(|link| label(link, link.segment.until_ms));
-        let mut stored = Vec::with_capacity(1 + links.len() + catalog.heartbeats().len());
-        stored.extend([start].into_iter().chain(segments));
-        stored.extend(heartbeats.filter_map(of_heartbeat));
-        stored.sort_by_key(|it| it.index);
-
-        let of_backup = |backup: BackupName| {
+        // Backups and the current time are only tested for being too early, so they need no lower
+        // bound.
+        let mut backups = Vec::new();
+        for backup in backups_going_back(catalog, stretch, &stored) {
             let index = if stretch.backups.contains(&backup) { backup.index } else { END };
-            Label {
-                index,
-                revision: backup.revision,
-                earliest_ms: 0,
-                latest_ms: latest_ms(&backup),
-            }
-        };
-        let backups =
-            backups_going_back(catalog, stretch, &stored).into_iter().map(of_backup).collect();
+            let latest_ms = fetch_latest_ms(&backup);
+            backups.push(Label { index, revision: backup.revision, earliest_ms: 0, latest_ms });
+        }
         let revision = stretch.span().last_revision;
         let now = Label { index: END, revision, earliest_ms: 0, latest_ms: now_ms };
 
@@ -140,19 +106,78 @@ impl Labels {
     pub(super) fn returned_to(&self, unix_ms: i64) -> Option<Label> {
         let mut highest_ms = 0;
         let mut found = None;
-        for same in self.stored.chunk_by(|a, b| a.index == b.index) {
-            highest_ms = same.first().map_or(0, |it| it.earliest_ms).max(highest_ms);
+        for same_index in self.stored.chunk_by(|a, b| a.index == b.index) {
+            // The first label at an index is that of the segment or the backup. The others are
+            // heartbeats, which date no write.
+            highest_ms = same_index.first().map_or(0, |it| it.earliest_ms).max(highest_ms);
             let has_returned = |label: &&Label| {
                 label.latest_ms <= unix_ms
                     && unix_ms < highest_ms
                     && highest_ms - label.latest_ms > STEP_BACK_MS
             };
-            if let Some(label) = same.iter().find(has_returned) {
+            if let Some(label) = same_index.iter().find(has_returned) {
                 found = Some(*label);
             }
         }
         found
     }
+}
+
+/// Returns the labels of the first backup, the segments and the heartbeats, sorted by index.
+fn stored_labels(
+    catalog: &Catalog,
+    stretch: &Stretch<'_>,
+    start_ms: i64,
+    now_ms: i64,
+) -> Vec<Label> {
+    let Stretch { first, ref links, .. } = *stretch;
+    // A backup that is dated in the future already shows a wrong clock, and gets no allowance.
+    let starts_in_future = start_ms > now_ms;
+    let earliest_ms = if starts_in_future { start_ms } else { start_ms - CHECKPOINT_MS };
+    let start =
+        Label { index: first.index, revision: first.revision, earliest_ms, latest_ms: i64::MAX };
+
+    let mut labels = Vec::with_capacity(1 + links.len() + catalog.heartbeats().len());
+    labels.push(start);
+    for link in links.iter().filter(is_whole) {
+        labels.push(label_after(link, link.segment.until_ms));
+    }
+    for heartbeat in catalog.heartbeats().iter().filter(|it| it.timeline == first.timeline) {
+        let until_ms = heartbeat.until_ms;
+        if heartbeat.index == first.index {
+            // An idle cluster also has heartbeats at this index from before the backup. They are
+            // skipped, unless the backup is dated in the future.
+            if until_ms >= start_ms || starts_in_future {
+                labels.push(Label { earliest_ms: until_ms, latest_ms: until_ms, ..start });
+            }
+        } else if let Some(link) = link_followed_by(links, heartbeat) {
+            labels.push(label_after(link, until_ms));
+        }
+    }
+    labels.sort_by_key(|it| it.index);
+    labels
+}
+
+/// Whether the link uses its segment up to the last entry.
+fn is_whole(link: &Link) -> bool {
+    link.segment.last == link.last
+}
+
+/// Returns the label for a time that is stated for the last entry of the link's segment.
+fn label_after(link: Link, stated_ms: i64) -> Label {
+    Label {
+        index: link.segment.last,
+        revision: link.segment.revision,
+        earliest_ms: stated_ms,
+        latest_ms: stated_ms.max(link.written_ms),
+    }
+}
+
+/// Finds the whole link that ends with the entry to which the heartbeat refers.
+fn link_followed_by(links: &Links, heartbeat: &Heartbeat) -> Option<Link> {
+    let link = links.get(links.partition_point(|link| link.last < heartbeat.index))?;
+    let is_same_entry = link.last == heartbeat.index && link.segment.checksum == heartbeat.checksum;
+    (is_same_entry && is_whole(&link)).then_some(link)
 }
 
 /// The backups in and after the stretch whose names have an earlier time than a label before them.
@@ -177,22 +202,28 @@ fn backups_going_back(
 /// segment. Such a heartbeat may be the only evidence that a clock went back.
 pub(super) fn contradictions(segments: &Links, heartbeats: &[Heartbeat]) -> BTreeSet<Heartbeat> {
     let is_back = |from_ms: i64, to_ms: i64| from_ms.saturating_sub(to_ms) > STEP_BACK_MS;
+    let mut contradicting = BTreeSet::new();
+
     let mut earlier = segments.iter().peekable();
     let mut highest_ms = 0;
-    let too_early = heartbeats.iter().filter(|heartbeat| {
+    for heartbeat in heartbeats {
         while let Some(link) = earlier.next_if(|link| link.last <= heartbeat.index) {
             highest_ms = link.segment.until_ms.max(highest_ms);
         }
-        is_back(highest_ms, heartbeat.until_ms)
-    });
+        if is_back(highest_ms, heartbeat.until_ms) {
+            contradicting.insert(*heartbeat);
+        }
+    }
 
     let mut later = segments.iter().rev().peekable();
     let mut lowest_ms = i64::MAX;
-    let too_late = heartbeats.iter().rev().filter(|heartbeat| {
+    for heartbeat in heartbeats.iter().rev() {
         while let Some(link) = later.next_if(|link| link.last > heartbeat.index) {
             lowest_ms = link.latest_ms().min(lowest_ms);
         }
-        is_back(heartbeat.until_ms, lowest_ms)
-    });
-    too_early.chain(too_late).copied().collect()
+        if is_back(heartbeat.until_ms, lowest_ms) {
+            contradicting.insert(*heartbeat);
+        }
+    }
+    contradicting
 }

@@ -40,11 +40,13 @@ pub(crate) struct Plan {
     /// For a restore to a time, the revision at that time.
     pub revision: Option<i64>,
     /// The whole period that the chosen stretch can restore.
-    pub end: Span,
+    pub span: Span,
     /// Names other histories that the operator may have meant.
     pub warning: Option<String>,
 }
 
+/// Plans a restore of the moment `until`. `contents` reads manifests and segments. `command`
+/// formats the commands that the error for an ambiguous time suggests.
 pub(crate) fn plan(
     catalog: &Catalog,
     until: Until,
@@ -53,15 +55,15 @@ pub(crate) fn plan(
 ) -> Result<Plan> {
     let stretches = catalog.stretches();
     let plan = match until {
-        Until::Newest => newest(catalog, &stretches, contents)?,
+        Until::Newest => to_newest(catalog, &stretches, contents)?,
         Until::Revision(revision) => to_revision(&stretches, revision, contents)?,
         Until::Time(unix_ms) => to_time(catalog, &stretches, unix_ms, contents, command)?,
     };
     let mut plan = plan.ok_or_else(|| not_stored_error(&stretches, until))?;
     if let Until::Revision(_) = until
-        && let Some((orphan, _)) = catalog.orphan_after(plan.end.timeline)
+        && let Some((orphan, _)) = catalog.orphan_after(plan.span.timeline)
     {
-        let own = plan.end.timeline;
+        let own = plan.span.timeline;
         plan.warning.get_or_insert_with(|| {
             format!("this is timeline {own}; timeline {orphan} is newer, but has lost its backups")
         });
@@ -72,26 +74,27 @@ pub(crate) fn plan(
 /// Plans a restore of the end of the newest timeline. Fails if another timeline may contain newer
 /// data: either a later timeline that has lost its backups, or an earlier timeline that was still
 /// receiving uploads. Returns `None` if there is no backup, or the log ends in a gap.
-fn newest(
+fn to_newest(
     catalog: &Catalog,
     stretches: &[Stretch<'_>],
     contents: &dyn Contents,
 ) -> Result<Option<Plan>> {
-    let Some(last) = stretches.last() else { return Ok(None) };
-    if last.gap.is_some() {
+    let Some(last_stretch) = stretches.last() else { return Ok(None) };
+    if last_stretch.gap.is_some() {
         return Ok(None);
     }
     let timelines = timelines(stretches);
-    let Some((own, older)) = timelines.split_last() else { return Ok(None) };
+    let Some((newest, older)) = timelines.split_last() else { return Ok(None) };
 
     // A clock that was ahead leaves times in the future, which are ignored. However, if the newest
     // timeline ends only in the future, this host's clock may be the wrong one, and all times
     // count.
     let now_ms = contents.now_ms().saturating_add(STEP_BACK_MS);
-    let is_now_right =
-        own.times(catalog).any(|(index, unix_ms)| index >= own.last_index && unix_ms <= now_ms);
-    let written_ms = |timeline: &Timeline| {
-        if is_now_right && timeline.written_ms > now_ms {
+    let is_host_clock_plausible = newest
+        .times(catalog)
+        .any(|(index, unix_ms)| index >= newest.last_index && unix_ms <= now_ms);
+    let last_upload_ms = |timeline: &Timeline| {
+        if is_host_clock_plausible && timeline.written_ms > now_ms {
             let times = timeline.times(catalog).map(|(_, unix_ms)| unix_ms);
             times.filter(|it| *it <= now_ms).max().unwrap_or(0)
         } else {
@@ -99,35 +102,42 @@ fn newest(
         }
     };
 
-    let has_outlived = |orphan_ms| written_ms(own) > own.silence_ms(contents) + orphan_ms;
-    if let Some((orphan, last_ms)) = catalog.orphan_after(own.first.timeline)
+    // An orphan is a later timeline without a backup. It is ignored only if uploads to `newest`
+    // have continued well after the orphan's last one.
+    let has_outlived = |orphan_ms| last_upload_ms(newest) > newest.silence_ms(contents) + orphan_ms;
+    if let Some((orphan, last_ms)) = catalog.orphan_after(newest.first_backup.timeline)
         && !has_outlived(last_ms)
     {
         let message = format!(
             "cannot restore the newest moment: timeline {orphan} has a log until {}, but no backup; \
             {}; to restore that one, {CHOOSE}",
             shown_time(last_ms),
-            describe_timelines(std::iter::once(own))
+            describe_timelines(std::iter::once(newest))
         );
         return Err(Error::new(ErrorKind::Damaged, message));
     }
 
-    let is_alive = |other: &&Timeline| {
-        (other.has_log || other.end.last_revision > own.end.last_revision)
-            && written_ms(other) > own.first.unix_ms
-            && written_ms(other) > written_ms(own).saturating_sub(other.silence_ms(contents))
+    // An older timeline may contain the newest data if all of these are true:
+    // - it has a log, or a higher revision than `newest`;
+    // - it had an upload after `newest` began;
+    // - it did not yet count as ended at the last upload to `newest`.
+    let is_rival = |other: &&Timeline| {
+        (other.has_log || other.last_span.last_revision > newest.last_span.last_revision)
+            && last_upload_ms(other) > newest.first_backup.unix_ms
+            && last_upload_ms(other)
+                > last_upload_ms(newest).saturating_sub(other.silence_ms(contents))
     };
-    let alive: Vec<_> = older.iter().rev().filter(is_alive).collect();
-    if !alive.is_empty() {
+    let rivals: Vec<_> = older.iter().rev().filter(is_rival).collect();
+    if !rivals.is_empty() {
         return Err(Error::usage(format!(
             "the newest moment is not clear, because two histories were stored under one cluster \
             id at the same time: {}; {CHOOSE}",
-            describe_timelines(std::iter::once(own).chain(alive))
+            describe_timelines(std::iter::once(newest).chain(rivals))
         )));
     }
 
-    let warning = other_histories_warning(&timelines, own.first.timeline, contents);
-    Ok(Some(Plan { warning, ..plan_up_to(last, last.last_index()) }))
+    let warning = other_histories_warning(&timelines, newest.first_backup.timeline, contents);
+    Ok(Some(Plan { warning, ..plan_up_to(last_stretch, last_stretch.last_index()) }))
 }
 
 /// Plans a restore of `revision` from the newest timeline that contains it.
@@ -173,7 +183,7 @@ fn to_time(
     contents: &dyn Contents,
     command: Command<'_>,
 ) -> Result<Option<Plan>> {
-    let mut found = Vec::new();
+    let mut certain_cuts = Vec::new();
     let mut meanings = Vec::new();
     let mut uncertainty = None;
     for (stretch, cut) in all_cuts(catalog, stretches, unix_ms, contents)? {
@@ -185,8 +195,8 @@ fn to_time(
                 let is_same = |(_, known, known_revision): &(_, Position, i64)| {
                     *known_revision == revision && known.agrees_with(position.checksum)
                 };
-                if !found.iter().any(is_same) {
-                    found.push((stretch, position, revision));
+                if !certain_cuts.iter().any(is_same) {
+                    certain_cuts.push((stretch, position, revision));
                     meanings.push(Meaning { timeline, revision, basis: None });
                 }
             }
@@ -199,7 +209,7 @@ fn to_time(
         }
     }
 
-    match (found.as_slice(), uncertainty) {
+    match (certain_cuts.as_slice(), uncertainty) {
         ([], None) => Ok(None),
         (&[(stretch, position, revision)], None) => {
             let plan = plan_up_to(stretch, position.index.max(stretch.first.index));
@@ -207,8 +217,9 @@ fn to_time(
         }
         _ => {
             let has_several = catalog.timelines().count() > 1;
-            let command = |timeline, revision| command(has_several.then_some(timeline), revision);
-            Err(ambiguous_time_error(unix_ms, uncertainty, &meanings, &command))
+            let format_command =
+                |timeline, revision| command(has_several.then_some(timeline), revision);
+            Err(ambiguous_time_error(unix_ms, uncertainty, &meanings, &format_command))
         }
     }
 }
@@ -236,24 +247,25 @@ fn all_cuts<'s>(
 
 /// Builds the plan that applies the log of `stretch` up to the entry `last_index`.
 fn plan_up_to(stretch: &Stretch<'_>, last_index: u64) -> Plan {
-    let count = stretch.links.partition_point(|link| link.last < last_index);
-    let count = if last_index > stretch.first.index { count + 1 } else { 0 };
+    // The plan includes the link that contains `last_index`, unless the first backup suffices.
+    let last_link = stretch.links.partition_point(|link| link.last < last_index);
+    let count = if last_index > stretch.first.index { last_link + 1 } else { 0 };
     Plan {
         backups: stretch.backups.iter().filter(|it| it.index <= last_index).copied().collect(),
         links: stretch.links.slice(0..count),
         last_index,
         revision: None,
-        end: stretch.span(),
+        span: stretch.span(),
         warning: None,
     }
 }
 
 /// A summary of all stretches of a timeline.
 struct Timeline {
-    first: BackupName,
-    last: BackupName,
+    first_backup: BackupName,
+    last_backup: BackupName,
     /// The span of its last stretch.
-    end: Span,
+    last_span: Span,
     last_index: u64,
     has_log: bool,
     /// When a sidecar last wrote to it.
@@ -263,7 +275,7 @@ struct Timeline {
 impl Timeline {
     /// The index and the time of each of its objects.
     fn times<'c>(&self, catalog: &'c Catalog) -> impl Iterator<Item = (u64, i64)> + use<'c> {
-        let own = self.first.timeline;
+        let own = self.first_backup.timeline;
         let segments = catalog.segments.iter().filter(move |link| link.segment.timeline == own);
         let segments = segments.map(|link| (link.last, link.latest_ms()));
         let beats = catalog.heartbeats().iter().filter(move |it| it.timeline == own);
@@ -274,22 +286,23 @@ impl Timeline {
 
     /// The time without uploads after which this timeline counts as ended.
     fn silence_ms(&self, contents: &dyn Contents) -> i64 {
-        let interval_ms = contents.manifest(&self.last).map_or(0, |it| it.log_interval_ms);
+        let interval_ms = contents.manifest(&self.last_backup).map_or(0, |it| it.log_interval_ms);
         interval_ms.saturating_mul(2).saturating_add(TAKEOVER_MS).max(SILENCE_MIN_MS)
     }
 }
 
 fn timelines(stretches: &[Stretch<'_>]) -> Vec<Timeline> {
     let timeline = |stretches: &[Stretch<'_>]| {
-        let first = stretches.first()?;
-        let last = stretches.last()?;
-        let end = last.span();
+        let first_stretch = stretches.first()?;
+        let last_stretch = stretches.last()?;
+        let last_backup = *last_stretch.backups.last()?;
+        let last_span = last_stretch.span();
         Some(Timeline {
-            first: first.first,
-            last: *last.backups.last()?,
-            end,
-            last_index: last.last_index(),
-            written_ms: last.written_ms.max(end.last_ms),
+            first_backup: first_stretch.first,
+            last_backup,
+            last_span,
+            last_index: last_stretch.last_index(),
+            written_ms: last_stretch.written_ms.max(last_span.last_ms),
             has_log: stretches.iter().any(|it| it.complete_ms > 0),
         })
     };
@@ -298,25 +311,29 @@ fn timelines(stretches: &[Stretch<'_>]) -> Vec<Timeline> {
 
 /// Returns a warning that lists the timelines whose history may differ from the `chosen` one.
 ///
-/// A newer timeline does not continue an older one if it starts before the older one ends. The same
-/// is assumed if the older one has a log, and the first manifest of the newer one is marked as a
-/// fork or cannot be read.
+/// A newer timeline is taken not to continue an older one in each of these cases:
+/// - It starts at a lower revision than the older one ends with.
+/// - The older one has a log, and the newer one starts at or before its last index.
+/// - The older one has a log, and the first manifest of the newer one is marked as a fork or cannot
+///   be read.
 fn other_histories_warning(
     timelines: &[Timeline],
     chosen: Id,
     contents: &dyn Contents,
 ) -> Option<String> {
-    let own = timelines.iter().find(|it| it.first.timeline == chosen)?;
-    let is_fork = |it: &Timeline| contents.manifest(&it.first).map_or(true, |read| read.is_fork);
+    let own = timelines.iter().find(|it| it.first_backup.timeline == chosen)?;
+    let is_fork =
+        |it: &Timeline| contents.manifest(&it.first_backup).map_or(true, |read| read.is_fork);
+    // A manifest is fetched only if the names do not decide, and that of `own` at most once.
     let is_own_fork = LazyCell::new(|| is_fork(own));
-    let goes_back = |older: &Timeline, newer: &Timeline, is_fork: &dyn Fn() -> bool| {
-        newer.first.revision < older.end.last_revision
-            || (older.has_log && (newer.first.index <= older.last_index || is_fork()))
+    let diverges = |older: &Timeline, newer: &Timeline, is_newer_fork: &dyn Fn() -> bool| {
+        newer.first_backup.revision < older.last_span.last_revision
+            || (older.has_log && (newer.first_backup.index <= older.last_index || is_newer_fork()))
     };
-    let is_other = |other: &&Timeline| match other.first.timeline.cmp(&chosen) {
-        Ordering::Less => goes_back(other, own, &|| *is_own_fork),
+    let is_other = |other: &&Timeline| match other.first_backup.timeline.cmp(&chosen) {
+        Ordering::Less => diverges(other, own, &|| *is_own_fork),
         Ordering::Equal => false,
-        Ordering::Greater => goes_back(own, other, &|| is_fork(other)),
+        Ordering::Greater => diverges(own, other, &|| is_fork(other)),
     };
     let others = describe_timelines(timelines.iter().rev().filter(is_other));
     if others.is_empty() {
@@ -329,7 +346,10 @@ fn other_histories_warning(
 }
 
 fn describe_timelines<'a>(timelines: impl Iterator<Item = &'a Timeline>) -> String {
-    let line = |it: &Timeline| format!("timeline {} ends at {}", it.end.timeline, end_of(&it.end));
+    let line = |timeline: &Timeline| {
+        let span = &timeline.last_span;
+        format!("timeline {} ends at {}", span.timeline, end_of(span))
+    };
     timelines.take(NAMED_MAX).map(line).collect::<Vec<_>>().join(", ")
 }
 

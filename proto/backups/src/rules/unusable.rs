@@ -18,14 +18,14 @@ pub(crate) struct Unusable {
     /// The segments that are left out of the next plan.
     pub segments: BTreeSet<SegmentName>,
     /// The backups that are left out of the next plan.
-    pub manifests: BTreeSet<BackupName>,
+    pub excluded_backups: BTreeSet<BackupName>,
     /// The backups whose files are not downloaded again. Planning may still read the times in their
     /// manifests.
-    pub backups: BTreeSet<BackupName>,
+    pub failed_downloads: BTreeSet<BackupName>,
     /// The unreadable pieces of files, each as its set of encryption keys and its hash.
     pub pieces: BTreeSet<(Id, String)>,
     /// The sets of recipients whose private key is missing.
-    pub keys: BTreeSet<Id>,
+    pub missing_keys: BTreeSet<Id>,
     /// The reasons, in the order in which they were found.
     errors: Vec<Error>,
 }
@@ -43,12 +43,12 @@ impl Unusable {
 
     /// The number of objects that are left out of the next plan.
     pub(crate) fn lost_count(&self) -> usize {
-        self.segments.len() + self.manifests.len()
+        self.segments.len() + self.excluded_backups.len()
     }
 
-    /// Returns `catalog` without the unusable segments and manifests.
+    /// Returns `catalog` without the segments and backups that are left out.
     pub(crate) fn rest_of(&self, catalog: &Catalog) -> Catalog {
-        let rest = catalog.clone().with_backups(|it| !self.manifests.contains(it));
+        let rest = catalog.clone().with_backups(|it| !self.excluded_backups.contains(it));
         rest.with_segments(|it| !self.segments.contains(it))
     }
 
@@ -56,7 +56,7 @@ impl Unusable {
     pub(crate) fn is_known_to_fail(&self, manifest: &Manifest) -> bool {
         let recipients = manifest.name.recipients;
         let mut hashes = manifest.files.iter().flat_map(|file| &file.pieces);
-        self.keys.contains(&recipients)
+        self.missing_keys.contains(&recipients)
             || (!self.pieces.is_empty()
                 && hashes.any(|hash| self.pieces.contains(&(recipients, hash.clone()))))
     }
@@ -64,8 +64,9 @@ impl Unusable {
     /// Whether `plan`, which was made without the unusable objects, leads to the same moment of the
     /// same history as `first`, the restore's original plan.
     pub(crate) fn allows(&self, until: Until, first: &Plan, plan: &Plan) -> bool {
-        let wanted = first.end;
-        let got = plan.end;
+        let wanted = first.span;
+        let got = plan.span;
+        // A plan has a warning if another timeline may contain a different history.
         let is_same_history =
             wanted.timeline == got.timeline || (first.warning.is_none() && plan.warning.is_none());
         let is_same_moment = match until {
@@ -81,6 +82,8 @@ impl Unusable {
             // timeline.
             Until::Time(unix_ms) => {
                 let is_at_end = plan.revision == Some(got.last_revision);
+                // A `first_ms` of 0 is an unknown time. Such a segment counts only if the plan
+                // reaches the last revision of its span.
                 let may_be_earlier = |lost: &SegmentName| {
                     lost.first > plan.last_index
                         && lost.first_ms <= unix_ms

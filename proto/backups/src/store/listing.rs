@@ -97,6 +97,7 @@ impl PageRequest {
         }
         let page: Page = quick_xml::de::from_str(&text).map_err(|_malformed| BadPage::NoListing)?;
         let next = if self.is_azure { &page.next_marker } else { &page.next_continuation_token };
+        // For S3, `NextMarker` shows that more pages follow, but cannot be used to request them.
         let has_more = page.is_truncated.unwrap_or(!page.next_marker.trim().is_empty());
         if has_more && next.trim().is_empty() {
             return Err(BadPage::NoToken);
@@ -136,29 +137,40 @@ fn has_root(text: &str, expected: &str) -> bool {
 ///
 /// Searching the text for tags is safe, because XML escapes `<` in a name.
 fn without_invalid_names(listing: &str) -> String {
-    // Unescaping fails for references to some control characters, and those names are removed too.
-    // A name with any other escaping error is kept, so that parsing the page fails.
-    let is_invalid = |name: &str| match quick_xml::escape::unescape(name) {
-        Ok(unescaped) => Path::parse(unescaped).is_err(),
-        Err(_) => name.contains("&#"),
-    };
-    LISTED.iter().fold(listing.to_owned(), |listing, (element, child)| {
-        let open = format!("<{element}>");
-        let close = format!("</{element}>");
-        let name_open = format!("<{child}>");
-        let name_close = format!("</{child}>");
-        let mut kept = String::with_capacity(listing.len());
-        for part in listing.split_inclusive(&close) {
-            let (before, inside) = part.split_once(&open).unwrap_or((part, ""));
-            let name = inside.split_once(&name_open).and_then(|(_, it)| it.split_once(&name_close));
-            let is_foreign = match name {
-                Some((name, _)) => is_invalid(name),
-                None => inside.contains(AZURE_ENCODED),
-            };
-            kept += if is_foreign && part.ends_with(&close) { before } else { part };
-        }
-        kept
-    })
+    let mut kept = listing.to_owned();
+    for (element, child) in LISTED {
+        kept = without_invalid_elements(&kept, element, child);
+    }
+    kept
+}
+
+/// Removes each `element` whose name, the text of its `child`, is invalid or encoded.
+fn without_invalid_elements(listing: &str, element: &str, child: &str) -> String {
+    let open = format!("<{element}>");
+    let close = format!("</{element}>");
+    let name_open = format!("<{child}>");
+    let name_close = format!("</{child}>");
+    let mut kept = String::with_capacity(listing.len());
+    // Each part ends with one element, except for the text after the last element.
+    for part in listing.split_inclusive(&close) {
+        let (before, inside) = part.split_once(&open).unwrap_or((part, ""));
+        let name = inside.split_once(&name_open).and_then(|(_, it)| it.split_once(&name_close));
+        let is_invalid = match name {
+            Some((name, _)) => is_invalid_name(name),
+            None => inside.contains(AZURE_ENCODED),
+        };
+        kept += if is_invalid && part.ends_with(&close) { before } else { part };
+    }
+    kept
+}
+
+fn is_invalid_name(escaped: &str) -> bool {
+    match quick_xml::escape::unescape(escaped) {
+        Ok(name) => Path::parse(name).is_err(),
+        // Unescaping fails for references to some control characters, and those names are removed
+        // too. A name with any other escaping error is kept, so that parsing the page fails.
+        Err(_) => escaped.contains("&#"),
+    }
 }
 
 #[cfg(test)]

@@ -27,6 +27,9 @@ const VALID_FOR: Duration = Duration::from_secs(150);
 const EXPIRED_AFTER_MS: u64 = 300_000;
 /// How long an upload or a restore waits for another process's retention run.
 const WAIT: Duration = Duration::from_secs(10);
+/// The pause between two attempts to take the lock during that wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The suffix of a lock's name gives its kind: an upload, a restore, or a retention run.
 const UPLOAD: &str = ".upload";
 const READ: &str = ".read";
 const PRUNE: &str = ".prune";
@@ -39,12 +42,12 @@ pub(super) struct Lock {
     holder: Id,
     kind: &'static str,
     name: String,
-    renewed: Instant,
+    renewed_at: Instant,
     /// When it was taken, by the object store's clock.
     pub(super) taken_ms: i64,
     /// The names of the expired locks that were listed when this lock was taken. Retention deletes
     /// them.
-    pub(super) expired: Vec<String>,
+    pub(super) expired_locks: Vec<String>,
 }
 
 impl Lock {
@@ -71,7 +74,7 @@ impl Lock {
         let started = clocks.monotonic();
         loop {
             match Self::take(archive, holder, kind, &[PRUNE])? {
-                None if clocks.elapsed(started) < WAIT => clocks.sleep(WAIT / 20),
+                None if clocks.elapsed(started) < WAIT => clocks.sleep(POLL_INTERVAL),
                 lock => return Ok(lock),
             }
         }
@@ -86,13 +89,15 @@ impl Lock {
         conflicting: &[&str],
     ) -> Result<Option<Self>> {
         let name = new_name(archive, holder, kind);
-        let renewed = archive.clocks().monotonic();
+        let renewed_at = archive.clocks().monotonic();
         write(archive, &name)?;
         let archive = archive.clone();
-        let expired = Vec::new();
-        let mut lock = Self { archive, holder, kind, name, renewed, taken_ms: 0, expired };
+        let expired_locks = Vec::new();
+        // The value is built before the listing, so that each early return releases the lock.
+        let mut lock = Self { archive, holder, kind, name, renewed_at, taken_ms: 0, expired_locks };
 
         let locks = lock.archive.objects.list(LOCKS, None, Some)?;
+        // The time of the lock just written is the current time by the object store's clock.
         let Some(now_ms) = locks.iter().find(|it| it.name == lock.name).map(|it| it.modified_ms)
         else {
             let location = lock.archive.location();
@@ -100,8 +105,9 @@ impl Lock {
             return Err(Error::new(ErrorKind::Unavailable, message));
         };
         lock.taken_ms = now_ms;
+        // A lock that is dated far in the future counts as expired too.
         let is_expired = |it: &&Listed| now_ms.abs_diff(it.modified_ms) > EXPIRED_AFTER_MS;
-        lock.expired = locks.iter().filter(is_expired).map(|it| it.name.clone()).collect();
+        lock.expired_locks = locks.iter().filter(is_expired).map(|it| it.name.clone()).collect();
 
         // The holder's own other locks are ignored. It does one thing at a time, so they are left
         // over from a crash.
@@ -115,19 +121,21 @@ impl Lock {
     pub(super) fn renew(&mut self) -> Result<()> {
         let clocks = self.archive.clocks();
         let now = clocks.monotonic();
-        if clocks.elapsed(self.renewed) > RENEW_AFTER {
+        if clocks.elapsed(self.renewed_at) > RENEW_AFTER {
             // If the bucket refuses the overwrite, the lock moves to a new name.
             if write(&self.archive, &self.name).is_err() {
                 let name = new_name(&self.archive, self.holder, self.kind);
                 write(&self.archive, &name)?;
-                release(&self.archive, &std::mem::replace(&mut self.name, name));
+                let old_name = std::mem::replace(&mut self.name, name);
+                release(&self.archive, &old_name);
             }
-            if clocks.elapsed(self.renewed) > VALID_FOR {
+            // This is checked after the write, because the lock may have expired during the write.
+            if clocks.elapsed(self.renewed_at) > VALID_FOR {
                 let location = self.archive.location();
                 let message = format!("{location} is too slow: the lock {} has expired", self.name);
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
-            self.renewed = now;
+            self.renewed_at = now;
         }
         Ok(())
     }
@@ -142,7 +150,7 @@ pub(super) struct ReadLock {
     /// restore proceeds, and [`Self::renew`] takes the lock later.
     postponed: Option<(Archive, Id)>,
     /// When an attempt to take or renew the lock last failed.
-    failed: Option<Instant>,
+    failed_at: Option<Instant>,
 }
 
 impl ReadLock {
@@ -166,15 +174,18 @@ impl ReadLock {
     pub(super) fn renew(&mut self) {
         if self.lock.is_none()
             && let Some((archive, holder)) = &self.postponed
-            && self.failed.is_none_or(|at| archive.clocks().elapsed(at) > RETRY_AFTER)
+            && self.failed_at.is_none_or(|at| archive.clocks().elapsed(at) > RETRY_AFTER)
         {
             self.lock = Lock::take(archive, *holder, READ, &[PRUNE]).ok().flatten();
-            self.failed = self.lock.is_none().then(|| archive.clocks().monotonic());
+            self.failed_at = self.lock.is_none().then(|| archive.clocks().monotonic());
         }
         let Some(lock) = &mut self.lock else { return };
         let clocks = Arc::clone(lock.archive.clocks());
-        if self.failed.is_none_or(|at| clocks.elapsed(at) > RETRY_AFTER) {
-            self.failed = lock.renew().is_err().then(|| clocks.monotonic());
+        if self.failed_at.is_none_or(|at| clocks.elapsed(at) > RETRY_AFTER) {
+            self.failed_at = match lock.renew() {
+                Ok(()) => None,
+                Err(_) => Some(clocks.monotonic()),
+            };
         }
     }
 }
@@ -193,10 +204,16 @@ fn write(archive: &Archive, name: &str) -> Result<()> {
 /// an empty object, or by writing a [`RELEASED`] marker. If all three fail, the lock expires.
 fn release(Archive { objects, .. }: &Archive, name: &str) {
     let put_empty = |name: &str| objects.put(name, Vec::new()).wait();
-    let released = objects.delete(&[name.to_owned()]).or_else(|_| put_empty(name));
-    drop(released.or_else(|_| put_empty(&format!("{name}{RELEASED}"))));
+    if objects.delete(&[name.to_owned()]).is_ok() {
+        return;
+    }
+    if put_empty(name).is_ok() {
+        return;
+    }
+    drop(put_empty(&format!("{name}{RELEASED}")));
 }
 
+/// Returns the locks that are neither released nor held by `own`. They may have expired.
 fn held_by_others(locks: &[Listed], own: Id) -> impl Iterator<Item = &Listed> {
     let released: HashSet<_> =
         locks.iter().filter_map(|it| it.name.strip_suffix(RELEASED)).collect();

@@ -122,9 +122,15 @@ fn is_misconfigured(reason: &str) -> bool {
 /// are close.
 fn appears_equal(stored: &[u8], new: &[u8]) -> bool {
     const AGE: &[u8] = b"age-encryption.org/";
-    let is_encrypted = |bytes: &[u8]| bytes.windows(AGE.len()).take(32).any(|it| it == AGE);
+    // A piece begins with the header of age. In a segment, a short header of its own comes first.
+    const AGE_OFFSETS: usize = 32;
+    const SIZE_TOLERANCE: usize = 512;
+    let is_encrypted =
+        |bytes: &[u8]| bytes.windows(AGE.len()).take(AGE_OFFSETS).any(|it| it == AGE);
     stored == new
-        || (is_encrypted(stored) && is_encrypted(new) && stored.len().abs_diff(new.len()) < 512)
+        || (is_encrypted(stored)
+            && is_encrypted(new)
+            && stored.len().abs_diff(new.len()) < SIZE_TOLERANCE)
 }
 
 /// Creates a directory that only its owner can access, because backups contain all the data.
@@ -147,6 +153,16 @@ impl Client {
             secrets: Vec::new(),
             runtime: None,
         }
+    }
+
+    /// Limits later bodies to the next power of 2 below a body that was refused as too large.
+    fn lower_body_limit(&self, refused_bytes: u64) {
+        let power_below = (refused_bytes.next_power_of_two() / 2).max(BODY_BYTES_MIN);
+        // Headers make a body slightly larger than the limit that it was built for. If the body
+        // exceeds `power_below` by less than an eighth, that limit has just failed, and is halved.
+        let has_just_failed = refused_bytes < power_below + power_below / 8;
+        let limit = if has_just_failed { power_below / 2 } else { power_below };
+        self.body_bytes_max.fetch_min(limit.max(BODY_BYTES_MIN), Relaxed);
     }
 
     /// Uploads without a checksum, and repeats the upload with one if S3 responds with 400.
@@ -236,11 +252,12 @@ impl Objects {
         &self.location
     }
 
-    /// The same store with another prefix.
+    /// The same store with another prefix, which also becomes the root.
     pub(super) fn at(&self, location: Location) -> Self {
         Self { root: location.directory(), location, ..self.clone() }
     }
 
+    /// The same store and root, with `name` appended to the prefix.
     pub(super) fn below(&self, name: &str) -> Self {
         let location = Location { prefix: self.path(name), ..self.location.clone() };
         Self { location, ..self.clone() }
@@ -360,27 +377,20 @@ impl Objects {
         self.write(name, parts, true)
     }
 
+    /// If `may_exist` is true, this behaves as [`Self::put_immutable`] describes.
     fn write(&self, name: &str, parts: Vec<Bytes>, may_exist: bool) -> Pending<()> {
         let this = self.clone();
         let name = name.to_owned();
-        let checked = self.check_root();
+        let root_check = self.check_root();
         self.spawn(async move {
-            checked?;
+            root_check?;
             let path = this.path(&name);
             let payload = PutPayload::from_iter(parts);
             let bytes = payload.content_length() as u64;
             let Err(error) = this.client.put(&path, payload.clone()).await else { return Ok(()) };
             match redact::status(&error) {
-                Some(413) => {
-                    // The body was too large, so later bodies are limited to the next lower power
-                    // of 2.
-                    let smaller = (bytes.next_power_of_two() / 2).max(BODY_BYTES_MIN);
-                    // Headers make a body slightly larger than the limit that it was built for. If
-                    // this body barely exceeds `smaller`, that limit has just failed, and is
-                    // halved.
-                    let smaller = if bytes < smaller + smaller / 8 { smaller / 2 } else { smaller };
-                    this.client.body_bytes_max.fetch_min(smaller.max(BODY_BYTES_MIN), Relaxed);
-                }
+                Some(413) => this.client.lower_body_limit(bytes),
+                // These are the statuses with which a bucket refuses an overwrite.
                 Some(403 | 409 | 412) if may_exist => {
                     let stored = async { this.client.store.get(&path).await?.bytes().await };
                     match stored.await {
@@ -391,6 +401,7 @@ impl Objects {
                             let why = "the bucket does not allow replacing it: set a new prefix";
                             return Err(Error::damaged(&name, why));
                         }
+                        // The error of the write is reported instead.
                         Err(_) => {}
                     }
                 }
@@ -423,6 +434,7 @@ impl Objects {
         })
     }
 
+    /// Reads a JSON document. Returns `None` if it does not exist.
     pub(super) fn document<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
         match self.get(name, DOCUMENT_BYTES_MAX).wait() {
             Ok(bytes) => documents::decode(name, &bytes).map(Some),
@@ -462,6 +474,8 @@ impl Objects {
             None => self.delete(&[name.to_owned()]),
         };
         match replaced {
+            // If the document exists, the bucket may refuse only to change it. If it refuses the
+            // version too, the first error is reported.
             Err(error) if error.kind == ErrorKind::Refused && self.size(name).is_ok() => {
                 put_version(1).wait().map_err(|_| error)
             }
@@ -509,6 +523,8 @@ impl Objects {
     ) -> Result<()> {
         self.check_root()?;
         if let Some(root) = self.location.directory() {
+            // `walk` returns I/O errors, so the callback's error is wrapped in one, and recovered
+            // by the downcast. Any other error comes from the file system.
             let visit = &mut |object| visit(object).map_err(std::io::Error::other);
             return walk(&root, directory, after.unwrap_or_default(), visit).map_err(|error| {
                 error.downcast().unwrap_or_else(|error| self.listing_error(directory, &error))
@@ -552,7 +568,10 @@ impl Objects {
                 match result {
                     Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
                     Err(error) => {
-                        outcome = outcome.and(Err(self.request_error("delete", first, &error)));
+                        if outcome.is_ok() {
+                            // The message names the first object, whichever one has failed.
+                            outcome = Err(self.request_error("delete", first, &error));
+                        }
                         if !redact::is_refusal(&error) {
                             break;
                         }

@@ -29,8 +29,10 @@ pub struct Pruned {
 
 /// The outcome of deleting the expired manifests, segments and heartbeats.
 struct Deletion {
-    /// If this is an error, the run still deletes pieces before it reports the error.
-    pruned: Result<Pruned>,
+    /// The numbers of deleted manifests and segments. They are valid only if there is no `failure`.
+    counts: Pruned,
+    /// The first failure to delete objects. It does not prevent the deletion of pieces.
+    failure: Option<Error>,
     /// The pieces that the remaining manifests refer to.
     referenced: BTreeSet<PieceKey>,
 }
@@ -49,7 +51,10 @@ impl Archive {
         holder: Id,
         is_cancelled: impl Fn() -> bool,
     ) -> Result<Option<Pruned>> {
-        let now_ms = self.clocks().now().earliest_ms();
+        // This time does not need the new sample of the object store's clock. Before anything
+        // expires, it is capped by the time at which the object store has written an object.
+        let started_ms = self.clocks().now().earliest_ms();
+        // The new sample shows whether the object store's clock was set.
         self.read_clock();
         if self.clocks().has_stepped_within(AFTER_STEP) {
             let message = "the clock of the object store was set, so retention pauses for a day; \
@@ -63,23 +68,65 @@ impl Archive {
             }
             Ok(())
         };
-        let lock = Lock::for_prune(self, holder).or_else(|error| {
-            if !matches!(error.kind, ErrorKind::Refused | ErrorKind::NoSpace) {
-                return Err(error);
-            }
-            // A full object store cannot store the lock. Only the deletion of pieces requires the
-            // lock, so expired manifests and segments are deleted first to free space.
-            let written = self.objects.list(BACKUPS, None, |it| Some(it.modified_ms))?;
-            let now_ms = now_ms.min(written.into_iter().max().unwrap_or_default());
-            self.delete_expired(keep, now_ms, &mut check_cancelled)?.pruned?;
-            Lock::for_prune(self, holder)
-        });
-        let Some(mut lock) = lock? else { return Ok(None) };
+        let lock = self.lock_or_free_space(keep, holder, started_ms, &mut check_cancelled)?;
+        let Some(mut lock) = lock else { return Ok(None) };
+        let expired_locks = std::mem::take(&mut lock.expired_locks);
 
-        let now_ms = now_ms.min(lock.taken_ms);
-        let mut renew = || check_cancelled().and_then(|()| lock.renew());
-        let Deletion { pruned, referenced } = self.delete_expired(keep, now_ms, &mut renew)?;
+        let as_of_ms = started_ms.min(lock.taken_ms);
+        let mut renew = || {
+            check_cancelled()?;
+            lock.renew()
+        };
+        let deletion = self.delete_expired(keep, as_of_ms, &mut renew)?;
+        let unreferenced = self.unreferenced_pieces(&deletion.referenced, &mut renew)?;
+        let deleted_pieces =
+            self.delete_in_batches(unreferenced.into_iter().map(|(_, name)| name), &mut renew);
+        // Expired locks protect nothing, so deleting them does not rely on this run's lock.
+        let deleted_locks = self.delete_in_batches(expired_locks.into_iter(), &mut || Ok(()));
 
+        // Every deletion has been tried. If several have failed, the first one below is reported.
+        let pieces = deleted_pieces?;
+        if let Some(error) = deletion.failure {
+            return Err(error);
+        }
+        deleted_locks?;
+        Ok(Some(Pruned { pieces, ..deletion.counts }))
+    }
+
+    /// Takes the lock for retention. Returns `None` if another process holds a lock.
+    ///
+    /// A full object store cannot store the lock. Only the deletion of pieces requires the lock, so
+    /// if the write is refused, expired manifests and segments are deleted first to free space.
+    fn lock_or_free_space(
+        &self,
+        keep: &Retention,
+        holder: Id,
+        started_ms: i64,
+        check_cancelled: Renew<'_>,
+    ) -> Result<Option<Lock>> {
+        match Lock::for_prune(self, holder) {
+            Err(error) if matches!(error.kind, ErrorKind::Refused | ErrorKind::NoSpace) => {}
+            lock_or_other_error => return lock_or_other_error,
+        }
+
+        // Without a lock, the last written manifest supplies a time by the object store's clock.
+        let manifest_times = self.objects.list(BACKUPS, None, |it| Some(it.modified_ms))?;
+        let last_manifest_ms = manifest_times.into_iter().max().unwrap_or_default();
+        let as_of_ms = started_ms.min(last_manifest_ms);
+        let deletion = self.delete_expired(keep, as_of_ms, check_cancelled)?;
+        if let Some(error) = deletion.failure {
+            return Err(error);
+        }
+        Lock::for_prune(self, holder)
+    }
+
+    /// Lists the modification time and the name of each piece that is not `referenced`. The oldest
+    /// pieces come first, because a bucket with a retention period refuses to delete recent ones.
+    fn unreferenced_pieces(
+        &self,
+        referenced: &BTreeSet<PieceKey>,
+        renew: Renew<'_>,
+    ) -> Result<Vec<(i64, String)>> {
         let mut unreferenced = Vec::new();
         self.objects.visit(FILES, None, |object| {
             let is_piece = object.name.rsplit('/').next().is_some_and(is_hash);
@@ -88,19 +135,19 @@ impl Archive {
             }
             renew()
         })?;
-        // The oldest pieces go first, because a bucket with a retention period refuses to delete
-        // recent objects.
         unreferenced.sort_unstable();
-        let pieces = self.delete(unreferenced.into_iter().map(|(_, name)| name), &mut renew);
-        let locks = self.delete(std::mem::take(&mut lock.expired).into_iter(), &mut || Ok(()));
-        let pruned = Pruned { pieces: pieces?, ..pruned? };
-        locks?;
-        Ok(Some(pruned))
+        Ok(unreferenced)
     }
 
-    /// Deletes manifests and segments, as far as the bucket allows.
-    fn delete_expired(&self, keep: &Retention, now_ms: i64, renew: Renew<'_>) -> Result<Deletion> {
-        let expired = expired(&self.catalog_with(renew)?, keep, now_ms);
+    /// Deletes the manifests, segments and heartbeats that have expired at `as_of_ms`, as far as
+    /// the bucket allows. Returns an error if the run must not go on to delete pieces.
+    fn delete_expired(
+        &self,
+        keep: &Retention,
+        as_of_ms: i64,
+        renew: Renew<'_>,
+    ) -> Result<Deletion> {
+        let expired = expired(&self.catalog_with(renew)?, keep, as_of_ms);
         let mut referenced = self.referenced_pieces(&expired.backups, renew).map_err(|error| {
             let remedy = match error.kind {
                 ErrorKind::Damaged => "; no old backup is deleted until that object is removed",
@@ -109,7 +156,7 @@ impl Archive {
             Error::new(error.kind, format!("{error}{remedy}"))
         })?;
 
-        let backups = self.delete(expired.backups.iter().map(BackupName::path), renew);
+        let backups = self.delete_in_batches(expired.backups.iter().map(BackupName::path), renew);
         if let Err(error) = &backups {
             // The run stops if no manifest could be deleted. If it went on, every run in a bucket
             // that allows no deletes would read a growing number of expired manifests.
@@ -121,8 +168,10 @@ impl Archive {
             referenced = self.referenced_pieces(&[], renew)?;
         }
 
-        let segments = self.delete(expired.segments.iter().map(|link| link.segment.path()), renew);
-        let heartbeats = self.delete(expired.heartbeats.iter().map(Heartbeat::path), renew);
+        let segments =
+            self.delete_in_batches(expired.segments.iter().map(|link| link.segment.path()), renew);
+        let heartbeats =
+            self.delete_in_batches(expired.heartbeats.iter().map(Heartbeat::path), renew);
         if let Some(root) = self.location().directory() {
             let directories =
                 expired.segments.iter().filter_map(|link| link.segment.directories().next());
@@ -133,11 +182,15 @@ impl Archive {
         }
 
         // Of several errors, the one that occurred first is reported.
-        let pruned = match (backups, segments, heartbeats) {
-            (Ok(backups), Ok(segments), Ok(_)) => Ok(Pruned { backups, segments, pieces: 0 }),
-            (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => Err(error),
-        };
-        Ok(Deletion { pruned, referenced })
+        Ok(match (backups, segments, heartbeats) {
+            (Ok(backups), Ok(segments), Ok(_)) => {
+                let counts = Pruned { backups, segments, pieces: 0 };
+                Deletion { counts, failure: None, referenced }
+            }
+            (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => {
+                Deletion { counts: Pruned::default(), failure: Some(error), referenced }
+            }
+        })
     }
 
     /// Reads all manifests except the `expired` ones, and returns the pieces that they refer to.
@@ -169,7 +222,12 @@ impl Archive {
         Ok(referenced)
     }
 
-    fn delete(&self, mut names: impl Iterator<Item = String>, renew: Renew<'_>) -> Result<usize> {
+    /// Deletes the objects in batches, and returns their number. A failed batch ends the deletion.
+    fn delete_in_batches(
+        &self,
+        mut names: impl Iterator<Item = String>,
+        renew: Renew<'_>,
+    ) -> Result<usize> {
         let mut count = 0;
         loop {
             let batch: Vec<_> = names.by_ref().take(BATCH).collect();

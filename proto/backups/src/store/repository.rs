@@ -127,6 +127,8 @@ impl Repository {
     pub fn archives(&self) -> Result<Vec<Archive>> {
         let mut directories = self.objects.directories()?;
         directories.sort();
+        // An archive contains the directory of manifests. The location of a timeline is no real
+        // directory, so it contains nothing.
         let named = if directories.iter().any(|name| name == BACKUPS) {
             self.as_archive()?
         } else if directories.is_empty() {
@@ -138,10 +140,10 @@ impl Repository {
             return Ok(vec![named]);
         }
 
-        let below = |name: &String| Self { objects: self.objects.below(name) }.as_archive();
+        let archive_in = |name: &String| Self { objects: self.objects.below(name) }.as_archive();
         let mut archives = Vec::new();
         for (name, id) in directories.iter().filter_map(|it| Some((it, cluster_id(it)?))) {
-            archives.push(below(name)?.unwrap_or_else(|| self.archive(id)));
+            archives.push(archive_in(name)?.unwrap_or_else(|| self.archive(id)));
         }
 
         // A directory that is not named like a cluster id may be a renamed archive, or may belong
@@ -149,7 +151,7 @@ impl Repository {
         // object store itself is failing.
         let is_remote = self.location().directory().is_none();
         for name in directories.iter().filter(|it| cluster_id(it).is_none()).take(RENAMED_MAX) {
-            match below(name) {
+            match archive_in(name) {
                 Err(error)
                     if is_remote
                         && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::BadListing) =>
@@ -167,11 +169,17 @@ impl Repository {
 
     /// Returns the prefix that contains the directories of clusters. That is the location itself,
     /// unless the location names one cluster's directory or timeline.
-    fn top(&self) -> Result<Self> {
+    fn clusters_prefix(&self) -> Result<Self> {
         let archives = self.archives()?;
-        let has_its_name = |it: &&Archive| id_in_name(it.location()) == Some(it.cluster_id);
-        let parent = |it: &Archive| Self { objects: it.objects.clone() }.parent();
-        Ok(archives.first().filter(has_its_name).and_then(parent).unwrap_or_else(|| self.clone()))
+        if let Some(archive) = archives.first()
+            && id_in_name(archive.location()) == Some(archive.cluster_id)
+        {
+            let cluster_directory = Self { objects: archive.objects.clone() };
+            if let Some(parent) = cluster_directory.parent() {
+                return Ok(parent);
+            }
+        }
+        Ok(self.clone())
     }
 
     /// Treats the location as the directory of one cluster. Returns `None` if it has no backups.
@@ -179,24 +187,25 @@ impl Repository {
     /// The cluster id is the directory's name if a manifest confirms it. Otherwise it comes from
     /// the newest readable manifest. If no manifest is readable, it is the directory's name, or 0.
     fn as_archive(&self) -> Result<Option<Archive>> {
+        // Listing the backups does not use the cluster id, which is filled in below.
         let archive = Archive { objects: self.objects.clone(), cluster_id: 0, timeline: None };
         let backups = archive.backups()?;
         let by_name = id_in_name(self.location());
-        let mut found = None;
+        let mut by_manifest = None;
         for backup in backups.iter().rev().take(RENAMED_MAX) {
             match self.objects.document::<Manifest>(&backup.path()) {
                 Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
                 Ok(Some(Manifest { cluster_id: Id(id), .. })) => {
                     if by_name.is_none_or(|it| it == id) {
-                        found = Some(id);
+                        by_manifest = Some(id);
                         break;
                     }
-                    found.get_or_insert(id);
+                    by_manifest.get_or_insert(id);
                 }
                 Ok(None) | Err(_) => {}
             }
         }
-        let cluster_id = found.or(by_name).unwrap_or_default();
+        let cluster_id = by_manifest.or(by_name).unwrap_or_default();
         Ok((!backups.is_empty()).then_some(Archive { cluster_id, ..archive }))
     }
 
@@ -210,7 +219,7 @@ impl Repository {
     /// The highest revision that a cluster below the prefix has stored.
     pub fn highest_revision(&self) -> Result<i64> {
         let mut highest = 0;
-        for archive in self.top()?.archives()? {
+        for archive in self.clusters_prefix()?.archives()? {
             highest = highest.max(archive.highest_revision()?);
         }
         Ok(highest)
@@ -342,7 +351,7 @@ pub struct Retry<'a> {
     clocks: Option<Arc<Clocks>>,
     notify: &'a dyn Fn(&str),
     /// When the current series of failures began.
-    failed: Cell<Option<Instant>>,
+    failing_since: Cell<Option<Instant>>,
     limit: Cell<Duration>,
 }
 
@@ -350,24 +359,26 @@ impl<'a> Retry<'a> {
     /// `notify` gets a sentence for the operator before each pause.
     pub fn new(location: &Location, clocks: &Arc<Clocks>, notify: &'a dyn Fn(&str)) -> Self {
         let clocks = location.directory().is_none().then(|| Arc::clone(clocks));
-        Self { clocks, notify, failed: Cell::new(None), limit: Cell::new(OUTAGE_MAX) }
+        Self { clocks, notify, failing_since: Cell::new(None), limit: Cell::new(OUTAGE_MAX) }
     }
 
     /// Repeats `request` while the object store is unavailable. After an outage that was too long,
-    /// each request gets one attempt, until one succeeds.
+    /// each request gets one attempt, until the object store responds again. Later outages are
+    /// limited to `LATER_OUTAGE_MAX`.
     pub fn run<T>(&self, mut request: impl FnMut() -> Result<T>) -> Result<T> {
         let Some(clocks) = &self.clocks else { return request() };
         loop {
             let message = match request() {
                 Err(Error { kind: ErrorKind::Unavailable, message }) => message,
                 answered => {
-                    self.failed.set(None);
+                    self.failing_since.set(None);
                     return answered;
                 }
             };
-            let since = self.failed.get().unwrap_or_else(|| clocks.monotonic());
-            self.failed.set(Some(since));
+            let since = self.failing_since.get().unwrap_or_else(|| clocks.monotonic());
+            self.failing_since.set(Some(since));
             let Some(left) = self.limit.get().checked_sub(clocks.elapsed(since)) else {
+                // `failing_since` stays set, so the next request is not retried.
                 self.limit.set(LATER_OUTAGE_MAX);
                 let waited = clocks.elapsed(since).as_secs();
                 let message = format!("{message}; it was retried for {waited} s");

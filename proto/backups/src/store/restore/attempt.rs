@@ -33,7 +33,7 @@ pub(super) struct Attempt<'a> {
 struct Loaded {
     manifest: Manifest,
     /// The entries of the first segment to apply, if it was read to compare the histories.
-    next: Option<Vec<Entry>>,
+    first_segment: Option<Vec<Entry>>,
 }
 
 impl<'a> Attempt<'a> {
@@ -76,17 +76,22 @@ impl<'a> Attempt<'a> {
                     }
                     match self.follow(&plan, target, lock) {
                         Ok(outcome) => return Ok(outcome),
-                        Err(error) => self.propagate_if_fatal(error)?,
+                        Err(error) => error,
                     }
                 }
                 // No unusable object has caused this error, so another plan would not help.
                 Err(error) if lost_before == 0 && !self.unusable.borrow().has_noted(&error) => {
                     return Err(error);
                 }
-                Err(error) => self.propagate_if_fatal(error)?,
+                Err(error) => error,
             };
+            if self.is_fatal(&error) {
+                return Err(error);
+            }
+
             let unusable = self.unusable.borrow();
             if unusable.lost_count() == lost_before || !self.restore.avoids_damage {
+                // If objects were lost, their errors explain the failure better than the last one.
                 return match unusable.failure() {
                     Some(failure) if unusable.lost_count() > 0 => Err(failure),
                     _ => Err(error),
@@ -98,21 +103,26 @@ impl<'a> Attempt<'a> {
     /// Whether a segment that could replace a lost segment belongs to another history. That can
     /// happen if a copy of the cluster has written to the same timeline.
     fn has_conflicting_replacement(&self) -> bool {
-        let differs = |lost: &SegmentName, other: &SegmentName| {
-            let times = [lost.first_ms, other.first_ms];
-            let begins_differently =
-                lost.first == other.first && !times.contains(&0) && lost.first_ms != other.first_ms;
-            let at_end = || {
-                let entries = self.reader.segment(&Link::whole(*other)).ok()?;
-                Some(entries.iter().find(|it| it.index == lost.last)?.position().checksum)
-            };
-            let contains_end = (other.first..=other.last).contains(&lost.last);
-            begins_differently || (contains_end && at_end().is_some_and(|it| it != lost.checksum))
-        };
         self.unusable.borrow().segments.iter().any(|lost| {
             let mut others = self.catalog.segments().filter(|other| other != lost);
-            others.any(|other| other.timeline == lost.timeline && differs(lost, &other))
+            others
+                .any(|other| other.timeline == lost.timeline && self.is_other_history(lost, &other))
         })
+    }
+
+    /// Whether two segments disagree about the time of their common first entry, or about the last
+    /// entry of `lost`. An unknown time or an unreadable segment shows no disagreement.
+    fn is_other_history(&self, lost: &SegmentName, other: &SegmentName) -> bool {
+        let are_times_known = lost.first_ms != 0 && other.first_ms != 0;
+        if lost.first == other.first && are_times_known && lost.first_ms != other.first_ms {
+            return true;
+        }
+        if !(other.first..=other.last).contains(&lost.last) {
+            return false;
+        }
+        let Ok(entries) = self.reader.segment(&Link::whole(*other)) else { return false };
+        let same_index = entries.iter().find(|it| it.index == lost.last);
+        same_index.is_some_and(|entry| entry.position().checksum != lost.checksum)
     }
 
     fn failure(&self) -> Error {
@@ -120,14 +130,13 @@ impl<'a> Attempt<'a> {
         failure.unwrap_or_else(|| Error::new(ErrorKind::Damaged, "no backup can be used"))
     }
 
-    /// Returns the error as `Ok` if other objects may still help, so that `?` propagates only fatal
-    /// errors. An error is fatal if the operator must choose a revision, or if this machine or the
-    /// whole object store has failed.
-    fn propagate_if_fatal(&self, error: Error) -> Result<Error> {
+    /// Whether no other object can help: the operator must choose a revision, or this machine or
+    /// the whole object store has failed. A listing tests whether the object store still responds.
+    fn is_fatal(&self, error: &Error) -> bool {
         match error.kind {
-            ErrorKind::Ambiguous | ErrorKind::Local | ErrorKind::NoSpace => Err(error),
-            ErrorKind::Unavailable if self.restore.archive.backups().is_err() => Err(error),
-            _ => Ok(error),
+            ErrorKind::Ambiguous | ErrorKind::Local | ErrorKind::NoSpace => true,
+            ErrorKind::Unavailable => self.restore.archive.backups().is_err(),
+            _ => false,
         }
     }
 
@@ -139,18 +148,22 @@ impl<'a> Attempt<'a> {
         for &backup in earlier.chain(plan.backups.iter().filter(is_later)) {
             // A backup is marked as unusable before it is tried, and unmarked once it has loaded.
             // One that is already marked has failed before.
-            if !self.unusable.borrow_mut().backups.insert(backup) {
+            let is_untried = self.unusable.borrow_mut().failed_downloads.insert(backup);
+            if !is_untried {
                 continue;
             }
             match self.load(plan, &backup, target, lock) {
                 Ok(Some(loaded)) => {
-                    self.unusable.borrow_mut().backups.remove(&backup);
+                    self.unusable.borrow_mut().failed_downloads.remove(&backup);
                     self.apply_log(plan, loaded, target, lock)?;
                     return Ok(Outcome { backup, warnings: self.warnings(plan, &backup) });
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    let error = self.with_backup_url(&backup, self.propagate_if_fatal(error)?);
+                    if self.is_fatal(&error) {
+                        return Err(error);
+                    }
+                    let error = self.with_backup_url(&backup, error);
                     self.unusable.borrow_mut().note(error);
                     if !self.restore.avoids_damage {
                         break;
@@ -158,7 +171,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
-        self.unusable.borrow_mut().manifests.extend(&plan.backups);
+        self.unusable.borrow_mut().excluded_backups.extend(&plan.backups);
         Err(self.failure())
     }
 
@@ -235,12 +248,13 @@ impl<'a> Attempt<'a> {
             self.unusable.borrow_mut().note(Error::new(ErrorKind::Damaged, message));
             return Ok(None);
         }
-        let next = joint.filter(|(link, _)| link.last > name.index).map(|(_, entries)| entries);
+        let first_segment =
+            joint.filter(|(link, _)| link.last > name.index).map(|(_, entries)| entries);
 
         target.begin(&manifest)?;
         self.download(&manifest, target, lock)?;
         target.open(&manifest)?;
-        Ok(Some(Loaded { manifest, next }))
+        Ok(Some(Loaded { manifest, first_segment }))
     }
 
     fn download(
@@ -255,13 +269,14 @@ impl<'a> Attempt<'a> {
         let fallbacks = Vec::from_iter(fallbacks);
         let recipients = manifest.name.recipients;
         for (file, hash, piece) in self.reader.pieces(manifest, &fallbacks) {
-            let piece = piece.inspect_err(|error| {
+            if let Err(error) = &piece {
                 let mut unusable = self.unusable.borrow_mut();
                 unusable.pieces.insert((recipients, hash.to_owned()));
                 if error.kind == ErrorKind::Encrypted {
-                    unusable.keys.insert(recipients);
+                    unusable.missing_keys.insert(recipients);
                 }
-            })?;
+            }
+            let piece = piece?;
             lock.renew();
             target.write(file, &piece)?;
         }
@@ -271,7 +286,7 @@ impl<'a> Attempt<'a> {
     fn apply_log(
         &self,
         plan: &Plan,
-        Loaded { manifest, next }: Loaded,
+        Loaded { manifest, first_segment }: Loaded,
         target: &mut dyn Target,
         lock: &mut ReadLock,
     ) -> Result<()> {
@@ -281,9 +296,9 @@ impl<'a> Attempt<'a> {
         let mut revision = manifest.name.revision;
         let (_, links) =
             plan.links.split_at(plan.links.partition_point(|it| it.last <= position.index));
-        let first_unread = if next.is_some() { 1 } else { 0 };
+        let first_unread = if first_segment.is_some() { 1 } else { 0 };
         let unread = links.slice(first_unread..links.len());
-        let mut segments = next.map(Ok).into_iter().chain(self.reader.segments(&unread));
+        let mut segments = first_segment.map(Ok).into_iter().chain(self.reader.segments(&unread));
 
         for link in links.iter() {
             if revision >= last_revision || position.index >= plan.last_index {
@@ -291,23 +306,23 @@ impl<'a> Attempt<'a> {
             }
             lock.renew();
             let Some(entries) = segments.next() else { break };
+            let mut entries = match entries {
+                Ok(entries) => entries,
+                Err(error) => return Err(self.mark_segment_lost_after(revision, &link, error)),
+            };
             // A segment of another history is not marked as lost, because no other segment would
             // help.
-            if entries.as_ref().is_ok_and(|it| !continues(&link, it, position)) {
+            if !continues(&link, &entries, position) {
                 return Err(other_history_error(&link, position.index, revision));
             }
-            let mut apply = |mut entries: Vec<Entry>| {
-                let wanted = position.index + 1..=link.last.min(plan.last_index);
-                entries.retain(|entry| wanted.contains(&entry.index));
-                position = entries.last().map_or(position, Entry::position);
-                target.apply(&entries, last_revision)
+
+            let wanted = position.index + 1..=link.last.min(plan.last_index);
+            entries.retain(|entry| wanted.contains(&entry.index));
+            position = entries.last().map_or(position, Entry::position);
+            revision = match target.apply(&entries, last_revision) {
+                Ok(reached) => reached,
+                Err(error) => return Err(self.mark_segment_lost_after(revision, &link, error)),
             };
-            revision = entries.and_then(&mut apply).map_err(|mut error| {
-                if error.kind == ErrorKind::Damaged {
-                    error.message += &format!("; the log before it reaches revision {revision}");
-                }
-                self.mark_segment_lost(&link, error)
-            })?;
         }
 
         if matches!(until, Until::Revision(_)) && revision != last_revision {
@@ -317,6 +332,15 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
+    /// Like [`Self::mark_segment_lost`], but a report of damage also names the `revision` reached.
+    fn mark_segment_lost_after(&self, revision: i64, link: &Link, mut error: Error) -> Error {
+        if error.kind == ErrorKind::Damaged {
+            error.message += &format!("; the log before it reaches revision {revision}");
+        }
+        self.mark_segment_lost(link, error)
+    }
+
+    /// Leaves the segment out of the next plan, records `error` as the reason, and returns it.
     fn mark_segment_lost(&self, link: &Link, error: Error) -> Error {
         let mut unusable = self.unusable.borrow_mut();
         unusable.segments.insert(link.segment);
@@ -328,11 +352,13 @@ impl<'a> Attempt<'a> {
 impl Contents for Attempt<'_> {
     fn manifest(&self, name: &BackupName) -> Result<Manifest> {
         let manifest = self.restore.retry.run(|| self.restore.archive.manifest(name));
-        manifest.map_err(|error| self.with_backup_url(name, error)).inspect_err(|error| {
+        let manifest = manifest.map_err(|error| self.with_backup_url(name, error));
+        if let Err(error) = &manifest {
             let mut unusable = self.unusable.borrow_mut();
-            unusable.manifests.insert(*name);
+            unusable.excluded_backups.insert(*name);
             unusable.note(error.clone());
-        })
+        }
+        manifest
     }
 
     fn entries(&self, link: &Link) -> Result<Vec<Entry>> {

@@ -17,6 +17,8 @@ use crate::format::names::{FILES, Id, PieceKey, piece_path};
 /// The number of concurrent requests. Together with the piece that is being read and its encrypted
 /// copy, an upload buffers five pieces, or 40 MiB.
 const PIECES_IN_FLIGHT: usize = 3;
+/// The number of members whose last backup is searched for reusable tables.
+const UPLOADERS_MAX: usize = 4;
 
 /// A backup in progress. Dropping it abandons the backup, and the next upload reuses the pieces
 /// that were already stored.
@@ -24,9 +26,9 @@ pub struct Upload {
     archive: Archive,
     recipients: Recipients,
     /// The stored size of each piece that is in the object store, or on its way.
-    stored: BTreeMap<PieceKey, u64>,
+    stored_sizes: BTreeMap<PieceKey, u64>,
     /// The SST files (tables) of earlier backups, by the hash of their last bytes.
-    known: HashMap<String, StoredFile>,
+    known_tables: HashMap<String, StoredFile>,
     /// Each request, with the number of its bytes.
     in_flight: VecDeque<(Pending<()>, u64)>,
     files: Vec<StoredFile>,
@@ -44,16 +46,17 @@ impl Upload {
             Error::new(ErrorKind::Unavailable, message)
         })?;
         let directory = format!("{FILES}/{}", recipients.id());
-        let mut stored = BTreeMap::new();
+        let mut stored_sizes = BTreeMap::new();
         archive.objects.visit(&directory, None, |piece| {
-            stored.insert(PieceKey::of(&piece.name), piece.bytes);
+            stored_sizes.insert(PieceKey::of(&piece.name), piece.bytes);
             lock.renew()
         })?;
+        let known_tables = read_known_tables(archive, recipients.id())?;
         Ok(Self {
             archive: archive.clone(),
             recipients: recipients.clone(),
-            stored,
-            known: known_tables(archive, recipients.id())?,
+            stored_sizes,
+            known_tables,
             in_flight: VecDeque::new(),
             files: Vec::new(),
             uploaded_bytes: 0,
@@ -64,8 +67,8 @@ impl Upload {
     /// Makes this upload send every piece again, to replace pieces that are damaged in the object
     /// store.
     pub fn reuse_nothing(&mut self) {
-        self.stored.clear();
-        self.known.clear();
+        self.stored_sizes.clear();
+        self.known_tables.clear();
     }
 
     /// Keeps the upload's lock. Call it every few seconds while no file is added.
@@ -79,9 +82,10 @@ impl Upload {
     }
 
     /// Adds a table without reading it, if an earlier backup contains it and all its pieces are
-    /// still stored. Returns whether the table was added.
+    /// still stored. Returns whether the table was added. `end_hash` is the hash of the table's
+    /// last bytes.
     pub fn reuse(&mut self, name: &str, bytes: u64, end_hash: &str) -> bool {
-        let Some(file) = self.known.get(end_hash) else { return false };
+        let Some(file) = self.known_tables.get(end_hash) else { return false };
         let is_reusable = file.name == name
             && file.bytes == bytes
             && file.sized_pieces().all(|(hash, bytes)| self.has_piece(hash, bytes));
@@ -93,7 +97,7 @@ impl Upload {
 
     /// Whether a piece of this size is stored. Encryption makes the stored object larger.
     fn has_piece(&self, hash: &str, bytes: u64) -> bool {
-        let stored = self.stored.get(&PieceKey::new(self.recipients.id(), hash));
+        let stored = self.stored_sizes.get(&PieceKey::new(self.recipients.id(), hash));
         stored.is_some_and(|&it| if self.recipients.is_empty() { it == bytes } else { it > bytes })
     }
 
@@ -106,16 +110,20 @@ impl Upload {
         from: &mut dyn Read,
     ) -> Result<()> {
         let mut pieces = Vec::new();
-        let mut rest = bytes;
-        let size = self.archive.body_bytes_max();
-        while rest > 0 {
-            let length = rest.min(size);
+        let mut unread_bytes = bytes;
+        // This is less than `PIECE_BYTES` after a proxy has refused a large request.
+        let piece_bytes_max = self.archive.body_bytes_max();
+        while unread_bytes > 0 {
+            let length = unread_bytes.min(piece_bytes_max);
             let mut piece = vec![0; length as usize];
             from.read_exact(&mut piece).map_err(|it| Error::local("read", name.as_ref(), &it))?;
             pieces.push(self.add_piece(piece)?);
-            rest -= length;
+            unread_bytes -= length;
         }
-        let piece_bytes = (size < bytes.min(PIECE_BYTES)).then_some(size);
+        // The manifest records the size of the pieces only if the file was split differently than
+        // with the usual size.
+        let has_small_pieces = piece_bytes_max < PIECE_BYTES && piece_bytes_max < bytes;
+        let piece_bytes = has_small_pieces.then_some(piece_bytes_max);
         let name = name.to_owned();
         let end_hash = end_hash.to_owned();
         self.files.push(StoredFile { name, bytes, end_hash, pieces, piece_bytes });
@@ -132,7 +140,7 @@ impl Upload {
             self.wait_until_in_flight(PIECES_IN_FLIGHT - 1)?;
             let request = self.archive.objects.put_immutable(&path, vec![piece.into()]);
             self.in_flight.push_back((request, bytes));
-            self.stored.insert(PieceKey::of(&path), bytes);
+            self.stored_sizes.insert(PieceKey::of(&path), bytes);
         }
         Ok(hash)
     }
@@ -171,14 +179,22 @@ impl Upload {
 /// Returns the tables in the last backup of each of the most recent uploaders. An unreadable
 /// manifest is skipped: its tables are then read and hashed again, but their stored pieces are
 /// still reused.
-fn known_tables(archive: &Archive, recipients: Id) -> Result<HashMap<String, StoredFile>> {
-    const MEMBERS_MAX: usize = 4;
-    let mut seen_members = HashSet::new();
+fn read_known_tables(archive: &Archive, recipients: Id) -> Result<HashMap<String, StoredFile>> {
     let backups = archive.backups()?;
-    let same_keys = backups.iter().rev().filter(|it| it.recipients == recipients);
-    let last_of_each_member = same_keys.filter(|it| seen_members.insert(it.member));
-    let manifests =
-        last_of_each_member.take(MEMBERS_MAX).filter_map(|name| archive.manifest(name).ok());
-    let tables = manifests.flat_map(|it| it.files).filter(|file| !file.end_hash.is_empty());
-    Ok(tables.map(|file| (file.end_hash.clone(), file)).collect())
+    let mut uploaders = HashSet::new();
+    let mut tables = HashMap::new();
+    for backup in backups.iter().rev().filter(|it| it.recipients == recipients) {
+        if uploaders.len() == UPLOADERS_MAX {
+            break;
+        }
+        let is_last_of_member = uploaders.insert(backup.member);
+        if !is_last_of_member {
+            continue;
+        }
+        let Ok(manifest) = archive.manifest(backup) else { continue };
+        for table in manifest.files.into_iter().filter(|file| !file.end_hash.is_empty()) {
+            tables.insert(table.end_hash.clone(), table);
+        }
+    }
+    Ok(tables)
 }

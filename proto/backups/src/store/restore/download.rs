@@ -18,11 +18,13 @@ use crate::store::objects::Pending;
 use crate::store::repository::Retry;
 
 /// The number of concurrent downloads. An object normally has at most about 8 MiB.
-const AHEAD: usize = 4;
+const DOWNLOADS_IN_FLIGHT: usize = 4;
 /// The size limit of a stored piece, with room for the overhead of encryption.
 const PIECE_BYTES_MAX: u64 = PIECE_BYTES + (1 << 20);
 /// The size limit of a stored segment. Its last entry may be as large as the largest request.
 const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (32 << 20);
+/// The id of the empty set of encryption keys, under which unencrypted pieces are stored.
+const UNENCRYPTED: Id = Id(0);
 
 pub(super) struct Reader<'a> {
     pub archive: &'a Archive,
@@ -31,6 +33,21 @@ pub(super) struct Reader<'a> {
     /// The first index of the latest unencrypted segment that was read, or 0. The restore uses it
     /// to warn of an unencrypted log after an encrypted backup.
     pub last_plain: Cell<u64>,
+}
+
+/// A piece as the manifest describes it.
+struct ListedPiece<'a> {
+    file: &'a StoredFile,
+    hash: &'a str,
+    /// The length before encryption.
+    bytes: u64,
+}
+
+/// Lists the pieces of `file`. An empty file has none, so it is given one piece of length 0.
+fn pieces_of(file: &StoredFile) -> impl Iterator<Item = ListedPiece<'_>> {
+    let placeholder = file.pieces.is_empty().then_some(("", 0));
+    let pieces = file.sized_pieces().chain(placeholder);
+    pieces.map(move |(hash, bytes)| ListedPiece { file, hash, bytes })
 }
 
 /// Downloads a sequence of objects ahead of their use, and returns them in order.
@@ -53,14 +70,17 @@ impl<'a> Prefetch<'a> {
     /// Waits for the next object. The caller must not ask for more objects than there are names.
     fn take(&mut self) -> Result<Bytes> {
         let objects = &self.reader.archive.objects;
-        for name in self.names.by_ref().take(AHEAD - self.requested.len()) {
+        for name in self.names.by_ref().take(DOWNLOADS_IN_FLIGHT - self.requested.len()) {
             let request = objects.get(&name, self.bytes_max);
             self.requested.push_back((name, request));
         }
         let Some((name, request)) = self.requested.pop_front() else { return Ok(Bytes::new()) };
         // The first attempt waits for the prefetched request, and a retry sends a new one.
-        let mut first = Some(request);
-        let attempt = || first.take().unwrap_or_else(|| objects.get(&name, self.bytes_max)).wait();
+        let mut prefetched = Some(request);
+        let attempt = || match prefetched.take() {
+            Some(request) => request.wait(),
+            None => objects.get(&name, self.bytes_max).wait(),
+        };
         self.reader.retry.run(attempt).map_err(|error| match error.kind {
             ErrorKind::Missing => Error::damaged("the backup", error),
             _ => error,
@@ -77,36 +97,61 @@ impl Reader<'_> {
         manifest: &'a Manifest,
         fallbacks: &'a [Id],
     ) -> impl Iterator<Item = (&'a StoredFile, &'a str, Result<Bytes>)> + 'a {
-        let own = manifest.name.recipients;
+        let recipients = manifest.name.recipients;
         let hashes = manifest.files.iter().flat_map(|file| &file.pieces);
-        let names = hashes.map(move |hash| piece_path(own, hash));
-        let mut objects = Prefetch::new(self, names, PIECE_BYTES_MAX);
-        let of_file = |file: &'a StoredFile| {
-            let empty = file.pieces.is_empty().then_some(("", 0));
-            file.sized_pieces().chain(empty).map(move |(hash, bytes)| (file, hash, bytes))
-        };
-        manifest.files.iter().flat_map(of_file).map(move |(file, hash, bytes)| {
-            if bytes == 0 {
-                return (file, hash, Ok(Bytes::new()));
-            }
-            let decrypt_and_verify = |recipients, stored: Result<Bytes>| {
-                let object = format!("{} (of {})", piece_path(recipients, hash), file.name);
-                let piece = match recipients {
-                    Id(0) => stored?,
-                    _ => self.identities.decrypt(&object, &stored?)?.into(),
-                };
-                let is_right = piece.len() as u64 == bytes && hex(&sha256(&[&piece])) == hash;
-                if is_right { Ok(piece) } else { Err(Error::damaged(&object, "its hash is wrong")) }
-            };
-            let read_copy = |recipients: &Id| {
-                let name = std::iter::once(piece_path(*recipients, hash));
-                decrypt_and_verify(*recipients, Prefetch::new(self, name, PIECE_BYTES_MAX).take())
-                    .ok()
-            };
-            let piece = decrypt_and_verify(own, objects.take());
-            let mut others = fallbacks.iter().filter(|it| **it != own);
-            (file, hash, piece.or_else(|error| others.find_map(read_copy).ok_or(error)))
+        let names = hashes.map(move |hash| piece_path(recipients, hash));
+        let mut downloads = Prefetch::new(self, names, PIECE_BYTES_MAX);
+        manifest.files.iter().flat_map(pieces_of).map(move |piece| {
+            let content = self.read_piece(&piece, &mut downloads, recipients, fallbacks);
+            (piece.file, piece.hash, content)
         })
+    }
+
+    /// Returns the content of `piece`, which is the next object of `downloads`. If neither that
+    /// object nor a copy is readable, this returns the error of that object.
+    fn read_piece(
+        &self,
+        piece: &ListedPiece<'_>,
+        downloads: &mut Prefetch<'_>,
+        recipients: Id,
+        fallbacks: &[Id],
+    ) -> Result<Bytes> {
+        // Nothing is stored for an empty file.
+        if piece.bytes == 0 {
+            return Ok(Bytes::new());
+        }
+        let error = match self.take_verified(piece, downloads, recipients) {
+            Ok(content) => return Ok(content),
+            Err(error) => error,
+        };
+        for &fallback in fallbacks.iter().filter(|it| **it != recipients) {
+            let name = std::iter::once(piece_path(fallback, piece.hash));
+            let mut copy = Prefetch::new(self, name, PIECE_BYTES_MAX);
+            if let Ok(content) = self.take_verified(piece, &mut copy, fallback) {
+                return Ok(content);
+            }
+        }
+        Err(error)
+    }
+
+    /// Waits for the next object of `downloads`, decrypts it, and verifies that it is `piece`.
+    fn take_verified(
+        &self,
+        piece: &ListedPiece<'_>,
+        downloads: &mut Prefetch<'_>,
+        recipients: Id,
+    ) -> Result<Bytes> {
+        let stored = downloads.take()?;
+        let object = format!("{} (of {})", piece_path(recipients, piece.hash), piece.file.name);
+        let content = if recipients == UNENCRYPTED {
+            stored
+        } else {
+            self.identities.decrypt(&object, &stored)?.into()
+        };
+        if content.len() as u64 != piece.bytes || hex(&sha256(&[&content])) != piece.hash {
+            return Err(Error::damaged(&object, "its hash is wrong"));
+        }
+        Ok(content)
     }
 
     /// Yields all entries of each link's segment, including entries that overlap an adjacent link.

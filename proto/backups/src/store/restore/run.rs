@@ -37,15 +37,18 @@ impl Restore<'_> {
                 }
                 ended => return ended,
             };
-            let listed = self.catalog(&mut lock)?;
+            let relisted = self.list_objects(&mut lock)?;
             let would_fail_again = match attempt.into_first_plan() {
-                Some(plan) => has_all(&listed, &plan),
-                None => listed == catalog || previous_failure.as_ref() == Some(&failure),
+                // If all objects of the plan still exist, retention did not cause the failure.
+                Some(plan) => has_all(&relisted, &plan),
+                // Planning itself failed. It is repeated only if the listing has changed, and the
+                // failure is a new one.
+                None => relisted == catalog || previous_failure.as_ref() == Some(&failure),
             };
             if would_fail_again {
                 return Err(failure);
             }
-            catalog = listed;
+            catalog = relisted;
             previous_failure = Some(failure);
         }
         let message = "retention keeps deleting what the restore needs: allow the restore to \
@@ -53,7 +56,7 @@ impl Restore<'_> {
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
-    fn catalog(&self, lock: &mut ReadLock) -> Result<Catalog> {
+    fn list_objects(&self, lock: &mut ReadLock) -> Result<Catalog> {
         let mut renew = || {
             lock.renew();
             Ok(())
@@ -67,55 +70,65 @@ impl Restore<'_> {
         let clocks = self.archive.clocks();
         // The time is taken before the listing, which may last minutes. Compared with a later time,
         // the last upload would look old, and a running cluster would seem to have stopped.
-        let asked = clocks.now();
-        let mut catalog = self.catalog(lock)?;
-        let started = clocks.monotonic();
-        let is_late = || clocks.elapsed(started) > STORED_WITHIN;
-        while !is_late()
-            && self.is_about_to_be_stored(&catalog, asked)
+        let requested_at = clocks.now();
+        let mut catalog = self.list_objects(lock)?;
+        let waiting_since = clocks.monotonic();
+        let has_timed_out = || clocks.elapsed(waiting_since) > STORED_WITHIN;
+        while !has_timed_out()
+            && self.is_about_to_be_stored(&catalog, requested_at)
             && Attempt::new(self, &catalog).plan().is_err()
         {
-            while !is_late() {
+            while !has_timed_out() {
                 lock.renew();
                 clocks.sleep(POLL_INTERVAL);
                 if self.retry.run(|| self.archive.has_grown(&catalog))? {
                     break;
                 }
             }
-            catalog = self.catalog(lock)?;
+            catalog = self.list_objects(lock)?;
         }
         Ok(catalog)
     }
 
     /// Whether the requested moment lies between the last upload and the present, and that upload
     /// is recent enough for the cluster to be running. A revision that is not yet stored is assumed
-    /// to have been created by the time `asked`, when the restore began.
-    fn is_about_to_be_stored(&self, catalog: &Catalog, asked: Reading) -> bool {
+    /// to have been created by the time `requested_at`, when the restore began.
+    fn is_about_to_be_stored(&self, catalog: &Catalog, requested_at: Reading) -> bool {
         let now = self.archive.clocks().now();
-        let is_beyond =
+        let is_after_last_stored =
             |revision| catalog.spans().last().is_some_and(|it| revision > it.last_revision);
-        let unix_ms = match self.until {
+        let wanted_ms = match self.until {
             Until::Time(unix_ms) => unix_ms,
-            Until::Revision(wanted) if is_beyond(wanted) => asked.latest_ms(),
+            Until::Revision(wanted) if is_after_last_stored(wanted) => requested_at.latest_ms(),
             _ => return false,
         };
 
-        let latest_ms = now.latest_ms().saturating_add(CLOCK_TOLERANCE_MS);
-        let heartbeat_ms =
-            catalog.heartbeats().iter().map(|it| it.until_ms).rfind(|it| *it <= latest_ms);
-        let segment_ms = catalog.segments().next_back().map(|it| it.until_ms);
-        let backup_ms = catalog.backups().last().map(|it| it.unix_ms);
-        let Some(stored_ms) = segment_ms.max(heartbeat_ms).or(backup_ms) else { return false };
-        (stored_ms + 1..=latest_ms).contains(&unix_ms)
-            && asked.earliest_ms().saturating_sub(stored_ms) < RUNNING_WITHIN_MS
+        // Clocks are uncertain, so each comparison uses the bound that favours waiting.
+        let present_max_ms = now.latest_ms().saturating_add(CLOCK_TOLERANCE_MS);
+        let Some(stored_ms) = stored_until_ms(catalog, present_max_ms) else { return false };
+        let upload_age_ms = requested_at.earliest_ms().saturating_sub(stored_ms);
+        stored_ms < wanted_ms && wanted_ms <= present_max_ms && upload_age_ms < RUNNING_WITHIN_MS
     }
+}
+
+/// Returns the time up to which the log is stored, according to the last segment or the last
+/// heartbeat. If there is neither, this returns the time of the last backup. Heartbeats that are
+/// dated after `present_max_ms` are ignored.
+fn stored_until_ms(catalog: &Catalog, present_max_ms: i64) -> Option<i64> {
+    let heartbeat_ms =
+        catalog.heartbeats().iter().map(|it| it.until_ms).rfind(|it| *it <= present_max_ms);
+    let segment_ms = catalog.segments().next_back().map(|it| it.until_ms);
+    let backup_ms = catalog.backups().last().map(|it| it.unix_ms);
+    segment_ms.max(heartbeat_ms).or(backup_ms)
 }
 
 /// Whether `catalog` still contains every backup and segment of `plan`.
 fn has_all(catalog: &Catalog, plan: &Plan) -> bool {
     // The plan's segments are sorted like the catalog's, so that one pass over `listed` suffices.
     let mut needed = Sorter::default();
-    plan.links.iter().for_each(|link| needed.add(Link::whole(link.segment)));
+    for link in plan.links.iter() {
+        needed.add(Link::whole(link.segment));
+    }
     let mut listed = catalog.segments();
     plan.backups.iter().all(|it| catalog.backups().binary_search(it).is_ok())
         && needed.finish().iter().all(|link| listed.any(|name| name == link.segment))

@@ -24,8 +24,10 @@ static INHERITED: OnceLock<u32> = OnceLock::new();
 /// Denies other users access to every file that this process creates from now on. A stricter umask
 /// is kept.
 pub fn restrict_umask() {
-    let before = umask(Mode::from_raw_mode(UMASK)).as_raw_mode();
-    umask(Mode::from_raw_mode(UMASK | *INHERITED.get_or_init(|| before)));
+    // The umask can be read only by setting it, so this takes two calls.
+    let previous = umask(Mode::from_raw_mode(UMASK)).as_raw_mode();
+    let inherited = *INHERITED.get_or_init(|| previous);
+    umask(Mode::from_raw_mode(UMASK | inherited));
 }
 
 /// Reverts [`restrict_umask`].
@@ -78,20 +80,22 @@ pub fn deny(path: &Path, bits: u32) -> io::Result<()> {
 /// Removes all permissions of other users from a file, or from a directory and its contents. Leaves
 /// symbolic links and their targets alone. Continues after an error, and returns the first one.
 pub fn deny_others_below(path: &Path) -> io::Result<()> {
-    let denied = path.symlink_metadata().and_then(|found| {
-        if found.is_symlink() {
-            return Ok(());
+    ignore_not_found(deny_others_below_existing(path))
+}
+
+fn deny_others_below_existing(path: &Path) -> io::Result<()> {
+    let found = path.symlink_metadata()?;
+    if found.is_symlink() {
+        return Ok(());
+    }
+    let mut outcome = remove_bits(path, &found, OTHERS);
+    if found.is_dir() {
+        for entry in path.read_dir()? {
+            let below = deny_others_below(&entry?.path());
+            outcome = outcome.and(below);
         }
-        let mut outcome = remove_bits(path, &found, OTHERS);
-        if found.is_dir() {
-            for entry in path.read_dir()? {
-                let below = deny_others_below(&entry?.path());
-                outcome = outcome.and(below);
-            }
-        }
-        outcome
-    });
-    ignore_not_found(denied)
+    }
+    outcome
 }
 
 /// Removes the permissions `bits`. The setgid bit is preserved, because new files inherit a pod's

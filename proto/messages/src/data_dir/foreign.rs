@@ -82,38 +82,56 @@ pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
     }
     names.retain(|name| !name.starts_with('.') && name != "lost+found");
     names.sort();
-    let is_own = |name: &&String| Name::own().any(|own| own.as_str() == *name);
-    let (own, others): (Vec<_>, Vec<_>) = names.iter().partition(is_own);
+    let is_core_name = |name: &String| Name::own().any(|own| own.as_str() == *name);
+    let (core_names, other_names): (Vec<_>, Vec<_>) = names.into_iter().partition(is_core_name);
 
-    let has_store = |name: &str| {
-        let inner = directory.join(name);
-        inner.join(Name::Identity).exists()
-            || inner.join("member/snap").exists()
-            || unconverted(&inner).is_some()
-    };
-    if let Some(name) = others.iter().find(|name| has_store(name)) {
+    if let Some(name) = other_names.iter().find(|name| has_member_data(&directory.join(name))) {
         let reason = format!("the directory {name} in it has the data of a member");
         let remedy = "set METASTORE_DATA_DIR to that directory, or to a new one".to_owned();
         return Ok(Some(Foreign { reason, remedy }));
     }
 
-    // Core creates `LOCK` before anything else. If `LOCK` is missing and unrelated files exist, an
-    // entry with one of core's names, such as `checkpoint`, belongs to another program, and core
-    // must not remove it.
-    let is_shared = !own.iter().any(|name| *name == Name::Lock.as_str())
-        && others.iter().any(|name| !is_socket(&directory.join(name)));
+    let name_conflict = find_name_conflict(directory, &core_names, &other_names);
+    let other_store = find_other_store(directory, &other_names);
+    Ok(other_store.or(name_conflict).map(|name| Foreign {
+        reason: format!("{name} belongs to another program"),
+        remedy: "METASTORE_DATA_DIR must be a directory of metastore, or a new one".to_owned(),
+    }))
+}
+
+/// Whether `directory` is a data directory of core or of etcd.
+fn has_member_data(directory: &Path) -> bool {
+    directory.join(Name::Identity).exists()
+        || directory.join("member/snap").exists()
+        || unconverted(directory).is_some()
+}
+
+/// Finds an entry that has one of core's names, such as `checkpoint`, but belongs to another
+/// program. Core must not remove such an entry.
+///
+/// Core creates `LOCK` before anything else. If `LOCK` is missing and unrelated files exist, core
+/// has therefore not created the entries in `core_names`.
+fn find_name_conflict<'n>(
+    directory: &Path,
+    core_names: &'n [String],
+    other_names: &[String],
+) -> Option<&'n String> {
+    let has_lock = core_names.iter().any(|name| name == Name::Lock.as_str());
+    if has_lock || other_names.iter().all(|name| is_socket(&directory.join(name))) {
+        return None;
+    }
+    // etcd keeps its self-signed certificates under the same name as core, `fixtures`.
+    core_names.iter().find(|name| *name != Name::SelfSigned.as_str())
+}
+
+/// Finds an entry whose name is in [`OTHER_STORES_NAMES`].
+fn find_other_store<'n>(directory: &Path, other_names: &'n [String]) -> Option<&'n String> {
     // Next to etcd's data, `wal` is that etcd's `--wal-dir`, and does not indicate another store.
     let has_etcd_data =
         renamed_member(directory).is_some() || directory.join(Name::EtcdMember).is_dir();
     let indicates_other_store =
         |name: &str| OTHER_STORES_NAMES.contains(&name) && !(has_etcd_data && name == "wal");
-    let other_store = others.iter().find(|name| indicates_other_store(name));
-    let name_conflict =
-        own.iter().find(|name| is_shared && name.as_str() != Name::SelfSigned.as_str());
-    Ok(other_store.or(name_conflict).map(|name| Foreign {
-        reason: format!("{name} belongs to another program"),
-        remedy: "METASTORE_DATA_DIR must be a directory of metastore, or a new one".to_owned(),
-    }))
+    other_names.iter().find(|name| indicates_other_store(name))
 }
 
 /// Detects a guard file without core's data. This happens if a script backs up only `member`, as it

@@ -87,6 +87,7 @@ impl Change {
         // core cannot make `member` appear older than `GUARD`.
         let recorded = Stamp::of(&read(&directory.join(Name::Guard)).ok()?);
         let found = match read(&member).map_err(|error| error.kind()) {
+            // An empty `member` proves nothing, because core itself leaves one on a full disk.
             Ok(text) if text.is_empty() => return None,
             Ok(text) => Stamp::of(&text),
             Err(ErrorKind::NotFound) => return Some(Self::Removed),
@@ -127,8 +128,8 @@ impl Change {
         let directory = &std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
         let quoted = |path: &Path| shell_quoted(&path.to_string_lossy());
         let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
-        let mut names = (1..u16::MAX).map(|number| format!("left.{number}"));
-        let left = names.find(|name| !exists(name)).unwrap_or_default();
+        let mut candidates = (1..u16::MAX).map(|number| format!("left.{number}"));
+        let aside = candidates.find(|name| !exists(name)).unwrap_or_default();
         let path_of = |name: Name| quoted(&directory.join(name));
 
         // If `LOCK` is missing, core is not running. The check is then omitted, because `flock`
@@ -141,29 +142,37 @@ impl Change {
         let enter = format!("cd {}", quoted(directory));
         // The old data moves two levels down, because core refuses to start empty if a direct
         // subdirectory contains a member's data.
-        let prepare = format!("{enter} && mkdir -p {left} && mkdir {left}/old");
-        let data = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
-        let data = data.filter(|name| exists(name)).collect::<Vec<_>>().join(" ");
+        let create_aside = format!("{enter} && mkdir -p {aside} && mkdir {aside}/old");
+
+        // Without `GUARD`, core no longer sees a change. If `member` exists, it is moved aside too.
+        let clear_guard = match self {
+            Self::Removed => "rm -f GUARD".to_owned(),
+            Self::Directory | Self::Replaced => {
+                format!("mv member {aside}/old/member.found && rm -f GUARD")
+            }
+        };
+        let prepare_to_keep = if self == Self::Removed { &enter } else { &create_aside };
+
+        let data_names = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
+        let data_names = data_names.filter(|name| exists(name)).collect::<Vec<_>>().join(" ");
+        let empty_member =
+            format!("{create_aside} && mv {data_names} {aside}/old && {clear_guard}");
 
         let (what, source) = match self {
             Self::Directory => ("the data in that directory", path_of(Name::EtcdMember)),
             Self::Removed | Self::Replaced => ("a snapshot", "SNAPSHOT".to_owned()),
         };
-        let (keep, forget) = match self {
-            Self::Removed => (&enter, "rm -f GUARD".to_owned()),
-            _ => (&prepare, format!("mv member {left}/old/member.found && rm -f GUARD")),
-        };
-        let empty = format!("{prepare} && mv {data} {left}/old && {forget}");
-        let new = quoted(&directory.join(&left).join("new"));
+        let target = quoted(&directory.join(&aside).join("new"));
         let restore = format!(
-            "metastore-core restore {source} --data-dir {new} && chown -R --reference={} {new}",
+            "metastore-core restore {source} --data-dir {target} && chown -R --reference={} {target}",
             path_of(Name::Identity)
         );
         format!(
             "while core is stopped, run one of these commands: to keep core's data, \
-             `{if_stopped}{keep} && {forget}`; to restore {what}, `{if_stopped}{restore} && \
-             {empty} && mv {left}/new/* .`; to empty this member, `{if_stopped}{empty}`; to \
-             restore a cluster, restore one member and empty the others: docs/deploy/scripts.md"
+             `{if_stopped}{prepare_to_keep} && {clear_guard}`; to restore {what}, \
+             `{if_stopped}{restore} && {empty_member} && mv {aside}/new/* .`; to empty this \
+             member, `{if_stopped}{empty_member}`; to restore a cluster, restore one member and \
+             empty the others: docs/deploy/scripts.md"
         )
     }
 }

@@ -3,7 +3,7 @@
 
 use super::effective::{Effective, ValueSource};
 use super::finding::Warning;
-use super::read::fields;
+use super::read::fields_from_texts;
 use super::settings::Settings;
 use super::value::urls;
 
@@ -21,21 +21,23 @@ pub struct Change {
     pub lost: Vec<Warning>,
 }
 
-const ADVERTISED: &str = "METASTORE_INITIAL_ADVERTISE_PEER_URLS";
-const FORCE: &str = "METASTORE_FORCE_NEW_CLUSTER";
+const ADVERTISE_PEER_URLS: &str = "METASTORE_INITIAL_ADVERTISE_PEER_URLS";
+const FORCE_NEW_CLUSTER: &str = "METASTORE_FORCE_NEW_CLUSTER";
 
 impl Settings {
-    /// If no setting gives this member's peer URLs, uses `last`, the URLs that the data directory
-    /// recorded at the previous start. Unset advertised client URLs are then derived from them.
+    /// If no setting gives this member's peer URLs, uses the URLs that the data directory has
+    /// `recorded` at the previous start. Unset advertised client URLs are then derived from them.
     ///
     /// As with etcd, a member that has data thus needs no METASTORE_INITIAL_CLUSTER, and ignores a
     /// list that does not include it.
-    pub fn keep_peer_urls(&mut self, last: &[String]) {
-        if last.is_empty() || self.sets_peer_urls() {
+    pub fn keep_peer_urls(&mut self, recorded: &[String]) {
+        if recorded.is_empty() || self.sets_peer_urls() {
             return;
         }
-        let client_urls = urls::without_wildcards(self.member.advertise_client_urls.clone(), last);
-        let kept = [(ADVERTISED, last), ("METASTORE_ADVERTISE_CLIENT_URLS", &client_urls)];
+        let client_urls =
+            urls::without_wildcards(self.member.advertise_client_urls.clone(), recorded);
+        let kept =
+            [(ADVERTISE_PEER_URLS, recorded), ("METASTORE_ADVERTISE_CLIENT_URLS", &client_urls)];
         let mut effective = std::mem::take(&mut self.effective);
         for unset in effective.iter_mut().filter(|it| it.text.is_empty()) {
             if let Some((_, urls)) = kept.iter().find(|(name, _)| *name == unset.variable.name) {
@@ -50,11 +52,12 @@ impl Settings {
     pub fn has_stored_peer_urls(&self) -> bool {
         self.effective
             .iter()
-            .any(|it| it.variable.name == ADVERTISED && it.source == ValueSource::Data)
+            .any(|it| it.variable.name == ADVERTISE_PEER_URLS && it.source == ValueSource::Data)
     }
 
     fn sets_peer_urls(&self) -> bool {
-        let is_set = |it: &Effective| it.variable.name == ADVERTISED && !it.text.is_empty();
+        let is_set =
+            |it: &Effective| it.variable.name == ADVERTISE_PEER_URLS && !it.text.is_empty();
         self.member.is_listed || self.effective.iter().any(is_set)
     }
 
@@ -62,7 +65,7 @@ impl Settings {
     fn rebuild_from(&self, effective: Vec<Effective>) -> Self {
         let given = effective.iter().filter(|it| it.source != ValueSource::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
-        let fields = fields(texts);
+        let fields = fields_from_texts(texts);
         Self::parse(&fields, effective, self.way, &mut Vec::new())
     }
 
@@ -76,6 +79,8 @@ impl Settings {
         for (old, new) in self.effective.iter().zip(&fresh.effective) {
             let is_reloadable = new.variable.is_at_run_time();
             let differs = old.source != new.source || old.text != new.text;
+            // `fresh` lacks the values that `keep_peer_urls` took from the data directory, so a
+            // difference in them is not reported.
             if differs && old.source != ValueSource::Data {
                 if is_reloadable {
                     now.push(new.variable.name);
@@ -103,10 +108,11 @@ impl Settings {
                 fresh.sets_peer_urls() && fresh.member.advertise_peer_urls != *own
             }
             "METASTORE_INITIAL_CLUSTER_STATE" => false,
+            // These settings trigger an action at a start, so removing them requires no restart.
             "METASTORE_ROOT_PASSWORD" | "METASTORE_ROOT_PASSWORD_FILE" => {
                 fresh.auth.root_password.is_some()
             }
-            FORCE => fresh.member.force_new_cluster > 0,
+            FORCE_NEW_CLUSTER => fresh.member.force_new_cluster > 0,
             _ => true,
         }
     }
@@ -118,8 +124,8 @@ fn warn_if_lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     let is_lost = matches!(old.source, ValueSource::File | ValueSource::ConfigFile)
         && !new.source.is_given()
         && old.text != new.text;
-    let is_meant_to_be_removed =
-        new.variable.is_secret() || ["METASTORE_RECOVER_FROM", FORCE].contains(&new.variable.name);
+    let is_meant_to_be_removed = new.variable.is_secret()
+        || ["METASTORE_RECOVER_FROM", FORCE_NEW_CLUSTER].contains(&new.variable.name);
     if !is_lost || is_meant_to_be_removed {
         return None;
     }

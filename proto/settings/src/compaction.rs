@@ -20,7 +20,7 @@ use metastore_messages::admin::{History, ObserveRequest, Retention, TimeMark};
 use crate::{CompactionSettings, Settings, ValueSource};
 
 /// The oldest readable revision of a store that was never compacted.
-const FIRST: i64 = 1;
+const FIRST_REVISION: i64 = 1;
 /// The history that stays while core is short of disk space. A watcher that reconnects within this
 /// time can still resume from its revision.
 const URGENT_WINDOW: Duration = Duration::from_secs(10);
@@ -57,19 +57,23 @@ pub fn retention(settings: &CompactionSettings) -> Retention {
 ///
 /// Returns `None` if the sidecar is from a release that does not report its retention.
 pub fn of_member(core: &Settings, last_call: Option<&ObserveRequest>) -> Option<Retention> {
-    let own = &core.sidecar.compaction;
-    let Some(last_call) = last_call else { return Some(retention(own)) };
-    let sent = last_call.retention?;
-    let has_explicit_retention = own.has_retention
-        || core.effective.iter().any(|setting| {
+    let core_policy = &core.sidecar.compaction;
+    let Some(last_call) = last_call else { return Some(retention(core_policy)) };
+    let sidecar_retention = last_call.retention?;
+    Some(match longer(core_policy, &sidecar_retention) {
+        // One of the two processes has automatic compaction turned off.
+        None => Retention { auto_compact: false, ..sidecar_retention },
+        Some(merged) if has_explicit_retention(core) => retention(&merged),
+        Some(_) => sidecar_retention,
+    })
+}
+
+fn has_explicit_retention(settings: &Settings) -> bool {
+    settings.sidecar.compaction.has_retention
+        || settings.effective.iter().any(|setting| {
             ["METASTORE_KEEP_REVISIONS", "METASTORE_KEEP_DURATION"].contains(&setting.variable.name)
                 && setting.source != ValueSource::Default
-        });
-    Some(match longer(own, &sent) {
-        None => Retention { auto_compact: false, ..sent },
-        Some(longer) if has_explicit_retention => retention(&longer),
-        Some(_) => sent,
-    })
+        })
 }
 
 /// Merges two policies into one that keeps whatever either keeps. Returns `None` if either has
@@ -87,26 +91,28 @@ pub fn longer(own: &CompactionSettings, other: &Retention) -> Option<CompactionS
 /// would have removed them. Returns `None` if there are none, or if no mark is that old.
 pub fn overdue(history: &History, settings: &CompactionSettings, ago: Duration) -> Option<u64> {
     let then_ms = time_before(ago, history.now_ms);
-    let then = History { revision: revision_at(&history.marks, then_ms)?, ..history.clone() };
-    Some(removed(history, target(&then, settings, then_ms)?))
+    let revision_then = revision_at(&history.marks, then_ms)?;
+    let history_then = History { revision: revision_then, ..history.clone() };
+    let target_then = target(&history_then, settings, then_ms)?;
+    Some(removed(history, target_then))
 }
 
 /// The revision to compact to: it stays readable, older ones do not. `None` if there is nothing to
-/// compact. `now_ms` is the result of [`now_ms`].
-pub fn target(history: &History, settings: &CompactionSettings, now_ms: i64) -> Option<i64> {
+/// compact. `at_ms` is the time of the compaction, normally the result of [`now_ms`].
+pub fn target(history: &History, settings: &CompactionSettings, at_ms: i64) -> Option<i64> {
     let by_count = history.revision.saturating_sub(settings.keep_revisions);
     let by_time = if settings.keep_duration.is_zero() {
         by_count
     } else {
-        revision_at(&history.marks, time_before(settings.keep_duration, now_ms))?
+        revision_at(&history.marks, time_before(settings.keep_duration, at_ms))?
     };
     let target = by_count.min(by_time);
-    (target > oldest(history)).then_some(target)
+    (target > oldest_readable(history)).then_some(target)
 }
 
 /// The number of revisions that a compaction to `target` removes.
 pub fn removed(history: &History, target: i64) -> u64 {
-    u64::try_from(target.saturating_sub(oldest(history))).unwrap_or(0)
+    u64::try_from(target.saturating_sub(oldest_readable(history))).unwrap_or(0)
 }
 
 /// Returns the present time by the clock of the marks. An older core does not report that time, and
@@ -116,12 +122,12 @@ pub fn now_ms(history: &History, wall_ms: i64) -> i64 {
 }
 
 /// The oldest readable revision.
-fn oldest(history: &History) -> i64 {
-    history.compacted_revision.max(FIRST)
+fn oldest_readable(history: &History) -> i64 {
+    history.compacted_revision.max(FIRST_REVISION)
 }
 
-fn time_before(ago: Duration, now_ms: i64) -> i64 {
-    now_ms.saturating_sub(i64::try_from(ago.as_millis()).unwrap_or(i64::MAX))
+fn time_before(ago: Duration, moment_ms: i64) -> i64 {
+    moment_ms.saturating_sub(i64::try_from(ago.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Returns the revision of the last mark that was made at or before `moment_ms`, or `None` if all

@@ -109,12 +109,12 @@ impl Store {
     }
 
     fn revision(&self) -> i64 {
-        FIRST + i64::try_from(self.written.len()).unwrap()
+        FIRST_REVISION + i64::try_from(self.written.len()).unwrap()
     }
 
     /// When a revision became the newest one.
     fn written_at(&self, revision: i64) -> i64 {
-        let index = usize::try_from(revision - FIRST - 1).ok();
+        let index = usize::try_from(revision - FIRST_REVISION - 1).ok();
         index.and_then(|index| self.written.get(index)).copied().unwrap_or(0)
     }
 
@@ -151,7 +151,7 @@ impl Store {
 
     /// The newest revision at a moment.
     fn newest_at(&self, moment_ms: i64) -> i64 {
-        let mut newest = FIRST;
+        let mut newest = FIRST_REVISION;
         while newest < self.revision() && self.written_at(newest + 1) <= moment_ms {
             newest += 1;
         }
@@ -162,7 +162,10 @@ impl Store {
         let settings =
             keeping(keep_revisions, Duration::from_millis(window_ms.try_into().unwrap()));
         let Some(target) = target(&self.history(), &settings, self.now_ms) else { return };
-        assert!(target > self.compacted.max(FIRST), "seed {seed}: {target} is compacted already");
+        assert!(
+            target > self.compacted.max(FIRST_REVISION),
+            "seed {seed}: {target} is compacted already"
+        );
         assert!(target <= self.revision() - keep_revisions, "seed {seed}: the newest are kept");
         let ideal = self.newest_at(self.now_ms - window_ms);
         // Every revision from `ideal` on was the newest at some moment of the window.
@@ -174,10 +177,11 @@ impl Store {
     /// Only revisions that were written within ten seconds after a mark stay longer than they must.
     fn check_lag(&self, window_ms: i64, seed: u64) {
         // The newest revision is always kept.
-        let ideal = self.newest_at(self.now_ms - window_ms).min(self.revision() - 1).max(FIRST);
-        let lag_ms = self.written_at(ideal) - self.written_at(self.compacted.max(FIRST));
+        let ideal =
+            self.newest_at(self.now_ms - window_ms).min(self.revision() - 1).max(FIRST_REVISION);
+        let lag_ms = self.written_at(ideal) - self.written_at(self.compacted.max(FIRST_REVISION));
         assert!(
-            self.compacted.max(FIRST) >= ideal || lag_ms < MARK_INTERVAL_MS,
+            self.compacted.max(FIRST_REVISION) >= ideal || lag_ms < MARK_INTERVAL_MS,
             "seed {seed}: {} is left, {ideal} could be",
             self.compacted
         );

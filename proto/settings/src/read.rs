@@ -3,6 +3,10 @@
 //!
 //! "The table" is [`TABLE`], which lists every `METASTORE_` variable. etcd's flags, `ETCD_`
 //! variables and YAML keys are other spellings of those variables.
+//!
+//! A variable passes through three forms. It is *given* if the environment or the settings file
+//! sets it, under any name with one of the two prefixes. It is *known* once it is matched with a
+//! row of the table. Finally it becomes one of the [`Fields`], from which [`Settings`] are parsed.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -58,16 +62,17 @@ pub struct Input {
 }
 
 impl Input {
-    /// `file` reads the settings file and the YAML file. An empty value counts as not set.
+    /// `read_file` reads the settings file and the YAML file. An empty value counts as not set.
     /// Passwords and the values of unknown settings are never part of a finding.
-    pub fn review(self, file: impl Fn(&Path) -> io::Result<String>) -> Review {
+    pub fn review(self, read_file: impl Fn(&Path) -> io::Result<String>) -> Review {
         let mut environment = Environment::of_process(self.vars);
         if let Some(lines) = self.lines {
             environment.add_lines(lines);
-        } else if let Some((Some(path), _)) = environment.given.get(ENV_FILE) {
+        } else if let Some(GivenValue { text: Some(path), .. }) = environment.given.get(ENV_FILE) {
             let path = Path::new(path);
-            environment.file = lines::read(path, file(path), &mut environment.findings);
-            let variables = std::mem::take(&mut environment.file.variables);
+            environment.settings_file =
+                lines::read(path, read_file(path), &mut environment.findings);
+            let variables = std::mem::take(&mut environment.settings_file.variables);
             environment.add_lines(variables.into_iter().map(|(name, (_, text))| (name, text)));
         }
 
@@ -75,15 +80,18 @@ impl Input {
             (!self.flags.is_empty()).then(|| flags::read(&self.flags, &mut environment.findings));
         let variables = environment.take_etcd_variables();
         let mut known = environment.classify_variables();
-        let Environment { findings, file: Lines { refused, lacks_data_dir, .. }, .. } =
-            &mut environment;
         let mut wal_dir = None;
-        let merge =
-            Merge { known: &mut known, findings, refused, lacks_data_dir, wal_dir: &mut wal_dir };
-        let way = merge.run(flags, variables, file);
+        let merge = Merge {
+            known: &mut known,
+            findings: &mut environment.findings,
+            refused: &mut environment.settings_file.refused,
+            lacks_data_dir: &mut environment.settings_file.lacks_data_dir,
+            wal_dir: &mut wal_dir,
+        };
+        let way = merge.run(flags, variables, read_file);
 
-        let given = fields_of(&known);
-        defaults::add(&mut known, &given, way);
+        let fields_without_defaults = fields_of(&known);
+        defaults::add(&mut known, &fields_without_defaults, way);
         let mut review = environment.into_review(&known, way);
         review.settings.etcd_wal_dir = wal_dir;
         review
@@ -118,18 +126,25 @@ pub fn read_with(
 }
 
 /// Assigns each name and value to its field of [`Fields`], with the crate `envy`.
-pub(super) fn fields(texts: impl Iterator<Item = (String, String)>) -> Fields {
+pub(super) fn fields_from_texts(texts: impl Iterator<Item = (String, String)>) -> Fields {
     let texts: Texts =
         envy::prefixed(PREFIX).from_iter(texts).expect("a struct of optional texts takes any");
     Fields::from(texts)
 }
 
 fn fields_of(known: &Known) -> Fields {
-    fields(known.iter().map(|(name, it)| ((*name).to_owned(), it.text.clone())))
+    fields_from_texts(known.iter().map(|(name, it)| ((*name).to_owned(), it.text.clone())))
 }
 
-/// The value and the source of each given variable; the value is `None` if it is not UTF-8.
-type AllGiven = BTreeMap<String, (Option<String>, ValueSource)>;
+/// The value of a variable in the process environment or in the settings file.
+struct GivenValue {
+    /// `None` if the value is not UTF-8.
+    text: Option<String>,
+    source: ValueSource,
+}
+
+/// The given variables, by name.
+type AllGiven = BTreeMap<String, GivenValue>;
 
 /// Every release of the Helm chart sets these variables, so together they identify one of its pods.
 const CHART_VARIABLES: [&str; 4] = [
@@ -139,11 +154,14 @@ const CHART_VARIABLES: [&str; 4] = [
     "METASTORE_SIDECAR_LISTEN",
 ];
 
+/// Pods of older releases start with these variables set, so in a pod they cause only a warning.
+const TOLERATED_IN_PODS: [&str; 2] = ["ETCD_PROXY", "ETCD_START_FROM_SNAPSHOT"];
+
 /// What has been read so far.
 #[derive(Default)]
 struct Environment {
     given: AllGiven,
-    file: Lines,
+    settings_file: Lines,
     findings: Findings,
     /// Findings that become errors if core would create an empty store.
     suspicious: Vec<Finding>,
@@ -167,14 +185,14 @@ impl Environment {
                 let remedy = "give it a password, or remove it";
                 environment.findings.warning(Finding::of_name(name.clone(), reason, remedy));
             }
-            add(&mut environment.given, name, text.into_string().ok(), ValueSource::Process);
+            add_given(&mut environment.given, name, text.into_string().ok(), ValueSource::Process);
         }
         environment
     }
 
     fn add_lines(&mut self, lines: impl IntoIterator<Item = (String, String)>) {
         for (name, text) in lines {
-            add(&mut self.given, name, Some(text), ValueSource::File);
+            add_given(&mut self.given, name, Some(text), ValueSource::File);
         }
     }
 
@@ -195,18 +213,20 @@ impl Environment {
             return Vec::new();
         }
         let mut entries = Vec::new();
-        // The closure returns `false`, and so removes the variable, for each entry that it
-        // collects.
-        self.given.retain(|name, (text, source)| {
-            let Some(flag) = Flag::of_etcd_variable(name) else { return true };
-            let written = Written::named(name.clone());
-            let text = match self.file.unreadable.remove(name) {
-                Some(error) if *source == ValueSource::File => Err(error),
-                _ => text.take().ok_or_else(|| written.not_utf8()),
+        for (name, value) in std::mem::take(&mut self.given) {
+            let Some(flag) = Flag::of_etcd_variable(&name) else {
+                self.given.insert(name, value);
+                continue;
             };
-            entries.push(Entry { flag, text, source: *source, written });
-            false
-        });
+            let syntax_error = self.settings_file.unreadable.remove(&name);
+            let written = Written::named(name);
+            // An error in the file does not count if the process environment overrides that line.
+            let text = match syntax_error {
+                Some(error) if value.source == ValueSource::File => Err(error),
+                _ => value.text.ok_or_else(|| written.not_utf8()),
+            };
+            entries.push(Entry { flag, text, source: value.source, written });
+        }
         entries
     }
 
@@ -222,9 +242,11 @@ impl Environment {
 
         // An invalid variable has been replaced by its default. Further findings about it would
         // describe that default and mislead, so they are suppressed.
-        let mut invalid: Vec<_> = self.file.refused.iter().map(|&it| it.to_owned()).collect();
+        let mut invalid: Vec<_> =
+            self.settings_file.refused.iter().map(|&it| it.to_owned()).collect();
         invalid.extend(value_errors.iter().map(|it| it.variable.clone()));
         value_errors.extend(rules::errors(&fields, &settings, &invalid));
+        // A variable that breaks a rule counts as invalid too, from here on.
         invalid.extend(value_errors.iter().map(|it| it.variable.clone()));
         let is_about_valid = |warning: &Warning| {
             !invalid.iter().any(|name| warning.variable == *name || warning.reason.contains(name))
@@ -263,17 +285,24 @@ impl Environment {
         invalid: &[String],
     ) -> Vec<Warning> {
         let is_valid = |name: &str| !invalid.iter().any(|it| it == name);
-        let mut warnings = std::mem::take(&mut self.findings.of_discovery);
+        let of_discovery = std::mem::take(&mut self.findings.of_discovery);
+        let mut warnings = Vec::new();
         if is_valid(fields.name.variable.name)
             && is_valid(fields.initial_advertise_peer_urls.variable.name)
         {
-            // Discovery is not needed where another setting lists the members.
             let is_listed = fields.initial_cluster.is_given() || fields.discovery_srv.is_given();
-            let of_discovery = if is_listed { Vec::new() } else { std::mem::take(&mut warnings) };
-            let obstacles = first_start::findings(fields, settings, of_discovery);
+            let obstacles = if is_listed {
+                // Another setting lists the members, so discovery is not needed for a first start.
+                warnings.extend(of_discovery);
+                first_start::findings(fields, settings, Vec::new())
+            } else {
+                first_start::findings(fields, settings, of_discovery)
+            };
             warnings.extend(obstacles.all.iter().cloned());
             settings.suspects.of_first_start = obstacles.all;
             settings.suspects.of_restored = obstacles.of_restored;
+        } else {
+            warnings.extend(of_discovery);
         }
 
         let of_name = suspects::of_name(settings).filter(|it| is_valid(&it.variable));
@@ -294,20 +323,21 @@ impl Environment {
         let data_dir = settings.effective.iter().find(|it| it.variable.name == DATA_DIR);
         let source = data_dir.map_or(ValueSource::Default, |it| it.source);
         let is_data_dir_set = source.is_given() || source == ValueSource::Installation;
-        let lack = if is_data_dir_set { None } else { self.file.lacks_data_dir.take() };
+        let lack = if is_data_dir_set { None } else { self.settings_file.lacks_data_dir.take() };
         let findings = self.suspicious.drain(..).chain(lack).filter(is_about_valid).collect();
 
         let is_in_file =
             data_dir.is_some_and(|it| it.source == ValueSource::File && it.written.is_none());
-        let is_data_dir_unknown = self.file.refused.contains(&DATA_DIR);
-        if source != ValueSource::Default && !is_in_file && !is_data_dir_unknown {
+        let is_data_dir_unknown = self.settings_file.refused.contains(&DATA_DIR);
+        let depends_on_file = source == ValueSource::Default || is_in_file || is_data_dir_unknown;
+        if !depends_on_file {
             return Suspects { findings, ..Suspects::default() };
         }
 
         // An older release may have read another directory from the same settings file.
-        let legacy = match self.file.legacy_data_dir.as_deref() {
+        let legacy = match self.settings_file.legacy_data_dir.as_deref() {
             Some(text) if source != ValueSource::Process => {
-                Some(PathBuf::from(if text.is_empty() { own_default() } else { text }))
+                Some(PathBuf::from(if text.is_empty() { default_data_dir() } else { text }))
             }
             _ => None,
         };
@@ -321,18 +351,22 @@ impl Environment {
     /// or when the last of etcd's settings is removed. Returns `None` if the operator has chosen
     /// the directory knowingly.
     fn other_data_dir(&self, known: &Known) -> Option<PathBuf> {
-        let source = |name| known.get(name).map_or(ValueSource::Default, |it| it.source);
+        let source_of = |name| known.get(name).map_or(ValueSource::Default, |it| it.source);
         let installed = known.get(DEFAULT_DATA_DIR).map(Effective::text);
-        let data_dir_source = self.given.get(DATA_DIR).map(|(_, source)| *source);
-        let path = match source(DATA_DIR) {
+        let path = match source_of(DATA_DIR) {
+            // metastore's default is in effect, so the other directory is etcd's default.
             ValueSource::Default => return Some(defaults::data_dir(known).into()),
             // Older releases refuse flags, so a flag cannot be left over from one of them.
             ValueSource::Flag | ValueSource::Installation => None,
-            ValueSource::ConfigFile if source(CONFIG_FILE) == ValueSource::Flag => None,
-            // In an older image, the image's directory overrode the one in the settings file.
-            _ if data_dir_source == Some(ValueSource::File) => installed,
-            _ if data_dir_source.is_some() => None,
-            _ => installed.or(Some(own_default())),
+            ValueSource::ConfigFile if source_of(CONFIG_FILE) == ValueSource::Flag => None,
+            // `given` contains only METASTORE_DATA_DIR itself, and none of etcd's spellings.
+            _ => match self.given.get(DATA_DIR).map(|it| it.source) {
+                // In an older image, the image's directory overrode the one in the settings file.
+                Some(ValueSource::File) => installed,
+                Some(_) => None,
+                // One of etcd's settings or defaults selects the directory.
+                None => installed.or(Some(default_data_dir())),
+            },
         };
         path.map(PathBuf::from)
     }
@@ -341,50 +375,47 @@ impl Environment {
     fn classify_variables(&mut self) -> Known {
         let mut known = Known::new();
         let is_pod = self.is_pod_of_the_chart();
-        let Self { given, findings, suspicious, .. } = self;
-        let has_peers = has_peers(given);
-        for (name, (text, source)) in &*given {
-            match (Variable::find(name), text) {
-                (Some(row), Some(text)) => {
-                    known.insert(row.name, Effective::new(row, text.clone(), *source));
-                }
-                (Some(row), None) => {
+        let has_peers = has_peers(&self.given);
+        for (name, value) in &self.given {
+            if let Some(row) = Variable::find(name) {
+                if let Some(text) = &value.text {
+                    known.insert(row.name, Effective::new(row, text.clone(), value.source));
+                } else {
                     let reason = "the value is not valid UTF-8";
-                    findings.error(|| Finding::of_name(row.name, reason, "write it in UTF-8"));
-                    self.file.refused.push(row.name);
+                    self.findings.error(|| Finding::of_name(row.name, reason, "write it in UTF-8"));
+                    self.settings_file.refused.push(row.name);
                 }
-                (None, text) => {
-                    if let Some(finding) = suspects::of_unread(name, given.contains_key(DATA_DIR)) {
-                        suspicious.push(finding);
-                        continue;
-                    }
-                    let text = text.as_deref().unwrap_or_default();
-                    let is_set = |name: &str| given.contains_key(name);
-                    let unsafe_to_drop = unknown::unread_cluster(name, text, is_set)
-                        .or_else(|| unknown::unread_password(name, is_set))
-                        .or_else(|| unknown::unread_tls(name, text, has_peers, is_set));
-                    let verdict = match unsafe_to_drop {
-                        Some(error) => Verdict::ConfigError(error),
-                        None => unknown::classify(name, text),
-                    };
-                    match verdict {
-                        Verdict::Silence => {}
-                        Verdict::Warning(warning) => findings.warning(warning),
-                        Verdict::Discovery(finding) => findings.of_discovery.push(finding),
-                        // Pods of older releases start with these set, so an upgrade only warns.
-                        Verdict::ConfigError(error)
-                            if is_pod
-                                && ["ETCD_PROXY", "ETCD_START_FROM_SNAPSHOT"]
-                                    .contains(&name.as_str()) =>
-                        {
-                            findings.warning(error);
-                        }
-                        Verdict::ConfigError(error) => findings.error(|| error),
-                    }
-                }
+                continue;
+            }
+            if let Some(finding) = suspects::of_unread(name, self.given.contains_key(DATA_DIR)) {
+                self.suspicious.push(finding);
+                continue;
+            }
+
+            let text = value.text.as_deref().unwrap_or_default();
+            let is_tolerated = is_pod && TOLERATED_IN_PODS.contains(&name.as_str());
+            match judge_unknown(name, text, &self.given, has_peers) {
+                Verdict::Silence => {}
+                Verdict::Warning(warning) => self.findings.warning(warning),
+                Verdict::Discovery(finding) => self.findings.of_discovery.push(finding),
+                Verdict::ConfigError(error) if is_tolerated => self.findings.warning(error),
+                Verdict::ConfigError(error) => self.findings.error(|| error),
             }
         }
         known
+    }
+}
+
+/// Decides how to report a given variable that is not in the table. It is an error if ignoring it
+/// would drop other members, a password or TLS.
+fn judge_unknown(name: &str, text: &str, given: &AllGiven, has_peers: bool) -> Verdict {
+    let is_set = |name: &str| given.contains_key(name);
+    let unsafe_to_drop = unknown::unread_cluster(name, text, is_set)
+        .or_else(|| unknown::unread_password(name, is_set))
+        .or_else(|| unknown::unread_tls(name, text, has_peers, is_set));
+    match unsafe_to_drop {
+        Some(error) => Verdict::ConfigError(error),
+        None => unknown::classify(name, text),
     }
 }
 
@@ -403,12 +434,12 @@ fn tolerates_invalid_value(variable: &str, settings: &Settings) -> bool {
 
 /// Whether METASTORE_INITIAL_CLUSTER lists other members.
 fn has_peers(given: &AllGiven) -> bool {
-    let list = given.get("METASTORE_INITIAL_CLUSTER").and_then(|(text, _)| text.as_deref());
+    let list = given.get("METASTORE_INITIAL_CLUSTER").and_then(|it| it.text.as_deref());
     list.is_some_and(|list| urls::cluster(list).is_ok_and(|members| members.len() > 1))
 }
 
 /// Adds a variable unless it is another program's, empty, or set already.
-fn add(given: &mut AllGiven, name: String, text: Option<String>, source: ValueSource) {
+fn add_given(given: &mut AllGiven, name: String, text: Option<String>, source: ValueSource) {
     let text = text.map(|text| {
         if is_secret(&name) {
             // Spaces belong to a password. The line break that `echo` leaves in a Secret does not.
@@ -418,7 +449,7 @@ fn add(given: &mut AllGiven, name: String, text: Option<String>, source: ValueSo
         }
     });
     if has_prefix(&name) && text.as_deref() != Some("") {
-        given.entry(name).or_insert((text, source));
+        given.entry(name).or_insert(GivenValue { text, source });
     }
 }
 
@@ -428,7 +459,7 @@ fn is_secret(name: &str) -> bool {
 }
 
 /// metastore's default data directory.
-fn own_default() -> &'static str {
+fn default_data_dir() -> &'static str {
     Variable::find(DATA_DIR).map_or("", |row| row.default)
 }
 

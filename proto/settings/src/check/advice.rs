@@ -25,10 +25,15 @@ const LIVENESS_WINDOW_MIN: Duration = Duration::from_secs(10);
 /// Keeping fewer revisions gets a warning, because a busy store writes this many while a watcher
 /// reconnects.
 const REVISIONS_MIN: i64 = 1000;
-const YEAR: Duration = Duration::from_secs(8760 * 3600);
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// A backup log with more segments gets a warning. This is a leap year at the default interval,
 /// which the sidecar can list within 128 MiB of memory.
-const SEGMENTS_MAX: u128 = 366 * 8640;
+const SEGMENTS_MAX: u128 = 366 * DEFAULT_SEGMENTS_PER_DAY;
+/// The default interval between two segments is 10 seconds.
+const DEFAULT_SEGMENTS_PER_DAY: u128 = 8640;
+/// The memory that is advised for a backup log without segments: see [`advised_memory_mib`].
+const SIDECAR_BASE_MIB: u128 = 64;
+const RESTORE_BASE_MIB: u128 = 256;
 
 /// A check that gives at most one warning.
 type Rule = fn(&Fields, &Settings) -> Option<Warning>;
@@ -83,17 +88,24 @@ fn many_segments(fields: &Fields, settings: &Settings) -> Option<Warning> {
         let remedy = format!(
             "keep the log for a shorter time, raise METASTORE_BACKUP_LOG_INTERVAL, or allow the \
              sidecar {}MiB and a restore {}MiB",
-            64 + (64 * segments).div_ceil(SEGMENTS_MAX),
-            256 + (256 * segments).div_ceil(SEGMENTS_MAX)
+            advised_memory_mib(SIDECAR_BASE_MIB, segments),
+            advised_memory_mib(RESTORE_BASE_MIB, segments)
         );
         fields.backup_keep_log.finding(reason, remedy)
     })
+}
+
+/// The advice grows linearly with the number of segments, and is twice the base at
+/// [`SEGMENTS_MAX`].
+fn advised_memory_mib(base_mib: u128, segments: u128) -> u128 {
+    base_mib + (base_mib * segments).div_ceil(SEGMENTS_MAX)
 }
 
 /// Explains why etcd's defaults apply instead of metastore's own. They apply as soon as the program
 /// is configured in one of etcd's ways.
 fn why_etcd_defaults_apply(settings: &Settings) -> &'static str {
     match settings.way {
+        // The callers never pass `Way::Own`, with which etcd's defaults do not apply.
         Way::Flags | Way::Own => "the program was started with a flag or under the name etcd",
         Way::Variables => "an ETCD_ variable is set",
         Way::File => "a YAML file is used",
@@ -121,10 +133,13 @@ fn compaction_off_by_etcd_default(fields: &Fields, settings: &Settings) -> Optio
 /// not set with metastore's own variable.
 fn token_is_etcd_default(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.initial_cluster_token;
-    let mut effective = settings.effective.iter();
-    let is_mixed = effective
+    // `written` is set only for one of etcd's spellings.
+    let has_metastore_data_dir = settings
+        .effective
+        .iter()
         .any(|it| it.variable.name == DATA_DIR && it.source.is_given() && it.written.is_none());
-    let matters = is_mixed || settings.expects_peers() || settings.member.discovery.is_some();
+    let has_other_members = settings.expects_peers() || settings.member.discovery.is_some();
+    let matters = has_metastore_data_dir || has_other_members;
     (matters && settings.is_etcd_default(field.variable.name)).then(|| {
         let reason = format!(
             "this is etcd's default, which applies because {}: a member with only metastore's own \
@@ -185,10 +200,10 @@ fn advertises_any_peer_address(fields: &Fields, settings: &Settings) -> Option<W
 
 fn advertises_only_localhost(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.advertise_client_urls;
-    let is_public = settings.listen.client_urls.iter().any(is_public);
+    let serves_other_hosts = settings.listen.client_urls.iter().any(is_public);
     let advertised = &settings.member.advertise_client_urls;
     let is_unreachable =
-        field.is_given() && is_public && advertised.iter().all(|it| urls::is_local(it));
+        field.is_given() && serves_other_hosts && advertised.iter().all(|it| urls::is_local(it));
     is_unreachable.then(|| {
         let reason = "core serves other hosts, and tells their clients to connect to localhost";
         field.finding(reason, "write a name of this host")
@@ -337,20 +352,19 @@ fn mode_without_retention(fields: &Fields, _: &Settings) -> Option<Warning> {
 fn wrong_kind_of_retention(fields: &Fields, _: &Settings) -> Option<Warning> {
     let field = &fields.auto_compaction_retention;
     let time = parse::retained_time(field.text()).unwrap_or_default();
-    let (reason, remedy) = match CompactionMode::parse(fields.auto_compaction_mode.text()).ok()? {
-        CompactionMode::Revision if time.is_zero() || field.text().parse::<u64>().is_ok() => {
-            return None;
-        }
-        CompactionMode::Revision => (
+    let is_duration = !time.is_zero() && field.text().parse::<u64>().is_err();
+    let mode = CompactionMode::parse(fields.auto_compaction_mode.text()).ok()?;
+    let (reason, remedy) = match mode {
+        CompactionMode::Revision if is_duration => (
             "a time, while METASTORE_AUTO_COMPACTION_MODE is revision: it counts as one revision a \
              nanosecond",
             "write a number of revisions, for example 10000, or set the mode to periodic",
         ),
-        CompactionMode::Periodic if time <= YEAR => return None,
-        CompactionMode::Periodic => (
+        CompactionMode::Periodic if time > YEAR => (
             "more than a year of history: a number without a unit counts hours",
             "write a shorter time; for revisions set METASTORE_AUTO_COMPACTION_MODE=revision",
         ),
+        CompactionMode::Revision | CompactionMode::Periodic => return None,
     };
     field.is_given().then(|| field.finding(reason, remedy))
 }

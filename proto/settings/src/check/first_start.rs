@@ -16,13 +16,13 @@ use crate::settings::{Settings, members};
 use crate::table::{DATA_DIR, Fields};
 use crate::value::{ClusterState, urls};
 
-const CLUSTER: &str = "METASTORE_INITIAL_CLUSTER";
+const INITIAL_CLUSTER: &str = "METASTORE_INITIAL_CLUSTER";
 const FORCE: &str = "METASTORE_FORCE_NEW_CLUSTER";
 /// The minimum time allowed for DNS look-ups. It is long because an unresponsive name server costs
 /// 5 s for each search domain.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a name that does not resolve is looked up again.
-const RETRY: Duration = Duration::from_secs(1);
+const LOOKUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the data directory contains.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,15 +127,7 @@ pub fn peer_address_mismatch(settings: &Settings, patience: Duration) -> Option<
         return None;
     }
 
-    let began = Instant::now();
-    let why = loop {
-        match resolve_to_same_addresses(listed, advertised, began + patience.max(LOOKUP_TIMEOUT)) {
-            Ok(true) => return None,
-            Ok(false) => break "these are different addresses".to_owned(),
-            Err(why) if began.elapsed() + RETRY >= patience => break why,
-            Err(_unresolved) => std::thread::sleep(RETRY),
-        }
-    };
+    let why = why_addresses_differ(listed, advertised, patience)?;
     let reason = format!(
         "it lists this member at {}, METASTORE_INITIAL_ADVERTISE_PEER_URLS is {}, and {why}",
         listed.join(","),
@@ -143,7 +135,26 @@ pub fn peer_address_mismatch(settings: &Settings, patience: Duration) -> Option<
     );
     let pairs: Vec<_> = advertised.iter().map(|url| format!("{}={url}", member.name)).collect();
     let remedy = format!("write {}, or correct the advertised URLs", pairs.join(","));
-    Some(settings.finding(CLUSTER, reason, remedy))
+    Some(settings.finding(INITIAL_CLUSTER, reason, remedy))
+}
+
+/// Returns `None` if both lists resolve to the same addresses. If a name still does not resolve
+/// after `patience`, that failure is the reason.
+fn why_addresses_differ(
+    listed: &[String],
+    advertised: &[String],
+    patience: Duration,
+) -> Option<String> {
+    let began = Instant::now();
+    let deadline = began + patience.max(LOOKUP_TIMEOUT);
+    loop {
+        match resolve_to_same_addresses(listed, advertised, deadline) {
+            Ok(true) => return None,
+            Ok(false) => return Some("these are different addresses".to_owned()),
+            Err(why) if began.elapsed() + LOOKUP_RETRY_PAUSE >= patience => return Some(why),
+            Err(_unresolved) => std::thread::sleep(LOOKUP_RETRY_PAUSE),
+        }
+    }
 }
 
 /// Whether the lists have the same length, and each URL has a counterpart in the other list that is
@@ -154,20 +165,27 @@ fn resolve_to_same_addresses(
     until: Instant,
 ) -> Result<bool, String> {
     for (these, others) in [(listed, advertised), (advertised, listed)] {
-        for url in these.iter().filter(|url| !others.iter().any(|it| it.eq_ignore_ascii_case(url)))
-        {
-            let mut is_found = false;
-            for other in others.iter().filter(|other| have_same_scheme_and_port(url, other)) {
-                let ours = resolve(url, until)?;
-                let theirs = resolve(other, until)?;
-                is_found |= ours.iter().any(|address| theirs.contains(address));
-            }
-            if !is_found {
+        for url in these {
+            if !has_counterpart(url, others, until)? {
                 return Ok(false);
             }
         }
     }
     Ok(listed.len() == advertised.len())
+}
+
+fn has_counterpart(url: &str, others: &[String], until: Instant) -> Result<bool, String> {
+    if others.iter().any(|other| other.eq_ignore_ascii_case(url)) {
+        return Ok(true);
+    }
+    // The loop continues after a match, so any candidate that does not resolve is an error.
+    let mut is_found = false;
+    for other in others.iter().filter(|other| have_same_scheme_and_port(url, other)) {
+        let addresses = resolve(url, until)?;
+        let other_addresses = resolve(other, until)?;
+        is_found |= addresses.iter().any(|address| other_addresses.contains(address));
+    }
+    Ok(is_found)
 }
 
 /// Whether two TCP URLs have the same scheme and the same port.
@@ -201,6 +219,7 @@ fn resolve(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
 ///
 /// In all other cases a member without data ignores the setting, as etcd does.
 pub fn force_requires_data(settings: &Settings) -> bool {
+    // `written` is set only for one of etcd's spellings.
     let is_process_variable = settings.effective.iter().any(|setting| {
         setting.variable.name == FORCE
             && setting.source == ValueSource::Process
@@ -226,7 +245,7 @@ pub fn omitted_peers(settings: &Settings) -> Option<ConfigError> {
             1,
             "replace this setting with METASTORE_INITIAL_CLUSTER for this start",
         ),
-        None => (CLUSTER, member.cluster.len(), "list all of them in this setting"),
+        None => (INITIAL_CLUSTER, member.cluster.len(), "list all of them in this setting"),
     };
     let members = data_dir::etcd_members(&member.data_dir);
     if !is_too_few(listed, members) {

@@ -147,37 +147,64 @@ fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
 /// Two variables must not claim one port. The URLs of a single variable may overlap. The sidecar's
 /// default address does not count, because core may run alone: see [`sidecar_conflict`].
 fn distinct_ports(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
-    let addresses_of = |urls: &[ListenUrl]| -> Vec<(String, SocketAddr)> {
-        let each = |url: &ListenUrl| {
-            url.addresses().into_iter().map(|it| (url.text.clone(), it)).collect::<Vec<_>>()
-        };
-        urls.iter().flat_map(each).collect()
-    };
-    let mut all = listen_variables(fields, settings)
-        .map(|(field, urls)| (field, addresses_of(urls)))
-        .to_vec();
+    let mut claims = Vec::new();
+    for (field, urls) in listen_variables(fields, settings) {
+        claims.push(PortClaim::of_urls(field, urls));
+    }
     if fields.sidecar_listen.is_given() {
         let address = settings.sidecar.listen;
-        all.push((&fields.sidecar_listen, vec![(address.to_string(), address)]));
+        let addresses = vec![(address.to_string(), address)];
+        claims.push(PortClaim { field: &fields.sidecar_listen, addresses });
     }
     if settings.expects_peers() {
         let given = &fields.listen_peer_urls;
         let field = if given.is_given() { given } else { &fields.initial_cluster };
-        all.push((field, addresses_of(&settings.listen.peer_urls)));
+        claims.push(PortClaim::of_urls(field, &settings.listen.peer_urls));
     }
 
-    // Compares the variable at index `at` with those before it, so each conflict is reported once.
-    let conflict = |at: usize| {
-        let (field, later) = all.get(at)?;
-        all.iter().take(at).find_map(|(owner, earlier)| {
-            let mut pairs = earlier.iter().flat_map(|a| later.iter().map(move |b| (a, b)));
-            let ((first, _), (second, _)) = pairs.find(|((_, a), (_, b))| overlap(*a, *b))?;
-            let reason = format!("{first} and {second} would listen on the same port");
-            let remedy = format!("write another port here or in {}", owner.variable.name);
-            Some(field.finding(reason, remedy))
-        })
-    };
-    (0..all.len()).filter_map(conflict).collect()
+    // Each variable is compared only with those before it, so that a conflict is reported once.
+    let mut errors = Vec::new();
+    for (index, claim) in claims.iter().enumerate() {
+        let mut earlier_claims = claims.iter().take(index);
+        if let Some(error) = earlier_claims.find_map(|earlier| claim.conflict_with(earlier)) {
+            errors.push(error);
+        }
+    }
+    errors
+}
+
+/// The addresses on which one variable makes a process listen.
+struct PortClaim<'f> {
+    field: &'f Field,
+    /// Each address, after the text by which a message names it.
+    addresses: Vec<(String, SocketAddr)>,
+}
+
+impl<'f> PortClaim<'f> {
+    fn of_urls(field: &'f Field, urls: &[ListenUrl]) -> Self {
+        let mut addresses = Vec::new();
+        for url in urls {
+            for address in url.addresses() {
+                addresses.push((url.text.clone(), address));
+            }
+        }
+        Self { field, addresses }
+    }
+
+    /// Returns an error for the first pair of addresses that overlap.
+    fn conflict_with(&self, earlier: &Self) -> Option<ConfigError> {
+        for (earlier_text, earlier_address) in &earlier.addresses {
+            for (text, address) in &self.addresses {
+                if overlap(*earlier_address, *address) {
+                    let reason = format!("{earlier_text} and {text} would listen on the same port");
+                    let remedy =
+                        format!("write another port here or in {}", earlier.field.variable.name);
+                    return Some(self.field.finding(reason, remedy));
+                }
+            }
+        }
+        None
+    }
 }
 
 /// Returns an error if the sidecar uses its default address and core listens on the same port. Only
@@ -210,6 +237,7 @@ fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<ConfigError
     let capacity = settings.store.disk_capacity_bytes;
     error_if(capacity > 0 && settings.store.ballast_bytes >= capacity, || {
         let reason = "not less than METASTORE_DISK_CAPACITY_BYTES: the store has no space";
+        // The remedy suggests a tenth of the capacity, although the rule accepts more.
         fields.ballast_bytes.finding(reason, format!("write less than {}", capacity / 10))
     })
 }

@@ -27,47 +27,48 @@ struct Port<'f> {
 }
 
 impl<'f> Port<'f> {
-    fn client(f: &'f Fields, settings: &'f Settings) -> Self {
+    fn client(fields: &'f Fields, settings: &'f Settings) -> Self {
         let listen = &settings.listen;
         let sources = [
-            (&f.listen_client_urls, &listen.client_urls),
-            (&f.listen_client_http_urls, &listen.client_http_urls),
-            (&f.listen_metrics_urls, &listen.metrics_urls),
+            (&fields.listen_client_urls, &listen.client_urls),
+            (&fields.listen_client_http_urls, &listen.client_http_urls),
+            (&fields.listen_metrics_urls, &listen.metrics_urls),
         ];
         let with_tls = sources.into_iter().find(|(_, urls)| urls.iter().any(|it| it.has_tls()));
         // If the certificate is missing, the error must name the variable that asks for TLS.
         let urls = match with_tls {
             Some((field, _)) if !settings.tls.client.has_certificate() => field,
-            _ => &f.listen_client_urls,
+            _ => &fields.listen_client_urls,
         };
         Self {
             settings: &settings.tls.client,
             urls,
-            cert: &f.cert_file,
-            key: &f.key_file,
-            auto: &f.auto_tls,
-            ca: &f.trusted_ca_file,
-            cert_auth: &f.client_cert_auth,
+            cert: &fields.cert_file,
+            key: &fields.key_file,
+            auto: &fields.auto_tls,
+            ca: &fields.trusted_ca_file,
+            cert_auth: &fields.client_cert_auth,
             ignores_checks: false,
-            restrictions: vec![&f.client_crl_file, &f.client_cert_allowed_hostname],
+            restrictions: vec![&fields.client_crl_file, &fields.client_cert_allowed_hostname],
         }
     }
 
-    fn peer(f: &'f Fields, settings: &'f Settings) -> Self {
-        let mut sources = [&f.listen_peer_urls, &f.initial_advertise_peer_urls].into_iter();
+    fn peer(fields: &'f Fields, settings: &'f Settings) -> Self {
+        let mut sources =
+            [&fields.listen_peer_urls, &fields.initial_advertise_peer_urls].into_iter();
         Self {
             settings: &settings.tls.peer,
-            urls: sources.find(|it| it.is_given()).unwrap_or(&f.initial_cluster),
-            cert: &f.peer_cert_file,
-            key: &f.peer_key_file,
-            auto: &f.peer_auto_tls,
-            ca: &f.peer_trusted_ca_file,
-            cert_auth: &f.peer_client_cert_auth,
+            urls: sources.find(|it| it.is_given()).unwrap_or(&fields.initial_cluster),
+            cert: &fields.peer_cert_file,
+            key: &fields.peer_key_file,
+            auto: &fields.peer_auto_tls,
+            ca: &fields.peer_trusted_ca_file,
+            cert_auth: &fields.peer_client_cert_auth,
             ignores_checks: settings.tls.peer.auto_tls && settings.is_like_etcd(),
             restrictions: vec![
-                &f.peer_crl_file,
-                &f.peer_cert_allowed_cn,
-                &f.peer_cert_allowed_hostname,
+                &fields.peer_crl_file,
+                &fields.peer_cert_allowed_cn,
+                &fields.peer_cert_allowed_hostname,
             ],
         }
     }
@@ -79,14 +80,16 @@ impl<'f> Port<'f> {
         if !lacks || self.key.is_given() {
             return None;
         }
-        let mut reason = format!("{} has https://, which needs a certificate", name(self.urls));
-        if name(self.urls) == "METASTORE_LISTEN_METRICS_URLS" {
+        let mut reason =
+            format!("{} has https://, which needs a certificate", variable_name(self.urls));
+        if variable_name(self.urls) == "METASTORE_LISTEN_METRICS_URLS" {
             // Scripts look for this text of etcd.
             reason += ": client TLS key/cert (--cert-file, --key-file) must be provided for \
                        metrics secure url";
         }
-        let remedy = format!("set it and {}, or {}=true", name(self.key), name(self.auto));
-        Some(Finding::of_name(name(self.cert), reason, remedy))
+        let remedy =
+            format!("set it and {}, or {}=true", variable_name(self.key), variable_name(self.auto));
+        Some(Finding::of_name(variable_name(self.cert), reason, remedy))
     }
 
     fn errors(&self) -> Vec<ConfigError> {
@@ -94,11 +97,10 @@ impl<'f> Port<'f> {
         if let Some(error) = incomplete_pair_error(self.cert, self.key) {
             found.push(error);
         }
-        let needs_ca =
-            !(self.ca.is_given() || self.settings.trusts_system() || self.ignores_checks);
-        if needs_ca {
+        let has_ca = self.ca.is_given() || self.settings.trusts_system();
+        if !has_ca && !self.ignores_checks {
             let reason = "there is no CA to verify certificates with";
-            let remedy = format!("set {}", name(self.ca));
+            let remedy = format!("set {}", variable_name(self.ca));
             for restriction in self.restrictions.iter().filter(|it| is_on(it)) {
                 found.push(restriction.finding(reason, &remedy));
             }
@@ -107,15 +109,18 @@ impl<'f> Port<'f> {
     }
 
     fn warnings(&self) -> Vec<Warning> {
-        let mut all = [self.cert, self.key, self.auto, self.ca, self.cert_auth].into_iter();
-        let mut restrictions = self.restrictions.iter().copied();
-        let given = all.find(|it| is_on(it)).or_else(|| restrictions.find(|it| is_on(it)));
+        let mut tls_variables = [self.cert, self.key, self.auto, self.ca, self.cert_auth]
+            .into_iter()
+            .chain(self.restrictions.iter().copied());
+        let first_enabled = tls_variables.find(|it| is_on(it));
         let mut found = Vec::new();
         if !self.settings.serves_tls
-            && let Some(given) = given
+            && let Some(enabled) = first_enabled
         {
             let reason = "no listen URL has https://, so the port serves plain text to any caller";
-            found.push(given.finding(reason, format!("write https:// in {}", name(self.urls))));
+            found.push(
+                enabled.finding(reason, format!("write https:// in {}", variable_name(self.urls))),
+            );
         } else if self.settings.serves_plain
             && (self.ca.is_given() || self.settings.trusts_system())
         {
@@ -123,7 +128,7 @@ impl<'f> Port<'f> {
             found.push(self.urls.finding(reason, "remove http:// when all callers use TLS"));
         }
         if is_on(self.auto) && self.cert.is_given() {
-            let reason = format!("it has no effect beside {}", name(self.cert));
+            let reason = format!("it has no effect beside {}", variable_name(self.cert));
             found.push(self.auto.finding(reason, "remove one of the two"));
         }
         if self.settings.serves_tls {
@@ -138,23 +143,26 @@ impl<'f> Port<'f> {
         if self.settings.trusts_system() {
             let reason = "no CA is set, so a client certificate from any of the system's CAs is \
                           accepted, as in etcd";
-            return vec![self.cert_auth.finding(reason, format!("set {}", name(self.ca)))];
+            return vec![self.cert_auth.finding(reason, format!("set {}", variable_name(self.ca)))];
         }
         if !self.settings.auto_tls || self.settings.trusted_ca_file.is_some() {
             return Vec::new();
         }
         let reason = format!(
             "it has no effect with {}, as in etcd: any caller may connect without a certificate",
-            name(self.auto)
+            variable_name(self.auto)
         );
-        let remedy =
-            format!("use {} and {} to authenticate callers", name(self.cert), name(self.ca));
+        let remedy = format!(
+            "use {} and {} to authenticate callers",
+            variable_name(self.cert),
+            variable_name(self.ca)
+        );
         let asked = [self.cert_auth, self.ca].into_iter().chain(self.restrictions.iter().copied());
         asked.filter(|it| is_on(it)).map(|it| it.finding(&reason, &remedy)).collect()
     }
 }
 
-fn name(field: &Field) -> &'static str {
+fn variable_name(field: &Field) -> &'static str {
     field.variable.name
 }
 
@@ -167,8 +175,8 @@ fn is_on(field: &Field) -> bool {
 fn incomplete_pair_error(cert: &Field, key: &Field) -> Option<ConfigError> {
     let (given, missing) = if cert.is_given() { (cert, key) } else { (key, cert) };
     (given.is_given() && !missing.is_given()).then(|| {
-        let reason = format!("it is not set, and {} needs it", name(given));
-        Finding::of_name(name(missing), reason, "set both")
+        let reason = format!("it is not set, and {} needs it", variable_name(given));
+        Finding::of_name(variable_name(missing), reason, "set both")
     })
 }
 
@@ -180,23 +188,25 @@ pub(super) fn client_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigE
     port.missing_certificate().into_iter().chain(port.errors()).collect()
 }
 
-pub(super) fn peer_errors(f: &Fields, settings: &Settings) -> Vec<ConfigError> {
+pub(super) fn peer_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     if !settings.needs_peer_tls() {
         return Vec::new();
     }
-    let port = Port::peer(f, settings);
+    let port = Port::peer(fields, settings);
     let mut found = port.errors();
-    if requires_peer_listener(f, settings)
+    if requires_peer_listener(fields, settings)
         && let Some(error) = port.missing_certificate()
     {
         found.push(error);
     }
-    if let Some(error) = incomplete_pair_error(&f.peer_client_cert_file, &f.peer_client_key_file) {
+    if let Some(error) =
+        incomplete_pair_error(&fields.peer_client_cert_file, &fields.peer_client_key_file)
+    {
         found.push(error);
     }
-    if f.peer_cert_allowed_cn.is_given() && f.peer_cert_allowed_hostname.is_given() {
+    if fields.peer_cert_allowed_cn.is_given() && fields.peer_cert_allowed_hostname.is_given() {
         let reason = "METASTORE_PEER_CERT_ALLOWED_HOSTNAME is set, too";
-        found.push(f.peer_cert_allowed_cn.finding(reason, "remove one of the two"));
+        found.push(fields.peer_cert_allowed_cn.finding(reason, "remove one of the two"));
     }
     if port.settings.auto_tls && port.settings.trusted_ca_file.is_some() {
         let reason = "no CA of METASTORE_PEER_TRUSTED_CA_FILE signs what core makes itself";
@@ -213,38 +223,43 @@ fn requires_peer_listener(fields: &Fields, settings: &Settings) -> bool {
 }
 
 /// Checks that the TLS versions and the cipher suites are consistent with each other.
-pub(super) fn protocol_errors(f: &Fields, settings: &Settings) -> Vec<ConfigError> {
+pub(super) fn protocol_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let tls = &settings.tls;
     let is_usable = |suite: &CipherSuite| match suite {
         CipherSuite::Tls12(_) => true,
         CipherSuite::Tls13 => tls.max_version == TlsVersion::Tls13,
         CipherSuite::Weak(_) => false,
     };
-    let error = if tls.min_version > tls.max_version {
-        f.tls_min_version.finding("it is above METASTORE_TLS_MAX_VERSION", "change one of the two")
-    } else if tls.cipher_suites.is_empty() {
+    if tls.min_version > tls.max_version {
+        let reason = "it is above METASTORE_TLS_MAX_VERSION";
+        return vec![fields.tls_min_version.finding(reason, "change one of the two")];
+    }
+    if tls.cipher_suites.is_empty() {
         return Vec::new();
-    } else if tls.min_version == TlsVersion::Tls13 {
+    }
+    if tls.min_version == TlsVersion::Tls13 {
         let reason = "METASTORE_TLS_MIN_VERSION is TLS1.3, whose suites cannot be chosen";
-        f.cipher_suites.finding(reason, "remove one of the two")
-    } else if !tls.cipher_suites.iter().any(is_usable) {
-        f.cipher_suites.finding("core can use none of these suites", ciphers::REMEDY)
-    } else {
-        return Vec::new();
-    };
-    vec![error]
+        return vec![fields.cipher_suites.finding(reason, "remove one of the two")];
+    }
+    if !tls.cipher_suites.iter().any(is_usable) {
+        let reason = "core can use none of these suites";
+        return vec![fields.cipher_suites.finding(reason, ciphers::REMEDY)];
+    }
+    Vec::new()
 }
 
-pub(super) fn warnings(f: &Fields, settings: &Settings) -> Vec<Warning> {
-    let peer = Port::peer(f, settings);
-    let mut found = Port::client(f, settings).warnings();
+pub(super) fn warnings(fields: &Fields, settings: &Settings) -> Vec<Warning> {
+    let peer = Port::peer(fields, settings);
+    let mut found = Port::client(fields, settings).warnings();
     found.extend(peer.warnings());
-    if !requires_peer_listener(f, settings)
+    if !requires_peer_listener(fields, settings)
         && let Some(warning) = peer.missing_certificate()
     {
         found.push(warning);
     }
-    for unused in [&f.client_cert_file, &f.client_key_file].into_iter().filter(|it| it.is_given()) {
+    for unused in
+        [&fields.client_cert_file, &fields.client_key_file].into_iter().filter(|it| it.is_given())
+    {
         let reason = "it has no effect: core never calls its own client port";
         found.push(unused.finding(reason, "remove it"));
     }
@@ -256,7 +271,7 @@ pub(super) fn warnings(f: &Fields, settings: &Settings) -> Vec<Warning> {
     let weak: Vec<_> = weak.collect();
     if !weak.is_empty() {
         let reason = format!("core does not have {}, and uses the others", weak.join(", "));
-        found.push(f.cipher_suites.finding(reason, "remove them from the list"));
+        found.push(fields.cipher_suites.finding(reason, "remove them from the list"));
     }
     found
 }

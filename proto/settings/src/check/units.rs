@@ -28,7 +28,7 @@ const STATE_DIRECTORY: &str = "/var/lib/metastore";
 pub const ETCD_DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
 /// The variables of Debian's unit for etcd.
 const ETCD_SETTINGS_FILE: &str = "/etc/default/etcd";
-const RUN: &str = "sudo systemd-run --pipe --wait --collect";
+const SYSTEMD_RUN: &str = "sudo systemd-run --pipe --wait --collect";
 
 /// What a program does with a path. The variants are ordered: each one implies the earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,15 +93,15 @@ pub fn misses_unit_settings(settings: &Settings) -> bool {
 /// Returns the warnings for a run of `validate` by `program`. There are none on a host without the
 /// package or the drop-in.
 pub fn unit_warnings(settings: &Settings, program: Process) -> Vec<Warning> {
-    let has_drop_in = Path::new(ETCD_DROP_IN).exists();
+    let has_etcd_drop_in = Path::new(ETCD_DROP_IN).exists();
     let mut warnings = Vec::new();
-    if has_drop_in && let Some(warning) = etcd_unit_warning(settings) {
+    if has_etcd_drop_in && let Some(warning) = etcd_unit_warning(settings) {
         warnings.push(warning);
     }
     // etcd's settings without metastore's settings file are meant for `etcd.service`, which has no
     // sandbox.
-    let is_for_etcd = settings.is_like_etcd() && !reads_unit_file(settings);
-    if !Path::new(SETTINGS_FILE).exists() || (is_for_etcd && has_drop_in) {
+    let is_for_etcd = settings.is_like_etcd() && !reads_units_settings_file(settings);
+    if !Path::new(SETTINGS_FILE).exists() || (is_for_etcd && has_etcd_drop_in) {
         return warnings;
     }
 
@@ -113,15 +113,14 @@ pub fn unit_warnings(settings: &Settings, program: Process) -> Vec<Warning> {
         warnings.push(Warning::of_name(ENV_FILE, reason, remedy));
     }
     if !is_for_etcd {
-        warnings.extend(
-            ["metastore-core", "metastore-sidecar"].into_iter().filter_map(drop_in_warning),
-        );
+        let units = ["metastore-core", "metastore-sidecar"];
+        warnings.extend(units.into_iter().filter_map(drop_in_warning));
         warnings.extend(paths.iter().filter_map(|named| sandbox_warning(settings, named)));
     }
     warnings
 }
 
-fn reads_unit_file(settings: &Settings) -> bool {
+fn reads_units_settings_file(settings: &Settings) -> bool {
     let file = settings.effective.iter().find(|it| it.variable.name == ENV_FILE);
     file.is_some_and(|it| is_same(it.text().as_ref(), SETTINGS_FILE.as_ref()))
 }
@@ -142,7 +141,7 @@ fn etcd_unit_warning(settings: &Settings) -> Option<Warning> {
     }
     let remedy = if is_debian {
         format!(
-            "to check them, run `{RUN} --uid=etcd \
+            "to check them, run `{SYSTEMD_RUN} --uid=etcd \
              --property=\"Environment=$(systemctl show --value --property=Environment etcd)\" \
              --property=EnvironmentFile={ETCD_SETTINGS_FILE} metastore-core validate '$DAEMON_ARGS'`, \
              with any other arguments that `systemctl cat etcd` shows"
@@ -175,7 +174,7 @@ fn why_settings_differ(settings: &Settings, program: Process) -> Option<String> 
             "the systemd units read {SETTINGS_FILE}, which was not checked, so this result says \
              nothing about them"
         ))
-    } else if !reads_unit_file(settings) {
+    } else if !reads_units_settings_file(settings) {
         Some(format!("the systemd units read {SETTINGS_FILE}, which was not checked"))
     } else if is_run_by_systemd() {
         None
@@ -210,7 +209,7 @@ fn validate_command(program: Process) -> String {
         _ => ("sidecar", format!(" --property=EnvironmentFile=-{CREDENTIALS_FILE}")),
     };
     format!(
-        "{RUN} --uid=metastore{credentials} --setenv={ENV_FILE}={SETTINGS_FILE} \
+        "{SYSTEMD_RUN} --uid=metastore{credentials} --setenv={ENV_FILE}={SETTINGS_FILE} \
          metastore-{name} validate"
     )
 }
@@ -258,18 +257,21 @@ fn sandbox_warning(settings: &Settings, named: &NamedPath) -> Option<Warning> {
     // The working directory of the units is the root.
     let path = Path::new("/").join(&named.path);
     let target = without_links(&path);
-    let mut restrictions = RESTRICTIONS.iter().filter(|it| named.used_for >= it.prevents);
-    restrictions.find_map(|Restriction { directive, directories, prevents, effect }| {
-        // The link's own location matters too if the units cannot read it, because they then cannot
-        // follow the link.
-        let contains = |directory: &&&str| {
-            target.starts_with(directory) || (*prevents == Use::Read && path.starts_with(directory))
-        };
-        let directory = directories.iter().find(contains)?;
-        let cause = directive.map(|it| format!(" ({it})")).unwrap_or_default();
-        let remedy = "use a path elsewhere, such as below /srv or /var/lib";
-        Some(settings.finding(named.variable, format!("{effect} {directory}{cause}"), remedy))
-    })
+    for restriction in RESTRICTIONS.iter().filter(|it| named.used_for >= it.prevents) {
+        let Restriction { directive, directories, prevents, effect } = restriction;
+        for directory in *directories {
+            // The link's own location matters too if the units cannot read it, because they then
+            // cannot follow the link.
+            let is_link_hidden = *prevents == Use::Read && path.starts_with(directory);
+            if target.starts_with(directory) || is_link_hidden {
+                let cause = directive.map(|it| format!(" ({it})")).unwrap_or_default();
+                let reason = format!("{effect} {directory}{cause}");
+                let remedy = "use a path elsewhere, such as below /srv or /var/lib";
+                return Some(settings.finding(named.variable, reason, remedy));
+            }
+        }
+    }
+    None
 }
 
 /// Resolves the symbolic links in the longest prefix of `path` that exists.

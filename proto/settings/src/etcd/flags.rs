@@ -16,12 +16,12 @@ use crate::variable::Variable;
 const NAME_MAX: usize = 64;
 
 /// `-name`, `--name` or either with `=value`.
-struct Word<'w> {
+struct FlagArgument<'w> {
     name: String,
     value: Option<&'w OsStr>,
 }
 
-impl<'w> Word<'w> {
+impl<'w> FlagArgument<'w> {
     /// Returns `None` if the argument is not a flag.
     fn parse(word: &'w OsStr) -> Option<Self> {
         let rest = word.as_bytes().strip_prefix(b"-")?;
@@ -44,14 +44,18 @@ impl<'w> Word<'w> {
     /// error. If its name suggests a secret, it consumes any argument, so that a password that
     /// begins with a dash is not printed as the name of a flag.
     fn consumes(&self, next: &OsStr) -> bool {
-        let next = Word::parse(next);
-        let may_be_value = match Flag::find(&self.name) {
+        if self.value.is_some() {
+            return false;
+        }
+        let next_flag = FlagArgument::parse(next);
+        match Flag::find(&self.name) {
             Some(flag) => {
-                !flag.is_switch && !next.is_some_and(|it| it.is_secret() && it.value.is_some())
+                let next_has_secret =
+                    next_flag.is_some_and(|it| it.is_secret() && it.value.is_some());
+                !flag.is_switch && !next_has_secret
             }
-            None => next.is_none() || self.is_secret(),
-        };
-        self.value.is_none() && may_be_value
+            None => next_flag.is_none() || self.is_secret(),
+        }
     }
 
     fn is_secret(&self) -> bool {
@@ -84,10 +88,11 @@ pub fn divide(
         "V" | "version" => Some("--version"),
         _ => None,
     };
+    // Splitting removes the values of flags, so that `--name -h` does not ask for help.
     let (_, others) = split(words.clone(), |name| help_or_version(name).is_none());
     let mut others = others.iter().take_while(|word| *word != "--");
-    match others.find_map(|word| help_or_version(&Word::parse(word)?.name)) {
-        Some(help_or_version) => (Vec::new(), vec![help_or_version.into()]),
+    match others.find_map(|word| help_or_version(&FlagArgument::parse(word)?.name)) {
+        Some(request) => (Vec::new(), vec![request.into()]),
         None => (words, Vec::new()),
     }
 }
@@ -102,7 +107,7 @@ fn split(
     let mut others = Vec::new();
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
-        match Word::parse(&word).filter(|it| is_setting(&it.name)) {
+        match FlagArgument::parse(&word).filter(|it| is_setting(&it.name)) {
             Some(flag) => {
                 let value = words.next_if(|next| flag.consumes(next));
                 flags.push(word);
@@ -127,19 +132,21 @@ pub(crate) fn read(words: &[OsString], findings: &mut Findings) -> Vec<Entry> {
             is_after_double_dash = true;
             continue;
         }
-        let parsed = if is_after_double_dash { None } else { Word::parse(word) };
-        let Some(word) = parsed else {
+        let parsed = if is_after_double_dash { None } else { FlagArgument::parse(word) };
+        let Some(argument) = parsed else {
             findings.error(|| stray_argument_error(word, number, entries.last()));
             continue;
         };
-        let next = words.next_if(|(next, _)| word.consumes(next)).map(|(next, _)| next.as_os_str());
-        let Some(flag) = Flag::find(&word.name) else {
-            findings.error(|| unknown_flag_error(&word.name));
+        let next_word = words.next_if(|(next, _)| argument.consumes(next));
+        let separate_value = next_word.map(|(next, _)| next.as_os_str());
+        let Some(flag) = Flag::find(&argument.name) else {
+            findings.error(|| unknown_flag_error(&argument.name));
             continue;
         };
 
-        let written = Written::named(format!("--{}", word.name));
-        let Some(value) = word.value.or(next).or(flag.is_switch.then_some("true".as_ref())) else {
+        let written = Written::named(format!("--{}", argument.name));
+        let implied_value = flag.is_switch.then_some(OsStr::new("true"));
+        let Some(value) = argument.value.or(separate_value).or(implied_value) else {
             let remedy = format!("write {written}=VALUE");
             findings.error(|| written.finding("it needs a value", remedy));
             continue;
@@ -167,6 +174,7 @@ fn stray_argument_error(word: &OsStr, number: usize, before: Option<&Entry>) -> 
 
 /// Builds the error for an unknown flag, with a suggestion if one is similar.
 fn unknown_flag_error(name: &str) -> ConfigError {
+    // The text after a space may be a value, so it is not printed.
     let first = name.split(char::is_whitespace).next().unwrap_or(name);
     let shown: String = first.chars().take(NAME_MAX).collect();
     let variable = format!("{PREFIX}{}", shown.to_ascii_uppercase().replace('-', "_"));

@@ -14,6 +14,7 @@ use crate::finding::{Finding, Findings};
 use crate::table::flags::ETCD_PREFIX;
 use crate::table::unknown::{self, Verdict};
 use crate::table::{CONFIG_FILE, DATA_DIR, TABLE};
+use crate::variable::Variable;
 
 /// Adds etcd's settings to the `METASTORE_` variables that are known already.
 pub(crate) struct Merge<'m> {
@@ -29,21 +30,21 @@ pub(crate) struct Merge<'m> {
 
 impl Merge<'_> {
     /// Performs the merge, and returns how the program was configured, which selects its defaults.
-    /// `flags` is `None` if there is no command line. `file` reads the YAML file.
+    /// `flags` is `None` if there is no command line. `read_file` reads the YAML file.
     pub(crate) fn run(
         mut self,
         flags: Option<Vec<Entry>>,
         variables: Vec<Entry>,
-        file: impl Fn(&Path) -> io::Result<String>,
+        read_file: impl Fn(&Path) -> io::Result<String>,
     ) -> Way {
         // A variable that metastore ignores must not select etcd's defaults, which would move the
         // data directory and turn compaction off.
-        let is_any_read = variables.iter().any(|entry| entry.flag.variable().is_some());
+        let has_supported_variable = variables.iter().any(|entry| entry.flag.variable().is_some());
         // If METASTORE_DATA_DIR is set, `ETCD_` variables do not select etcd's defaults either, so
         // that an installation from an older release keeps its defaults.
         let way = if flags.is_some() {
             Way::Flags
-        } else if is_any_read && !self.known.contains_key(DATA_DIR) {
+        } else if has_supported_variable && !self.known.contains_key(DATA_DIR) {
             Way::Variables
         } else {
             Way::Own
@@ -64,8 +65,23 @@ impl Merge<'_> {
             return way;
         };
 
-        let is_own = way == Way::Own && self.known.contains_key(DATA_DIR);
-        let way = if is_own { Way::Own } else { Way::File };
+        // Like the `ETCD_` variables, the file does not select etcd's defaults if
+        // METASTORE_DATA_DIR is set.
+        let keeps_own_defaults = way == Way::Own && self.known.contains_key(DATA_DIR);
+        let way = if keeps_own_defaults { Way::Own } else { Way::File };
+        let content = read_file(Path::new(config_file.text()));
+        self.add_config_file(&config_file, content, entries, way);
+        way
+    }
+
+    /// Adds the keys of the YAML file. `entries` contains the flags and the `ETCD_` variables.
+    fn add_config_file(
+        &mut self,
+        config_file: &Effective,
+        content: io::Result<String>,
+        entries: Vec<Entry>,
+        way: Way,
+    ) {
         // The file disables all other entries except the root password, which Bitnami's image also
         // reads when there is a file.
         let (kept, silenced): (Vec<_>, Vec<_>) =
@@ -77,13 +93,13 @@ impl Merge<'_> {
 
         let path = Path::new(config_file.text());
         let refuse = |reason, remedy: &str| config_file.finding(reason, remedy);
-        let keys = yaml::read(path, file(path), refuse, self.findings);
+        let keys = yaml::read(path, content, refuse, self.findings);
         match &keys {
             // The file is invalid, and might have set any variable. All unset variables count as
             // invalid, so that no further finding is based on their defaults.
             None => {
-                let unknown = TABLE.iter().filter(|row| !self.known.contains_key(row.name));
-                self.refused.extend(unknown.map(|row| row.name));
+                let unset = TABLE.iter().filter(|row| !self.known.contains_key(row.name));
+                self.refused.extend(unset.map(|row| row.name));
             }
             Some(keys) if keys.iter().all(Entry::is_blank) => {
                 *self.lacks_data_dir =
@@ -94,7 +110,6 @@ impl Merge<'_> {
         for entry in keys.unwrap_or_default().into_iter().chain(kept) {
             self.add(entry, way);
         }
-        way
     }
 
     /// Warns of an empty `data-dir` key, which a template may have failed to fill in. It is not an
@@ -113,24 +128,28 @@ impl Merge<'_> {
     /// only one of the two has the prefix `experimental`, etcd treats them as different settings,
     /// so this reports only a warning.
     fn resolve_conflicts(&mut self, entries: Vec<Entry>) -> Vec<Entry> {
-        let (flags, mut variables): (Vec<_>, Vec<_>) =
+        let (flags, variables): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|entry| entry.source == ValueSource::Flag);
         let is_experimental =
             |entry: &Entry| entry.written.name.to_ascii_lowercase().contains("experimental");
-        variables.retain(|variable| {
-            let Some(flag) = flags.iter().find(|it| it.flag == variable.flag) else { return true };
+        let mut kept = Vec::new();
+        for variable in variables {
+            let Some(flag) = flags.iter().find(|it| it.flag == variable.flag) else {
+                kept.push(variable);
+                continue;
+            };
             let finding =
                 |reason: String| variable.written.finding(reason, "remove one of the two");
-            if is_experimental(flag) == is_experimental(variable) {
+            if is_experimental(flag) == is_experimental(&variable) {
                 let reason =
                     format!("conflicting environment variable is shadowed by {}", flag.written);
                 self.findings.error(|| finding(reason));
             } else {
                 self.findings.warning(finding(format!("{} overrides it", flag.written)));
             }
-            false
-        });
-        variables.into_iter().chain(flags).collect()
+        }
+        kept.extend(flags);
+        kept
     }
 
     /// Adds the entry to `known`, unless it is blank or overridden. If the setting already has a
@@ -140,28 +159,12 @@ impl Merge<'_> {
             return;
         }
         let Some(row) = entry.flag.variable() else { return self.report_unsupported(&entry) };
-        let is_same_setting = |known: &&Effective| {
-            if entry.flag.is_of_bitnami() {
-                // The password and its file are one setting.
-                known.variable.name.contains("ROOT_PASSWORD") && known.written.is_none()
-            } else {
-                known.variable == row
+        if let Some(existing) = find_same_setting(self.known, &entry, row) {
+            if let Some(warning) = override_warning(existing, &entry, row) {
+                self.findings.warning(warning);
             }
-        };
-        if let Some(existing) = self.known.values().find(is_same_setting) {
-            let has_same_value = entry.text.as_ref().is_ok_and(|text| text == existing.text());
-            let overridden = |by: &dyn std::fmt::Display| format!("{by} overrides it");
             if entry.source != ValueSource::Flag {
-                let warning =
-                    entry.written.finding(overridden(&existing.name()), "remove one of the two");
-                if !has_same_value {
-                    self.findings.warning(warning);
-                }
                 return;
-            }
-            if !has_same_value && existing.written.is_none() {
-                let reason = overridden(&entry.written);
-                self.findings.warning(Finding::of_name(row.name, reason, "remove one of the two"));
             }
         }
 
@@ -197,5 +200,33 @@ impl Merge<'_> {
             Verdict::Discovery(finding) => self.findings.of_discovery.push(as_written(finding)),
             Verdict::ConfigError(error) => self.findings.error(|| as_written(error)),
         }
+    }
+}
+
+/// Returns the value that the setting of `entry` already has. `row` is the entry's variable.
+fn find_same_setting<'k>(known: &'k Known, entry: &Entry, row: &Variable) -> Option<&'k Effective> {
+    known.values().find(|existing| {
+        if entry.flag.is_of_bitnami() {
+            // The password and its file are one setting. Only a `METASTORE_` variable counts here.
+            existing.variable.name.contains("ROOT_PASSWORD") && existing.written.is_none()
+        } else {
+            existing.variable == row
+        }
+    })
+}
+
+/// Warns of the value that is overridden when a setting is given twice with different values.
+fn override_warning(existing: &Effective, entry: &Entry, row: &Variable) -> Option<Finding> {
+    if entry.text.as_ref().is_ok_and(|text| text == existing.text()) {
+        return None;
+    }
+    let remedy = "remove one of the two";
+    let is_metastore_variable = existing.written.is_none();
+    if entry.source != ValueSource::Flag {
+        Some(entry.written.finding(format!("{} overrides it", existing.name()), remedy))
+    } else if is_metastore_variable {
+        Some(Finding::of_name(row.name, format!("{} overrides it", entry.written), remedy))
+    } else {
+        None
     }
 }

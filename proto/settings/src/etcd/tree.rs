@@ -15,6 +15,9 @@ const BYTES_MAX: usize = 2 << 20;
 const NODE_BYTES: usize = 256;
 /// The limit on nesting. etcd's own settings need three levels.
 const DEPTH_MAX: usize = 16;
+/// The most parser events that [`with_spaced_comments`] examines in one pass. This allows four
+/// events for each node of the largest document.
+const EVENTS_MAX: usize = 4 * BYTES_MAX / NODE_BYTES;
 /// The most comments that [`with_spaced_comments`] repairs. Each one costs a pass over the text.
 const TIGHT_COMMENTS_MAX: usize = 256;
 
@@ -48,9 +51,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Rc<Node>>, Malformed> {
 fn with_spaced_comments(text: &str) -> String {
     let mut text = text.to_owned();
     for _ in 0..TIGHT_COMMENTS_MAX {
-        // A text with more events is refused in any case.
-        let events = 4 * BYTES_MAX / NODE_BYTES;
-        let error = Parser::new_from_str(&text).take(events).find_map(Result::err);
+        let error = Parser::new_from_str(&text).take(EVENTS_MAX).find_map(Result::err);
         let error = error.filter(|it| matches!(it.kind(), ErrorKind::CommentNotSeparated));
         let found = error.and_then(|it| text.char_indices().nth(it.marker().index()));
         let Some((at, '#')) = found else { break };
@@ -75,7 +76,7 @@ impl<'t> Builder<'t> {
         if depth > DEPTH_MAX {
             return Err(malformed("it has more than 16 levels"));
         }
-        let before = self.bytes;
+        let bytes_before = self.bytes;
         let (value, anchor) = match event {
             Event::Alias { anchor_id, .. } => {
                 let anchored = self.anchors.get(&anchor_id).cloned();
@@ -98,13 +99,14 @@ impl<'t> Builder<'t> {
                 let pairs = std::iter::from_fn(|| items.next().zip(items.next()));
                 (Value::Map(pairs.collect()), anchor_id)
             }
+            // The current list or map ends here.
             _ => return Ok(None),
         };
         self.add_size(NODE_BYTES, line)?;
         let node = Rc::new(Node { line, value });
         // The parser gives a node without an anchor the id 0.
         if anchor > 0 {
-            self.anchors.insert(anchor, (Rc::clone(&node), self.bytes - before));
+            self.anchors.insert(anchor, (Rc::clone(&node), self.bytes - bytes_before));
         }
         Ok(Some(node))
     }
@@ -112,7 +114,11 @@ impl<'t> Builder<'t> {
     /// Reads nodes up to the end of the current list or map. A map yields keys and values
     /// alternately.
     fn read_items(&mut self, depth: usize) -> Result<Vec<Rc<Node>>, Malformed> {
-        std::iter::from_fn(|| self.read_node(depth + 1).transpose()).collect()
+        let mut items = Vec::new();
+        while let Some(item) = self.read_node(depth + 1)? {
+            items.push(item);
+        }
+        Ok(items)
     }
 
     /// The next event that begins or ends a node, and its line.

@@ -37,32 +37,16 @@ pub(super) fn read(
     refuse: impl Fn(String, &str) -> ConfigError,
     findings: &mut Findings,
 ) -> Option<Vec<Entry>> {
-    // An invisible character is a likely cause of a syntax error, so the error mentions it.
-    let refuse =
-        |reason: String, remedy: &str| match content.as_deref().ok().and_then(describe_invisible) {
-            Some(found) => refuse(
-                format!("{reason}, and {found}"),
-                &format!("replace it with a plain space, or else {remedy}"),
-            ),
-            None => refuse(reason, remedy),
-        };
-    let root = match content.as_deref().map(tree::parse) {
-        Err(error) => {
-            Err(refuse(format!("cannot be read: {error}"), "write the path of a YAML file"))
-        }
-        Ok(Err(Malformed { line, reason })) => {
-            Err(refuse(format!("line {line} is not valid: {reason}"), "correct the file"))
-        }
-        Ok(Ok(Some(root))) if !matches!(root.value, Value::Map(_) | Value::Null) => {
-            let reason = format!("line {} begins no map of keys and values", root.line);
-            Err(refuse(reason, "write lines such as name: a"))
-        }
-        Ok(Ok(root)) => Ok(root),
-    };
-    let root = match root {
+    let root = match parse_root(&content) {
         Ok(root) => root,
-        Err(error) => {
-            findings.error(|| error);
+        Err(Unusable { mut reason, remedy }) => {
+            let mut remedy = remedy.to_owned();
+            // An invisible character is a likely cause of a syntax error, so the error mentions it.
+            if let Some(found) = content.as_deref().ok().and_then(describe_invisible) {
+                reason = format!("{reason}, and {found}");
+                remedy = format!("replace it with a plain space, or else {remedy}");
+            }
+            findings.error(|| refuse(reason, &remedy));
             return None;
         }
     };
@@ -75,6 +59,31 @@ pub(super) fn read(
         }
     }
     Some(reader.entries)
+}
+
+/// Why the whole file cannot be used.
+struct Unusable {
+    reason: String,
+    remedy: &'static str,
+}
+
+/// Returns the top-level node, which is a map or null. Returns `None` if the file has no document.
+fn parse_root(content: &io::Result<String>) -> Result<Option<Rc<Node>>, Unusable> {
+    let text = content.as_deref().map_err(|error| Unusable {
+        reason: format!("cannot be read: {error}"),
+        remedy: "write the path of a YAML file",
+    })?;
+    let root = tree::parse(text).map_err(|Malformed { line, reason }| Unusable {
+        reason: format!("line {line} is not valid: {reason}"),
+        remedy: "correct the file",
+    })?;
+    if let Some(root) = &root
+        && !matches!(root.value, Value::Map(_) | Value::Null)
+    {
+        let reason = format!("line {} begins no map of keys and values", root.line);
+        return Err(Unusable { reason, remedy: "write lines such as name: a" });
+    }
+    Ok(root)
 }
 
 /// Names the first invisible character outside comments. A text that was copied from a web page
@@ -100,6 +109,7 @@ fn pairs(node: &Node) -> Vec<(Rc<Node>, Rc<Node>)> {
     let (merged, own): (Vec<_>, Vec<_>) =
         all.iter().cloned().partition(|(key, _)| scalar(key) == Some("<<"));
     let merged = merged.iter().flat_map(|(_, maps)| match &maps.value {
+        // In a list of merged maps, YAML gives precedence to the first, so it must come last.
         Value::List(maps) => maps.iter().rev().flat_map(|map| pairs(map)).collect(),
         _ => pairs(maps),
     });
@@ -115,10 +125,10 @@ fn scalar(node: &Node) -> Option<&str> {
 }
 
 /// Whether a value contains nothing but blanks and `false`, so that ignoring it changes nothing.
-fn is_empty(node: &Node) -> bool {
+fn is_blank_or_false(node: &Node) -> bool {
     match &node.value {
-        Value::List(items) => items.iter().all(|item| is_empty(item)),
-        Value::Map(pairs) => pairs.iter().all(|(_, value)| is_empty(value)),
+        Value::List(items) => items.iter().all(|item| is_blank_or_false(item)),
+        Value::Map(pairs) => pairs.iter().all(|(_, value)| is_blank_or_false(value)),
         Value::Null | Value::Scalar(_) => matches!(scalar(node), Some("" | "false")),
     }
 }
@@ -146,15 +156,18 @@ impl Reader<'_> {
         let written = self.written(name.clone(), key);
         let flag = match name.as_str() {
             CLIENT_BLOCK | PEER_BLOCK => return self.read_block(&written, value),
+            // Only the token of this block is read. It stands for etcd's discovery service.
             "discovery-config" => {
                 let is_used = |(key, value): &(Rc<Node>, Rc<Node>)| {
-                    Self::name(key) == "token" && !is_empty(value)
+                    Self::name(key) == "token" && !is_blank_or_false(value)
                 };
                 let Some((_, token)) = pairs(value).into_iter().find(is_used) else { return };
                 return self.add(Flag::find("discovery-token"), written, &token);
             }
+            // These two keys are named differently from their flags.
             "socket-options" => Flag::find("socket-reuse-port"),
             "experimental-snapshot-catch-up-entries" => Flag::find("snapshot-catchup-entries"),
+            // The file cannot name another file, so this key counts as unknown.
             "config-file" => None,
             name => Flag::find(name),
         };
@@ -162,7 +175,7 @@ impl Reader<'_> {
         let proper_key =
             flag.filter(|flag| flag.name == name).map(key_of).filter(|key| *key != name);
         match proper_key {
-            Some(_) if is_empty(value) => {}
+            Some(_) if is_blank_or_false(value) => {}
             Some(key) => {
                 let reason = "it has no effect at the top level, as in etcd";
                 self.findings.warning(written.finding(reason, format!("write it as {key}")));
@@ -181,7 +194,7 @@ impl Reader<'_> {
             let written = self.written(format!("{}.{name}", block.name), &key);
             let flags = IN_BLOCKS.iter().find(|(key, _, _)| *key == name);
             let is_client = block.name == CLIENT_BLOCK;
-            if is_client && name == "allowed-cn" && !is_empty(&value) {
+            if is_client && name == "allowed-cn" && !is_blank_or_false(&value) {
                 let reason = "core cannot restrict clients by their CommonName";
                 let remedy = "write allowed-hostname, or give rights to users of these names";
                 self.findings.error(|| written.finding(reason, remedy));
@@ -194,7 +207,7 @@ impl Reader<'_> {
 
     fn add(&mut self, flag: Option<Flag>, written: Written, value: &Node) {
         let Some(flag) = flag else {
-            if !is_empty(value) {
+            if !is_blank_or_false(value) {
                 self.findings.warning(unknown_key_warning(&written));
             }
             return;
@@ -217,7 +230,7 @@ fn unknown_key_warning(written: &Written) -> Finding {
 fn flag_text(flag: Flag, node: &Node) -> Parsed<String> {
     let Some(kind) = flag.variable().map(|row| row.kind) else {
         // metastore does not support this setting, so it matters only whether the value is set.
-        let other = if is_empty(node) { "" } else { "true" };
+        let other = if is_blank_or_false(node) { "" } else { "true" };
         return Ok(scalar(node).unwrap_or(other).to_owned());
     };
     let takes_list = kind == Kind::Urls || LISTS.contains(&flag.name);
@@ -234,15 +247,8 @@ fn flag_text(flag: Flag, node: &Node) -> Parsed<String> {
         Value::Null | Value::Scalar(_) => scalar(node).unwrap_or_default(),
     };
 
-    // Helm and jq write a large number as 8.589934592e+09.
-    let is_float = text.contains(['e', 'E', '.']);
-    let number = match text.parse::<f64>() {
-        Ok(number) if is_float && number.fract() == 0.0 && number.abs() < 1e19 => {
-            Some(format!("{number:.0}"))
-        }
-        _ => None,
-    };
-    let whole = number.as_deref().unwrap_or(text);
+    let expanded = float_as_integer(text);
+    let whole = expanded.as_deref().unwrap_or(text);
     Ok(match kind {
         // etcd reads YAML 1.1, in which these letters are booleans.
         Kind::Bool if text.eq_ignore_ascii_case("y") => "true".to_owned(),
@@ -251,8 +257,17 @@ fn flag_text(flag: Flag, node: &Node) -> Parsed<String> {
         Kind::Duration if parse::is_whole_number(whole.trim_start_matches('-')) => {
             format!("{whole}ns")
         }
+        // A validity of 0 years counts as not set, so the default applies.
         Kind::Count(_) if flag.name == "self-signed-cert-validity" && whole == "0" => String::new(),
         Kind::Bytes | Kind::Count(_) | Kind::Milliseconds | Kind::Seconds => whole.to_owned(),
         _ => text.to_owned(),
     })
+}
+
+/// Helm and jq write a large number as `8.589934592e+09`. Returns such a number in plain digits, if
+/// it is whole and has at most 19 of them, so that it can fit in 64 bits.
+fn float_as_integer(text: &str) -> Option<String> {
+    let number = text.parse::<f64>().ok()?;
+    let is_float = text.contains(['e', 'E', '.']);
+    (is_float && number.fract() == 0.0 && number.abs() < 1e19).then(|| format!("{number:.0}"))
 }

@@ -16,6 +16,9 @@ use crate::value::parse::{Refusal, refusal};
 use crate::value::urls;
 use crate::variable::Variable;
 
+/// The name under which a line is refused if it was not meant to set any variable of the table.
+const NO_VARIABLE: &str = "";
+
 /// The parsed settings file. It does not implement `Debug`, because a value may be a secret.
 #[derive(Default)]
 pub(crate) struct Lines {
@@ -86,6 +89,7 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
 
 impl Reader<'_> {
     fn assign(&mut self, number: usize, name: &str, raw: &str) {
+        // The last line for a variable wins, so the error of an earlier line no longer applies.
         self.lines.unreadable.remove(name);
         let text = match syntax::value(raw) {
             Ok(text) => text,
@@ -101,12 +105,12 @@ impl Reader<'_> {
 
         if name == ENV_FILE {
             let refusal = refusal("names another file", "write everything into one file");
-            return self.refuse(number, "", refusal);
+            return self.refuse(number, NO_VARIABLE, refusal);
         }
         if self.continues_list(name, &text) {
             let reason = "continues a list: a value must be on one line";
             let remedy = "write the whole list in the line of its variable";
-            return self.refuse(number, "", refusal(reason, remedy));
+            return self.refuse(number, NO_VARIABLE, refusal(reason, remedy));
         }
         if !name.starts_with(PREFIX) && !name.starts_with(ETCD_PREFIX) {
             if is_foreign(name) {
@@ -147,12 +151,17 @@ impl Reader<'_> {
         if is_variable {
             return false;
         }
-        let first = text.split(',').next().unwrap_or(text);
-        let is_url = || urls::urls(first).is_ok();
+        let first_item = text.split(',').next().unwrap_or(text);
+        let is_url = || urls::urls(first_item).is_ok();
         match self.open_list {
             None => false,
+            // Another program's variable has a name in capitals, and rarely a URL as its value.
             Some(OpenList::EndsWithComma) => !syntax::is_upper_name(name) || is_url(),
-            Some(OpenList::Members) => is_url() && (!name.contains('_') || first.contains(":2380")),
+            // A name with an underscore is taken for a variable, unless its URL has the usual peer
+            // port.
+            Some(OpenList::Members) => {
+                is_url() && (!name.contains('_') || first_item.contains(":2380"))
+            }
         }
     }
 
@@ -195,20 +204,25 @@ impl Reader<'_> {
             self.findings.warning(warning);
         }
 
-        let lack = match (self.lines.variables.get(DATA_DIR), self.first_foreign_line) {
-            (Some((line, text)), _) => {
-                text.trim().is_empty().then(|| format!("line {line} is empty"))
-            }
-            (None, Some(line)) => Some(format!("line {line} has no effect")),
-            (None, None) => self.lines.variables.is_empty().then(|| "it sets nothing".to_owned()),
-        };
-        if let Some(lack) = lack
+        if let Some(lack) = self.why_data_dir_seems_lost()
             && !self.has_error
         {
             let reason = format!("{lack}, and {DATA_DIR} is not set");
             self.lines.lacks_data_dir = Some(self.finding(reason, format!("set {DATA_DIR}")));
         }
         self.lines
+    }
+
+    /// Returns the sign, if there is one, that the file was meant to set METASTORE_DATA_DIR but
+    /// does not.
+    fn why_data_dir_seems_lost(&self) -> Option<String> {
+        if let Some((line, text)) = self.lines.variables.get(DATA_DIR) {
+            return text.trim().is_empty().then(|| format!("line {line} is empty"));
+        }
+        if let Some(line) = self.first_foreign_line {
+            return Some(format!("line {line} has no effect"));
+        }
+        self.lines.variables.is_empty().then(|| "it sets nothing".to_owned())
     }
 
     fn finding(&self, reason: String, remedy: impl Into<String>) -> Finding {

@@ -28,17 +28,22 @@ const IN_SINGLE_QUOTES: &str = "write the value itself; in single quotes each ch
 /// The lines with their numbers, from 1.
 pub(crate) fn lines(content: &str) -> impl Iterator<Item = (usize, Line<'_>)> {
     let mut rest = (1..).zip(split(content)).peekable();
-    std::iter::from_fn(move || {
-        loop {
-            let (number, text) = rest.next()?;
-            let Some(line) = parse_line(text) else { continue };
-            let Line::Assignment { name, raw } = line else { return Some((number, line)) };
-            let Some(refusal) = skip_continued_value(raw, &mut rest) else {
-                return Some((number, line));
-            };
-            return Some((number, Line::Refused { name, refusal }));
-        }
-    })
+    std::iter::from_fn(move || next_line(&mut rest))
+}
+
+/// Parses the next line that is neither empty nor a comment, and returns it with its number.
+fn next_line<'t>(
+    rest: &mut Peekable<impl Iterator<Item = (usize, &'t str)>>,
+) -> Option<(usize, Line<'t>)> {
+    loop {
+        let (number, text) = rest.next()?;
+        let Some(line) = parse_line(text) else { continue };
+        let Line::Assignment { name, raw } = line else { return Some((number, line)) };
+        return match skip_continued_value(raw, rest) {
+            Some(refusal) => Some((number, Line::Refused { name, refusal })),
+            None => Some((number, line)),
+        };
+    }
 }
 
 /// LF, CRLF and CR each end a line.
@@ -89,26 +94,38 @@ fn skip_continued_value<'t>(
     raw: &str,
     rest: &mut Peekable<impl Iterator<Item = (usize, &'t str)>>,
 ) -> Option<Refusal> {
-    let is_continuation = |(_, text): &(usize, &str)| !has_assignment(&format!(" {text}"));
     let text = raw.trim_start();
     let reason = match text.chars().next().filter(|first| ['"', '\''].contains(first)) {
         Some(quote) => {
             if split_at_closing_quote(text, quote).is_some() {
                 return None;
             }
-            while rest.next_if(is_continuation).is_some_and(|(_, text)| !text.contains(quote)) {}
+            skip_through(rest, |line| line.contains(quote));
             "has a quote that is not closed: a value must be on one line"
         }
         None => {
             if !without_comment(raw).ends_with('\\') {
                 return None;
             }
-            let has_backslash = |(_, text): (usize, &str)| text.trim_end().ends_with('\\');
-            while rest.next_if(is_continuation).is_some_and(has_backslash) {}
+            skip_through(rest, |line| !line.trim_end().ends_with('\\'));
             "ends with a backslash: a value must be on one line"
         }
     };
     Some(refusal(reason, "write the whole value in this line"))
+}
+
+/// Consumes lines up to and including the first that satisfies `is_last`. Stops earlier, before a
+/// line that sets a `METASTORE_` or `ETCD_` variable.
+fn skip_through<'t>(
+    rest: &mut Peekable<impl Iterator<Item = (usize, &'t str)>>,
+    is_last: impl Fn(&str) -> bool,
+) {
+    // `has_assignment` looks only after whitespace, so a space is put before the line.
+    while let Some((_, line)) = rest.next_if(|(_, line)| !has_assignment(&format!(" {line}"))) {
+        if is_last(line) {
+            break;
+        }
+    }
 }
 
 /// Parses the text after the `=`: removes the quotes and any comment, and resolves escapes.
@@ -131,12 +148,14 @@ pub(crate) fn value(raw: &str) -> Parsed<String> {
 fn split_at_closing_quote(text: &str, quote: char) -> Option<(&str, &str)> {
     let opened = text.strip_prefix(quote)?;
     let mut is_escaped = false;
-    let end = opened.find(|letter| {
-        let is_end = letter == quote && !is_escaped;
+    for (at, letter) in opened.char_indices() {
+        if letter == quote && !is_escaped {
+            return Some((opened.get(..at)?, opened.get(at + 1..)?));
+        }
+        // A backslash escapes only in double quotes.
         is_escaped = quote == '"' && letter == '\\' && !is_escaped;
-        is_end
-    })?;
-    Some((opened.get(..end)?, opened.get(end + 1..)?))
+    }
+    None
 }
 
 /// Removes the comment and surrounding whitespace. A comment begins at a `#` that follows
@@ -168,11 +187,13 @@ fn unescaped(inside: &str) -> Parsed<String> {
 fn unquoted(text: &str) -> Parsed<String> {
     let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
     let in_quotes = "if it belongs to the value, put the value in quotes";
-    let (reason, remedy) = if text.starts_with('~') || has_expansion(text) {
+    if text.starts_with('~') || has_expansion(text) {
         return Err(expansion_refusal());
-    } else if text.contains('\\') {
+    }
+    if text.contains('\\') {
         return Err(backslash_refusal());
-    } else if has_assignment(text) {
+    }
+    let (reason, remedy) = if has_assignment(text) {
         ("has a second assignment", "write each variable in a line of its own".to_owned())
     } else if text.starts_with(['“', '”', '„', '‘', '’', '‚', '«', '»', '´']) {
         ("has typographic quotes", "write \" or ' instead".to_owned())

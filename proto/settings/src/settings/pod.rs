@@ -50,7 +50,9 @@ impl PodSettings {
         errors: &mut Vec<ConfigError>,
     ) -> Option<Self> {
         let kubernetes_urls = fields.kubernetes_url.take_optional(errors, urls::advertised_urls);
-        let survivor = fields.recover_from.take_optional(errors, survivor);
+        let survivor = fields.recover_from.take_optional(errors, parse_survivor);
+        // All values are parsed first, so that their errors are reported outside a StatefulSet too.
+        // The fields that identify the pod are placeholders until they are derived below.
         let mut pod = Self {
             stateful_set: String::new(),
             ordinal: 0,
@@ -150,9 +152,10 @@ fn url_pattern(name: &str, peer_urls: &[String]) -> Option<UrlPattern> {
 
 /// Parses METASTORE_RECOVER_FROM into a pod's name and the number of the recovery: `POD` is the
 /// first recovery from that pod, and `POD:2` is the second.
-fn survivor(text: &str) -> parse::Parsed<(String, u32)> {
+fn parse_survivor(text: &str) -> parse::Parsed<(String, u32)> {
     let (name, number) = text.split_once(':').unwrap_or((text, "1"));
     let remedy = "write the name of a pod, or the value that its log gives for a further recovery";
+    // The highest number is excluded, so that a further recovery can always be numbered.
     let number = parse::count(1..=u32::MAX - 1)(number);
     let number = number.map_err(|_| parse::refusal("no number follows the colon", remedy))?;
     Ok((parse::name(name)?, number))

@@ -72,12 +72,13 @@ fn quota(text: &str) -> Parsed<PrefixQuota> {
     let mut quota = PrefixQuota { name: name.to_owned(), prefix, bytes: None, keys: None };
     for text in limits.split('/').map(str::trim) {
         let (limit, amount) = match text.to_ascii_lowercase().split_once("key") {
-            Some((number, "" | "s")) => (&mut quota.keys, keys(number.trim_end())?),
-            _ => (&mut quota.bytes, bytes(text)?),
+            Some((number, "" | "s")) => (&mut quota.keys, parse_key_limit(number.trim_end())?),
+            _ => (&mut quota.bytes, parse_byte_limit(text)?),
         };
-        if limit.replace(i64::try_from(amount).unwrap_or(i64::MAX)).is_some() {
+        if limit.is_some() {
             return Err(refusal("it has two limits in the same unit", EXAMPLE));
         }
+        *limit = Some(i64::try_from(amount).unwrap_or(i64::MAX));
     }
     Ok(quota)
 }
@@ -112,14 +113,15 @@ fn check_prefix(name: &str) -> Parsed<()> {
     ))
 }
 
-fn keys(number: &str) -> Parsed<u64> {
+fn parse_key_limit(number: &str) -> Parsed<u64> {
     if !parse::is_whole_number(number) {
         return Err(refusal(format!("{number:?} is not a number of keys"), "write it in digits"));
     }
+    // A size without a unit is a plain number, so the parser of sizes reads it.
     parse::bytes(number)
 }
 
-fn bytes(text: &str) -> Parsed<u64> {
+fn parse_byte_limit(text: &str) -> Parsed<u64> {
     let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.').trim_start();
     let amount =
         parse::bytes(text).map_err(|_| refusal(format!("{text:?} is no limit"), EXAMPLE))?;

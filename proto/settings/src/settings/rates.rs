@@ -22,6 +22,10 @@ const BYTES_MIN: u64 = 1 << 10;
 const RULES_MAX: usize = 64;
 /// The prefix of a per-client rule.
 const PER_CLIENT: &str = "client";
+/// The word that selects [`Limited::All`].
+const ALL: &str = "all";
+/// If a rule gives no burst, the burst is what the rate allows in this many seconds.
+const DEFAULT_BURST_SECONDS: u64 = 2;
 
 /// One limit: `[client:]WHAT=RATE[/BURST]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,28 +120,25 @@ impl fmt::Display for RateRule {
     }
 }
 
-const ALL: &str = "all";
-
 /// The rules of a list, without those that are invalid. Each error is reported.
 pub(crate) fn rules(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<RateRule> {
     let mut rules: Vec<RateRule> = Vec::new();
-    each(field, errors, |text| match rule(text)? {
-        rule if rules.iter().any(|other| other.limits_same_calls(&rule)) => {
+    each(field, errors, |text| {
+        let rule = parse_rule(text)?;
+        if rules.iter().any(|other| other.limits_same_calls(&rule)) {
             let reason = "another rule limits the same calls in the same unit";
-            Err(refusal(reason, "remove one of them"))
+            return Err(refusal(reason, "remove one of them"));
         }
-        _ if rules.len() == RULES_MAX => {
-            Err(refusal("one rule too many", format!("write at most {RULES_MAX} rules")))
+        if rules.len() == RULES_MAX {
+            return Err(refusal("one rule too many", format!("write at most {RULES_MAX} rules")));
         }
-        rule => {
-            rules.push(rule);
-            Ok(())
-        }
+        rules.push(rule);
+        Ok(())
     });
     rules
 }
 
-fn rule(text: &str) -> Parsed<RateRule> {
+fn parse_rule(text: &str) -> Parsed<RateRule> {
     let example = "write for example Put=5000/10000 or client:read=64MiB";
     let (names, rate) = text.split_once('=').ok_or_else(|| refusal("it has no rate", example))?;
     let (per_client, what) = match names.split_once(':') {
@@ -147,7 +148,7 @@ fn rule(text: &str) -> Parsed<RateRule> {
             return Err(refusal("only `client:` may precede the calls", example));
         }
     };
-    let what = limited(what.trim())?;
+    let what = parse_limited(what.trim())?;
 
     let (rate, burst) = match rate.split_once('/') {
         Some((rate, burst)) => (rate.trim(), Some(burst.trim())),
@@ -163,7 +164,7 @@ fn rule(text: &str) -> Parsed<RateRule> {
     }
 
     let unit = if parse::is_whole_number(rate) { Unit::Calls } else { Unit::Bytes };
-    let rate = amount(rate, unit)?;
+    let rate = parse_amount(rate, unit)?;
     if unit == Unit::Bytes && what.is_watch() {
         let remedy = "write new watches a second, as in watch=1000";
         return Err(refusal("the bytes of watches are never limited", remedy));
@@ -173,8 +174,8 @@ fn rule(text: &str) -> Parsed<RateRule> {
             let remedy = "write both as calls, or both as sizes, as in 64MiB/128MiB";
             return Err(refusal("rate and burst have different units", remedy));
         }
-        Some(burst) => amount(burst, unit)?,
-        None => rate * 2,
+        Some(burst) => parse_amount(burst, unit)?,
+        None => rate * DEFAULT_BURST_SECONDS,
     };
     Ok(RateRule { per_client, what, unit, rate, burst })
 }
@@ -193,7 +194,7 @@ fn missing_byte_suffix(text: &str) -> Option<char> {
     Some(if is_lower_case { 'b' } else { 'B' })
 }
 
-fn amount(text: &str, unit: Unit) -> Parsed<u64> {
+fn parse_amount(text: &str, unit: Unit) -> Parsed<u64> {
     let (least, most) = match unit {
         Unit::Calls => (1, CALLS_MAX),
         Unit::Bytes => (BYTES_MIN, BYTES_MAX),
@@ -211,7 +212,7 @@ fn amount(text: &str, unit: Unit) -> Parsed<u64> {
 }
 
 /// A method (`Put`, `KV/Put`, `/etcdserverpb.KV/Put`), a class, or `all`.
-fn limited(text: &str) -> Parsed<Limited> {
+fn parse_limited(text: &str) -> Parsed<Limited> {
     if text == ALL {
         return Ok(Limited::All);
     }
@@ -239,7 +240,9 @@ fn suggest_name(text: &str) -> String {
     let names = methods.chain(Class::LIMITED.map(Class::name)).chain([ALL]);
     let distances =
         names.map(|name| (strsim::damerau_levenshtein(&method, &name.to_lowercase()), name));
-    match distances.min().filter(|(distance, _)| *distance <= (method.len() / 3).max(1)) {
+    // A name counts as similar with one edit for every three letters.
+    let edits_max = (method.len() / 3).max(1);
+    match distances.min().filter(|(distance, _)| *distance <= edits_max) {
         Some((_, name)) => format!("did you mean {name}?"),
         None => "write a method such as Put, read, write, watch, lease, auth, or all".to_owned(),
     }

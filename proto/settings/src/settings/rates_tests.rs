@@ -59,7 +59,7 @@ fn every_error_of_a_list_is_reported_at_once() {
 #[test]
 fn a_transaction_that_reads_is_limited_as_a_read() {
     let rpc = |method| RPCS.iter().find(|rpc| rpc.method == method).unwrap();
-    let rule = |text| rule(text).unwrap();
+    let rule = |text| parse_rule(text).unwrap();
     assert!(rule("read=1").names(rpc("Txn"), Class::Read));
     assert!(!rule("write=1").names(rpc("Txn"), Class::Read));
     assert!(rule("Txn=1").names(rpc("Txn"), Class::Read));

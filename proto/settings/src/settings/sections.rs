@@ -31,9 +31,9 @@ use crate::value::{
 };
 
 /// The default peer URL, as in etcd.
-const PEER_URL: &str = "http://localhost:2380";
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 /// The quota if METASTORE_QUOTA_BACKEND_BYTES is 0: 80 % of the volume, or of the capacity that is
-/// configured for this member.
+/// configured for this member. A share is counted in hundredths of a percent.
 pub const DEFAULT_QUOTA: Share = Share::Part(8000);
 /// A larger request, or transaction, would not fit in memory.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
@@ -388,38 +388,40 @@ impl MemberSettings {
     }
 
     fn parse(fields: &Fields, listen: &ListenSettings, errors: &mut Vec<ConfigError>) -> Self {
-        let listened = || {
-            let mut urls: Vec<_> = listen.client_urls.iter().map(|url| url.text.clone()).collect();
-            urls.sort();
-            urls
-        };
         let name = fields.name.take(errors, parse::name);
         let advertised =
             fields.initial_advertise_peer_urls.take_optional(errors, urls::advertised_urls);
         // An invalid list is treated as empty here. It stops only a first start, so
         // `check/first_start.rs` reports the error.
         let listed = members::listed(fields, &name, advertised.as_deref()).unwrap_or_default();
-        let mine = listed.iter().find(|member| member.name == name);
+        let own_entry = listed.iter().find(|member| member.name == name);
         let advertise_peer_urls = advertised
-            .or_else(|| mine.map(|member| member.peer_urls.clone()))
-            .unwrap_or_else(|| vec![PEER_URL.to_owned()]);
-        let listed = urls::moved_to_tls(listed, &name, &advertise_peer_urls);
-        let me = || ListedMember { name: name.clone(), peer_urls: advertise_peer_urls.clone() };
-        let client_urls = fields
+            .or_else(|| own_entry.map(|member| member.peer_urls.clone()))
+            .unwrap_or_else(|| vec![DEFAULT_PEER_URL.to_owned()]);
+
+        let mut cluster = urls::moved_to_tls(listed, &name, &advertise_peer_urls);
+        let is_listed = !cluster.is_empty();
+        if !is_listed {
+            cluster
+                .push(ListedMember { name: name.clone(), peer_urls: advertise_peer_urls.clone() });
+        }
+
+        let mut advertise_client_urls = fields
             .advertise_client_urls
             .take_optional(errors, urls::advertised_client_urls)
-            .unwrap_or_else(listened);
+            .unwrap_or_else(|| listen.sorted_client_urls());
+        // In a cluster, clients learn these URLs from other members too, so a wildcard address is
+        // replaced by the host of the peer URL.
+        if cluster.len() > 1 {
+            advertise_client_urls =
+                urls::without_wildcards(advertise_client_urls, &advertise_peer_urls);
+        }
         Self {
-            // In a cluster, clients learn these URLs from other members too, so a wildcard address
-            // is replaced by the host of the peer URL.
-            advertise_client_urls: match listed.len() {
-                0 | 1 => client_urls,
-                _ => urls::without_wildcards(client_urls, &advertise_peer_urls),
-            },
-            is_listed: !listed.is_empty(),
-            cluster: if listed.is_empty() { vec![me()] } else { listed },
+            advertise_client_urls,
+            is_listed,
+            cluster,
             discovery: DiscoverySettings::parse(fields, errors),
-            name: name.clone(),
+            name,
             data_dir: fields.data_dir.take(errors, parse::text).into(),
             advertise_peer_urls,
             initial_cluster_token: fields.initial_cluster_token.take(errors, parse::text),
@@ -435,30 +437,30 @@ impl ListenSettings {
         [self.client_urls.as_slice(), &self.client_http_urls].concat()
     }
 
+    fn sorted_client_urls(&self) -> Vec<String> {
+        let mut urls: Vec<_> = self.client_urls.iter().map(|url| url.text.clone()).collect();
+        urls.sort();
+        urls
+    }
+
+    /// `ipv6_ports` and the default of `peer_urls` depend on other sections, so
+    /// [`Settings::parse`] fills them in.
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let client_urls = fields.listen_client_urls.take(errors, urls::listen_urls);
+        let http_urls = fields.listen_client_http_urls.take_optional(errors, urls::listen_urls);
+        let metrics_urls = fields.listen_metrics_urls.take_optional(errors, urls::listen_urls);
+        let peer_urls = fields.listen_peer_urls.take_optional(errors, urls::listen_peer_urls);
+        let serving_threads = fields.serving_threads.take(errors, parse::count(0..=1024));
+        let streams = fields.max_concurrent_streams.take(errors, parse::count(0..=u32::MAX));
         Self {
-            client_urls: fields.listen_client_urls.take(errors, urls::listen_urls),
-            client_http_urls: fields
-                .listen_client_http_urls
-                .take_optional(errors, urls::listen_urls)
-                .unwrap_or_default(),
-            metrics_urls: fields
-                .listen_metrics_urls
-                .take_optional(errors, urls::listen_urls)
-                .unwrap_or_default(),
-            peer_urls: fields
-                .listen_peer_urls
-                .take_optional(errors, urls::listen_peer_urls)
-                .unwrap_or_default(),
+            client_urls,
+            client_http_urls: http_urls.unwrap_or_default(),
+            metrics_urls: metrics_urls.unwrap_or_default(),
+            peer_urls: peer_urls.unwrap_or_default(),
             ipv6_ports: Vec::new(),
-            serving_threads: fields.serving_threads.take(errors, parse::count(0..=1024)),
-            max_concurrent_streams: match fields
-                .max_concurrent_streams
-                .take(errors, parse::count(0..=u32::MAX))
-            {
-                0 => u32::MAX,
-                streams => streams,
-            },
+            serving_threads,
+            // 0 means no limit.
+            max_concurrent_streams: if streams == 0 { u32::MAX } else { streams },
             shutdown_grace: fields.shutdown_grace.take(errors, parse::duration),
         }
     }
@@ -466,17 +468,15 @@ impl ListenSettings {
 
 impl RaftSettings {
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let heartbeat_interval = fields.heartbeat_interval.take(errors, parse::milliseconds);
+        let election_timeout = fields.election_timeout.take(errors, parse::milliseconds);
+        let corrupt_check_time = fields.corrupt_check_time.take(errors, parse::signed_duration);
+        let entries = fields.snapshot_catchup_entries.take(errors, parse::count(0..=u64::MAX));
         Self {
-            heartbeat_interval: fields.heartbeat_interval.take(errors, parse::milliseconds),
-            election_timeout: fields.election_timeout.take(errors, parse::milliseconds),
-            corrupt_check_time: fields.corrupt_check_time.take(errors, parse::signed_duration),
-            snapshot_catchup_entries: match fields
-                .snapshot_catchup_entries
-                .take(errors, parse::count(0..=u64::MAX))
-            {
-                0 => CATCHUP_ENTRIES,
-                entries => entries,
-            },
+            heartbeat_interval,
+            election_timeout,
+            corrupt_check_time,
+            snapshot_catchup_entries: if entries == 0 { CATCHUP_ENTRIES } else { entries },
             log_compression: fields.raft_log_compression.take(errors, RaftLogCompression::parse),
         }
     }

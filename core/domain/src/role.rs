@@ -149,15 +149,19 @@ impl TakeOver {
         change: &Change,
     ) -> Result<Self, Rejection> {
         let following = standby.filter(|standby| standby.stopped.is_none());
-        let attempt_in = |phase| before.filter(|old| old.attempt == attempt && old.phase == phase);
-        let after = match *change {
+        let this_attempt_in = |phase| match before {
+            Some(record) if record.attempt == attempt && record.phase == phase => Ok(record),
+            Some(_) | None => Err(Rejection::OutOfOrder),
+        };
+        match *change {
             Change::Begin(source_kind) => {
-                let is_idle = before.is_none_or(|newest| newest.has_ended());
+                let is_idle = before.is_none_or(|record| record.has_ended());
                 let is_next = attempt == Self::next_attempt(before);
                 if !is_idle || !is_next {
                     return Err(Rejection::OutOfOrder);
                 }
-                following.map(|standby| Self {
+                let standby = following.ok_or(Rejection::OutOfOrder)?;
+                Ok(Self {
                     attempt,
                     phase: Phase::Fencing,
                     source_kind,
@@ -167,23 +171,21 @@ impl TakeOver {
                 })
             }
             Change::Undo(cause) => {
-                attempt_in(Phase::Fencing).map(|old| Self { phase: Phase::Undone(cause), ..old })
+                let record = this_attempt_in(Phase::Fencing)?;
+                Ok(Self { phase: Phase::Undone(cause), ..record })
             }
-            Change::Serve { revision: last } => {
-                if following.is_none() || last != revision {
+            Change::Serve { revision: source_revision } => {
+                if following.is_none() || source_revision != revision {
                     return Err(Rejection::OutOfOrder);
                 }
-                attempt_in(Phase::Fencing).map(|old| Self {
-                    phase: Phase::Settling,
-                    revision,
-                    ..old
-                })
+                let record = this_attempt_in(Phase::Fencing)?;
+                Ok(Self { phase: Phase::Settling, revision, ..record })
             }
             Change::Finish { .. } => {
-                attempt_in(Phase::Settling).map(|old| Self { phase: Phase::Finished, ..old })
+                let record = this_attempt_in(Phase::Settling)?;
+                Ok(Self { phase: Phase::Finished, ..record })
             }
-        };
-        after.ok_or(Rejection::OutOfOrder)
+        }
     }
 
     pub fn next_attempt(before: Option<Self>) -> u64 {

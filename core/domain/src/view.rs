@@ -109,12 +109,12 @@ pub struct Overlay<'v, V> {
     base: &'v V,
     spill: Option<&'v dyn Spill>,
     /// The pending version of each written key, or `None` if the key was deleted.
-    live: BTreeMap<Bytes, Option<Version>>,
-    /// Values that lie apart from versions in `live`.
+    written: BTreeMap<Bytes, Option<Version>>,
+    /// The values of those versions in `written` whose value is stored apart, by their position.
     values: BTreeMap<Revision, Bytes>,
     /// Values of this length and more are stored apart from their rows.
     apart_bytes: usize,
-    /// Ranges of deleted keys. An entry in `live` is newer and takes precedence.
+    /// Ranges of deleted keys. An entry in `written` is newer and takes precedence.
     removed: Spans,
     /// Keys that were attached to a lease (true), or detached from it.
     attached: BTreeMap<(i64, Bytes), bool>,
@@ -122,7 +122,10 @@ pub struct Overlay<'v, V> {
 
 impl<V> std::fmt::Debug for Overlay<'_, V> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Overlay").field("live", &self.live).field("removed", &self.removed).finish()
+        f.debug_struct("Overlay")
+            .field("live", &self.written)
+            .field("removed", &self.removed)
+            .finish()
     }
 }
 
@@ -131,7 +134,7 @@ impl<'v, V: View> Overlay<'v, V> {
         Self {
             base,
             spill: None,
-            live: BTreeMap::new(),
+            written: BTreeMap::new(),
             values: BTreeMap::new(),
             apart_bytes: APART_BYTES,
             removed: Spans::default(),
@@ -165,12 +168,12 @@ impl<'v, V: View> Overlay<'v, V> {
                 self.values.insert(*at, value.clone());
             }
             Mutation::SetLive { key, version } => {
-                self.live.insert(key.clone(), Some(version.clone()));
+                self.written.insert(key.clone(), Some(version.clone()));
             }
             Mutation::RemoveLive { key } => {
-                self.live.insert(key.clone(), None);
+                self.written.insert(key.clone(), None);
             }
-            Mutation::RemoveLiveRange { first, last } => self.remove(first, last),
+            Mutation::RemoveLiveRange { first, last } => self.remove_range(first, last),
             // Attachments are tracked only for later commands. A command that may spill is the last
             // in its batch, so they are not needed then.
             Mutation::Attach { lease, key } | Mutation::Detach { lease, key }
@@ -206,33 +209,52 @@ impl<'v, V: View> Overlay<'v, V> {
         let mut from = Bytes::copy_from_slice(from);
         // The result is the smaller of two candidates: the first key with a pending attachment, and
         // the first stored key whose attachment has no pending change.
-        let changes = self.attached.range((lease, from.clone())..);
-        let mut changes = changes.take_while(|((id, _), _)| *id == lease);
-        let pending = changes.find(|(_, is_attached)| **is_attached).map(|((_, key), _)| key);
-        loop {
+        let first_pending = self.first_pending_attachment(lease, &from);
+        let first_stored = loop {
             let (mut keys, _has_more) = self.base.lease_keys(lease, &from, 1)?;
-            match keys.pop() {
-                Some(key) if self.attached.contains_key(&(lease, key.clone())) => {
-                    from = successor(&key);
-                }
-                stored => return Ok(stored.into_iter().chain(pending.cloned()).min()),
+            let Some(key) = keys.pop() else { break None };
+            if !self.attached.contains_key(&(lease, key.clone())) {
+                break Some(key);
             }
-        }
+            from = successor(&key);
+        };
+        Ok(first_stored.into_iter().chain(first_pending.cloned()).min())
+    }
+
+    /// The first key from `from` on that a pending write attaches to `lease`.
+    fn first_pending_attachment(&self, lease: i64, from: &Bytes) -> Option<&Bytes> {
+        let changes = self.attached.range((lease, from.clone())..);
+        let mut of_lease = changes.take_while(|((id, _key), _)| *id == lease);
+        of_lease.find_map(|((_id, key), is_attached)| is_attached.then_some(key))
     }
 
     /// Notes that the keys from `first` to `last` are deleted.
-    fn remove(&mut self, first: &Bytes, last: &Bytes) {
+    fn remove_range(&mut self, first: &Bytes, last: &Bytes) {
         let range = KeyRange::spanning(first.clone(), last);
-        let written: Vec<_> = self.pending(&range).map(|(key, _)| key.clone()).collect();
+        let written: Vec<_> = self.written_in(&range).map(|(key, _)| key.clone()).collect();
         for key in &written {
-            self.live.remove(key);
+            self.written.remove(key);
         }
         self.removed.insert(first.clone(), successor(last));
     }
 
-    fn pending(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<&Version>)> {
-        let from = self.live.range::<Bytes, _>(range.start()..);
+    /// The entries of `written` within a range, in ascending order.
+    fn written_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<&Version>)> {
+        let from = self.written.range::<Bytes, _>(range.start()..);
         from.map_while(|(key, version)| range.contains(key).then_some((key, version.as_ref())))
+    }
+
+    /// Visits a pending put. A pending delete, whose `version` is `None`, is skipped.
+    fn visit_pending(
+        &self,
+        key: &Bytes,
+        version: Option<&Version>,
+        detail: Detail,
+        visit: Visit<'_>,
+    ) -> ControlFlow<()> {
+        let Some(version) = version else { return ControlFlow::Continue(()) };
+        let Version { modified, fields } = self.detailed(version, detail);
+        visit(RowRef { key, modified, fields: &fields })
     }
 
     /// Returns a pending version, completed with its pending value if `detail` is `Whole`.
@@ -249,7 +271,7 @@ impl<'v, V: View> Overlay<'v, V> {
 
 impl<V: View> View for Overlay<'_, V> {
     fn live(&self, key: &[u8]) -> Result<Option<Version>, Fault> {
-        match self.live.get(key) {
+        match self.written.get(key) {
             Some(pending) => Ok(pending.clone()),
             None if self.removed.contains(key) => Ok(None),
             None => self.base.live(key),
@@ -264,35 +286,28 @@ impl<V: View> View for Overlay<'_, V> {
     }
 
     fn scan(&self, range: &KeyRange, detail: Detail, visit: Visit<'_>) -> Result<(), Fault> {
-        let visit_pending = |key: &Bytes, version: Option<&Version>, visit: Visit<'_>| match version
-        {
-            Some(version) => {
-                let Version { modified, fields } = self.detailed(version, detail);
-                visit(RowRef { key, modified, fields: &fields })
-            }
-            None => ControlFlow::Continue(()),
-        };
         // Merge the two sorted sequences. A pending write overrides the stored row of the same key.
-        let mut pending = self.pending(range).peekable();
+        let mut pending = self.written_in(range).peekable();
         let mut stopped = false;
         self.base.scan(range, detail, &mut |row| {
             while let Some((key, version)) = pending.next_if(|(key, _)| key.as_ref() < row.key) {
-                if visit_pending(key, version, visit).is_break() {
+                if self.visit_pending(key, version, detail, visit).is_break() {
                     stopped = true;
                     return ControlFlow::Break(());
                 }
             }
             let flow = match pending.next_if(|(key, _)| key.as_ref() == row.key) {
-                Some((key, version)) => visit_pending(key, version, visit),
+                Some((key, version)) => self.visit_pending(key, version, detail, visit),
                 None if self.removed.contains(row.key) => ControlFlow::Continue(()),
                 None => visit(row),
             };
             stopped = flow.is_break();
             flow
         })?;
+        // The remaining pending keys come after the last stored row.
         if !stopped {
             for (key, version) in pending {
-                if visit_pending(key, version, visit).is_break() {
+                if self.visit_pending(key, version, detail, visit).is_break() {
                     break;
                 }
             }

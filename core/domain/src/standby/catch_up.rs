@@ -10,8 +10,11 @@ use crate::command::KeyChange;
 
 /// The revisions that etcd sends in one pass.
 const SEGMENT_REVISIONS: i64 = 1000;
+/// The fewest segments that are allowed at a time, even if they could exceed `BUFFER_BYTES`.
 const SEGMENTS_MIN: usize = 4;
 pub const SEGMENTS_MAX: usize = 32;
+/// The lag, in revisions, above which the open-ended watch is replaced by new segments.
+const LAG_MAX: i64 = 4 * SEGMENT_REVISIONS;
 /// The memory for revisions that are received and not proposed yet.
 pub const BUFFER_BYTES: usize = 32 << 20;
 
@@ -28,17 +31,24 @@ pub struct Segment {
 pub fn segments(next: i64, newest: i64, revision_bytes: usize) -> Vec<Segment> {
     let segment_bytes = revision_bytes.max(1).saturating_mul(SEGMENT_REVISIONS as usize);
     let most = (BUFFER_BYTES / segment_bytes).clamp(SEGMENTS_MIN, SEGMENTS_MAX);
-    let from = |first: i64| {
+    let mut planned = Vec::new();
+    let mut first = next;
+    while planned.len() < most {
         let last = first.saturating_add(SEGMENT_REVISIONS - 1);
-        Segment { first, last: (last < newest).then_some(last) }
-    };
-    std::iter::successors(Some(from(next)), |prev| Some(from(prev.last? + 1))).take(most).collect()
+        if last >= newest {
+            planned.push(Segment { first, last: None });
+            break;
+        }
+        planned.push(Segment { first, last: Some(last) });
+        first = last + 1;
+    }
+    planned
 }
 
 /// Whether the open-ended watch lags so far that it should be replaced by new segments. It has
 /// received `revision`, while the source is at `newest`.
 pub const fn has_fallen_behind(revision: i64, newest: i64) -> bool {
-    newest.saturating_sub(revision) > 4 * SEGMENT_REVISIONS
+    newest.saturating_sub(revision) > LAG_MAX
 }
 
 /// Changes of one revision. A large revision is divided into several parts.

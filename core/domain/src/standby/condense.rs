@@ -46,16 +46,16 @@ impl Condenser {
         Self { bytes_left: bytes_max, changes: Some(Vec::new()), written, lease_deletes }
     }
 
-    /// Adds the next puts and single deletes. `view` shows the keys as they were before the
-    /// revision.
+    /// Adds `part`, the revision's next changes, which are puts and deletes of single keys. `view`
+    /// shows the keys as they were before the revision.
     pub fn add(&mut self, view: &impl View, mut part: &[KeyChange]) -> Result<(), Fault> {
         self.track_lease_deletes(view, part)?;
         while self.changes.is_some()
             && let Some((change, rest)) = part.split_first()
         {
-            let extended = self.extend_range(view, part)?;
-            if extended > 0 {
-                part = part.get(extended..).unwrap_or_default();
+            let absorbed = self.extend_range(view, part)?;
+            if absorbed > 0 {
+                part = part.get(absorbed..).unwrap_or_default();
                 continue;
             }
             let change = match change {
@@ -65,7 +65,9 @@ impl Condenser {
             match self.bytes_left.checked_sub(change.bytes()) {
                 Some(left) => {
                     self.bytes_left = left;
-                    self.changes.get_or_insert_default().push(change);
+                    if let Some(changes) = &mut self.changes {
+                        changes.push(change);
+                    }
                 }
                 None => self.changes = None,
             }
@@ -93,9 +95,10 @@ impl Condenser {
                 Some(key) => view.live(key)?,
                 None => None,
             };
-            self.lease_deletes = match version.map_or(0, |version| version.fields().lease) {
-                0 => LeaseDeletes::Mismatch,
-                lease => LeaseDeletes::Matching { lease, count: 0, next: Bytes::new() },
+            self.lease_deletes = match version.map(|version| version.fields().lease) {
+                // The lease id 0 means that the key has no lease.
+                None | Some(0) => LeaseDeletes::Mismatch,
+                Some(lease) => LeaseDeletes::Matching { lease, count: 0, next: Bytes::new() },
             };
         }
         if let LeaseDeletes::Matching { lease, count, next } = &mut self.lease_deletes
@@ -127,31 +130,16 @@ impl Condenser {
 
         // The range must end before the next key that this revision has put.
         let next_put = self.written.range::<Bytes, _>(last..).next();
-        let keys = part.iter().map_while(deleted_key);
-        let mut keys = keys.take_while(|key| next_put.is_none_or(|put| *key < put)).peekable();
-        let mut count = 0;
-        let mut end = None;
-        if keys.peek().is_some_and(|key| *key > last) {
-            view.scan(&KeyRange::between(successor(last), None), Detail::Heads, &mut |row| {
-                let Some(key) = keys.next_if(|key| *key == row.key) else {
-                    return ControlFlow::Break(());
-                };
-                count += 1;
-                end = Some(key);
-                if keys.peek().is_some() {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            })?;
-        }
+        let deleted = part.iter().map_while(deleted_key);
+        let deleted = deleted.take_while(|key| next_put.is_none_or(|put| *key < put));
+        let adjacent = adjacent_keys(view, last, deleted)?;
 
-        if let Some(last) = end.cloned() {
-            let range = KeyChange::DeleteRange { first: first.clone(), last };
+        if let Some(new_last) = adjacent.last {
+            let range = KeyChange::DeleteRange { first: first.clone(), last: new_last.clone() };
             self.bytes_left = (self.bytes_left + change.bytes()).saturating_sub(range.bytes());
             *change = range;
         }
-        Ok(count)
+        Ok(adjacent.count)
     }
 
     /// Records the key as written, and returns the put, without its value if that is unchanged.
@@ -167,6 +155,34 @@ impl Condenser {
         let value = put.value.clone().filter(|new| Some(new) != old_value.as_ref());
         Ok(SourcePut { value, ..put.clone() })
     }
+}
+
+/// Keys that follow each other in the store without a gap.
+struct AdjacentKeys<'k> {
+    count: usize,
+    last: Option<&'k Bytes>,
+}
+
+/// Finds the leading `keys` that are exactly the store's next keys after the key `after`.
+fn adjacent_keys<'k>(
+    view: &impl View,
+    after: &Bytes,
+    keys: impl Iterator<Item = &'k Bytes>,
+) -> Result<AdjacentKeys<'k>, Fault> {
+    let mut keys = keys.peekable();
+    let mut adjacent = AdjacentKeys { count: 0, last: None };
+    if keys.peek().is_none_or(|key| *key <= after) {
+        return Ok(adjacent);
+    }
+    view.scan(&KeyRange::between(successor(after), None), Detail::Heads, &mut |row| {
+        let Some(key) = keys.next_if(|key| *key == row.key) else {
+            return ControlFlow::Break(());
+        };
+        adjacent.count += 1;
+        adjacent.last = Some(key);
+        if keys.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(adjacent)
 }
 
 const fn deleted_key(change: &KeyChange) -> Option<&Bytes> {

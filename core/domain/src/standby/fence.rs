@@ -14,18 +14,24 @@ use crate::role::Cause;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Attempt {
     /// The standby's cluster id.
-    own: u64,
+    standby_id: u64,
     /// Whether the alarm may still be raised. Only the leader that began the attempt raises it, and
     /// only once, because an operator who clears the alarm wants the source back.
     may_raise: bool,
     /// This leader began the attempt, and has not changed the source's members yet.
     is_intact: bool,
-    /// The source's revision that was copied, and how.
-    copied: Option<(i64, Copied)>,
+    last_copy: Option<SourceCopy>,
     /// The reason why the attempt is being undone.
     undoing: Option<Cause>,
     /// The source has answered a request to clear the alarm.
     has_cleared: bool,
+}
+
+/// A copy of the source's leases, and of its revisions up to `revision`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct SourceCopy {
+    revision: i64,
+    how: Copied,
 }
 
 /// How far the revisions and the leases of the source are known to be copied.
@@ -99,17 +105,17 @@ pub enum Outcome {
 
 impl Attempt {
     /// The state of the leader that has begun the attempt.
-    pub const fn begun(own: u64) -> Self {
-        Self { may_raise: true, is_intact: true, ..Self::resumed(own) }
+    pub const fn begun(standby_id: u64) -> Self {
+        Self { may_raise: true, is_intact: true, ..Self::resumed(standby_id) }
     }
 
     /// The state of a leader that finds an attempt already under way.
-    pub const fn resumed(own: u64) -> Self {
+    pub const fn resumed(standby_id: u64) -> Self {
         Self {
-            own,
+            standby_id,
             may_raise: false,
             is_intact: false,
-            copied: None,
+            last_copy: None,
             undoing: None,
             has_cleared: false,
         }
@@ -125,15 +131,17 @@ impl Attempt {
     pub fn next(&mut self, facts: &Facts) -> FenceStep {
         let Some(source) = &facts.source else { return FenceStep::Wait(Waiting::ForResponse) };
         match source.fenced_by() {
-            Some(by) if by != self.own => return FenceStep::Undo(Cause::OtherTakeOver),
+            Some(by) if by != self.standby_id => return FenceStep::Undo(Cause::OtherTakeOver),
             Some(_) if facts.is_stopped => return FenceStep::Undo(Cause::Stopped),
             // A fenced source can never serve again, so the attempt finishes even if an undo has
             // begun.
             Some(_) => return self.step_after_fence(source),
-            None if source.leader == 0 => return FenceStep::Wait(Waiting::ForLeader),
+            None if !source.knows_leader() => return FenceStep::Wait(Waiting::ForLeader),
             None => {}
         }
-        self.undoing = self.undoing.or_else(|| self.cause_to_undo(source, facts));
+        if self.undoing.is_none() {
+            self.undoing = self.cause_to_undo(source, facts);
+        }
         match self.undoing {
             Some(cause) => self.step_to_undo(source, cause),
             None => self.step_to_fence(source),
@@ -142,25 +150,34 @@ impl Attempt {
 
     fn cause_to_undo(&self, source: &SourceState, facts: &Facts) -> Option<Cause> {
         // Only the leader's report proves that the alarm is missing. A follower's may be outdated.
-        let lacks_alarm = source.leader == source.reporter && !source.alarms.contains(&self.own);
+        let lacks_alarm =
+            source.leader == source.reporter && !source.alarms.contains(&self.standby_id);
         let causes = [
             (facts.is_stopped, Cause::Stopped),
-            (source.other_standby(self.own).is_some(), Cause::OtherTakeOver),
+            (source.other_standby(self.standby_id).is_some(), Cause::OtherTakeOver),
             // If two standbys race, the one that began to copy before the other's alarm appeared
             // continues.
-            (source.has_other_alarm(self.own) && self.copied.is_none(), Cause::OtherAlarm),
+            (
+                source.has_other_alarm(self.standby_id) && self.last_copy.is_none(),
+                Cause::OtherAlarm,
+            ),
             (lacks_alarm && !self.may_raise, Cause::NoAlarm),
             (facts.is_overdue, Cause::TimedOut),
         ];
         causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
     }
 
+    /// How the source was copied, or `None` unless the last copy was made at `revision`.
+    fn copied_at(&self, revision: i64) -> Option<Copied> {
+        self.last_copy.filter(|copy| copy.revision == revision).map(|copy| copy.how)
+    }
+
     fn step_to_fence(&self, source: &SourceState) -> FenceStep {
         if source.leader != source.reporter {
             FenceStep::Wait(Waiting::ForLeader)
-        } else if !source.alarms.contains(&self.own) {
+        } else if !source.alarms.contains(&self.standby_id) {
             FenceStep::RaiseAlarm
-        } else if self.copied != Some((source.revision, Copied::UnderAlarm)) {
+        } else if self.copied_at(source.revision) != Some(Copied::UnderAlarm) {
             FenceStep::Copy { revision: source.revision }
         } else if let Some(&member) = source.removals().first() {
             FenceStep::Remove { member }
@@ -170,26 +187,29 @@ impl Attempt {
     }
 
     fn step_after_fence(&self, source: &SourceState) -> FenceStep {
+        if !source.is_applied {
+            return FenceStep::Wait(Waiting::ForLastEntries);
+        }
         let revision = source.revision;
-        let copied = self.copied.filter(|(at, _)| *at == revision).map(|(_, copied)| copied);
         // A copy made under the alarm is trusted only if the alarm is still raised. Otherwise a
         // write may have been committed that the member does not report yet, so the leader waits
         // until the member has stepped down, and copies again.
-        let has_alarm = source.alarms.contains(&self.own);
-        match copied {
-            _ if !source.is_applied => FenceStep::Wait(Waiting::ForLastEntries),
+        let has_alarm = source.alarms.contains(&self.standby_id);
+        match self.copied_at(revision) {
             Some(Copied::AfterStepDown) => FenceStep::Serve { revision },
             Some(Copied::Verified) if has_alarm => FenceStep::Serve { revision },
             Some(Copied::UnderAlarm) if has_alarm => FenceStep::Verify { revision },
-            _ if source.leader != 0 => FenceStep::Wait(Waiting::ForLastEntries),
+            _ if source.knows_leader() => FenceStep::Wait(Waiting::ForLastEntries),
             _ => FenceStep::CopyRest { revision },
         }
     }
 
     fn step_to_undo(&self, source: &SourceState, cause: Cause) -> FenceStep {
-        if let Some(voter) = source.members.iter().find(|voter| voter.added_by == Some(self.own)) {
+        if let Some(voter) =
+            source.members.iter().find(|voter| voter.added_by == Some(self.standby_id))
+        {
             FenceStep::Remove { member: voter.id }
-        } else if !self.has_cleared || source.alarms.contains(&self.own) {
+        } else if !self.has_cleared || source.alarms.contains(&self.standby_id) {
             // The alarm is cleared even if none is reported: a call to raise it may have timed out.
             FenceStep::ClearAlarm
         } else {
@@ -197,8 +217,8 @@ impl Attempt {
         }
     }
 
-    /// Records the outcome of a step. If the source refuses a step before its members were changed,
-    /// the attempt is undone.
+    /// Records the outcome of a step. If the source refuses the alarm or a change of its members
+    /// while its members are known to be unchanged (`is_intact`), the attempt is undone.
     pub fn record(&mut self, step: FenceStep, outcome: Outcome) {
         let is_done = outcome == Outcome::Done;
         match step {
@@ -210,13 +230,15 @@ impl Attempt {
             FenceStep::RaiseAlarm => self.may_raise = false,
             FenceStep::Remove { .. } | FenceStep::AddVoter => self.is_intact = false,
             FenceStep::Copy { revision } => {
-                self.copied = is_done.then_some((revision, Copied::UnderAlarm));
+                self.last_copy =
+                    is_done.then_some(SourceCopy { revision, how: Copied::UnderAlarm });
             }
             FenceStep::Verify { revision } => {
-                self.copied = is_done.then_some((revision, Copied::Verified));
+                self.last_copy = is_done.then_some(SourceCopy { revision, how: Copied::Verified });
             }
             FenceStep::CopyRest { revision } => {
-                self.copied = is_done.then_some((revision, Copied::AfterStepDown));
+                self.last_copy =
+                    is_done.then_some(SourceCopy { revision, how: Copied::AfterStepDown });
             }
             FenceStep::ClearAlarm => self.has_cleared |= outcome != Outcome::Unknown,
             FenceStep::Serve { .. } | FenceStep::Undo(_) | FenceStep::Wait(_) => {}
@@ -274,28 +296,33 @@ impl SourceState {
         }
     }
 
-    fn other_standby(&self, own: u64) -> Option<u64> {
-        self.members.iter().filter_map(|member| member.added_by).find(|by| *by != own)
+    const fn knows_leader(&self) -> bool {
+        self.leader != 0
     }
 
-    fn has_other_alarm(&self, own: u64) -> bool {
-        self.alarms.iter().any(|id| *id != own)
+    fn other_standby(&self, standby_id: u64) -> Option<u64> {
+        self.members.iter().filter_map(|member| member.added_by).find(|by| *by != standby_id)
+    }
+
+    fn has_other_alarm(&self, standby_id: u64) -> bool {
+        self.alarms.iter().any(|id| *id != standby_id)
     }
 
     /// The members that a take-over removes, in order: all but the reporter, silent voters first.
     pub fn removals(&self) -> Vec<u64> {
         let mut others: Vec<_> =
             self.members.iter().filter(|member| member.id != self.reporter).collect();
-        others.sort_by_key(|member| member.responds || member.is_learner);
+        let is_silent_voter = |member: &SourceMember| !member.responds && !member.is_learner;
+        others.sort_by_key(|member| !is_silent_voter(member));
         others.into_iter().map(|member| member.id).collect()
     }
 
-    /// Returns the obstacles for the standby with the cluster id `own`.
-    pub fn obstacles(&self, own: u64) -> Vec<Obstacle> {
-        if let Some(other) = self.other_standby(own) {
+    /// Returns the obstacles for the standby with the cluster id `standby_id`.
+    pub fn obstacles(&self, standby_id: u64) -> Vec<Obstacle> {
+        if let Some(other) = self.other_standby(standby_id) {
             return vec![Obstacle::OtherTakeOver(other)];
         }
-        if self.fenced_by() == Some(own) {
+        if self.fenced_by() == Some(standby_id) {
             return Vec::new();
         }
         let voters =
@@ -305,7 +332,7 @@ impl SourceState {
         if found.is_empty() && self.leader != self.reporter {
             found.push(Obstacle::NoLeader);
         }
-        if self.has_other_alarm(own) {
+        if self.has_other_alarm(standby_id) {
             found.push(Obstacle::OtherAlarm);
         }
         found

@@ -17,6 +17,9 @@ const WORDS_MAX: usize = 2 * REVISIONS_MAX as usize / 64;
 /// When it is reached, the oldest samples are dropped, which shortens the record.
 const UNANSWERED_MAX: usize = 1 << 16;
 
+/// The value of [`Record::after`] for a member that has never reached the source.
+const NEVER_REACHED: i64 = 0;
+
 #[derive(Debug, Default)]
 pub struct Forwarded {
     /// A sparse bitmap of the forwarded revisions. Revision `r` is bit `r % 64` of word `r / 64`.
@@ -47,6 +50,16 @@ pub struct Record {
     pub unanswered: BTreeSet<u32>,
 }
 
+/// The index of the bitmap's word that contains `revision`.
+const fn word_of(revision: i64) -> i64 {
+    revision.div_euclid(64)
+}
+
+/// The mask of `revision` within its word.
+const fn bit_of(revision: i64) -> u64 {
+    1 << revision.rem_euclid(64)
+}
+
 impl Forwarded {
     pub fn note_source_revision(&mut self, now_ms: i64, revision: i64) {
         self.samples.push_back(Sample { at_ms: now_ms, revision, unanswered: BTreeSet::new() });
@@ -67,7 +80,7 @@ impl Forwarded {
     }
 
     pub fn note_write(&mut self, revision: i64) {
-        *self.words.entry(revision >> 6).or_default() |= 1 << (revision & 63);
+        *self.words.entry(word_of(revision)).or_default() |= bit_of(revision);
         if self.words.len() > WORDS_MAX {
             self.words.pop_first();
         }
@@ -87,7 +100,7 @@ impl Forwarded {
         // A full bitmap may have dropped its oldest words, so the record must not cover them.
         let is_full = self.words.len() == WORDS_MAX;
         let dropped_until = match self.words.keys().next() {
-            Some(first_word) if is_full => (first_word << 6) - 1,
+            Some(first_word) if is_full => first_word * 64 - 1,
             Some(_) | None => 0,
         };
         let unanswered = self.samples.iter().flat_map(|sample| &sample.unanswered);
@@ -104,9 +117,12 @@ impl Record {
     /// Combines two records. The result covers only the period that both cover, except that a
     /// member that has never reached the source does not restrict the period.
     pub fn merge(mut self, other: Self) -> Self {
-        if other.after != 0 {
-            self.age_ms =
-                if self.after == 0 { other.age_ms } else { self.age_ms.min(other.age_ms) };
+        if other.after != NEVER_REACHED {
+            self.age_ms = if self.after == NEVER_REACHED {
+                other.age_ms
+            } else {
+                self.age_ms.min(other.age_ms)
+            };
         }
         self.after = self.after.max(other.after);
         for (word, bits) in other.words {
@@ -116,12 +132,17 @@ impl Record {
         self
     }
 
-    /// The covered revisions up to `last` that were not forwarded, oldest first.
+    /// The covered revisions up to `last` that were not forwarded, oldest first. Only the newest
+    /// `REVISIONS_MAX` revisions are considered.
     pub fn others(&self, last: i64) -> impl Iterator<Item = i64> {
         let was_forwarded = |revision: i64| {
-            self.words.get(&(revision >> 6)).is_some_and(|bits| bits & (1 << (revision & 63)) != 0)
+            self.words.get(&word_of(revision)).is_some_and(|bits| bits & bit_of(revision) != 0)
         };
-        let after = if self.after == 0 { last } else { self.after.max(last - REVISIONS_MAX) };
+        let after = match self.after {
+            // Such a record covers nothing, so the range below is empty.
+            NEVER_REACHED => last,
+            after => after.max(last - REVISIONS_MAX),
+        };
         (after.saturating_add(1)..=last).filter(move |revision| !was_forwarded(*revision))
     }
 }

@@ -38,8 +38,12 @@ pub(crate) fn update<V: View>(
     granted: Vec<(i64, i64)>,
     ended: Vec<i64>,
 ) -> Result<Vec<Mutation>, Fault> {
-    let mut mutations: Vec<_> =
-        granted.into_iter().filter_map(|(id, ttl)| set(leases, id, ttl)).collect();
+    let mut mutations = Vec::new();
+    for (id, ttl) in granted {
+        if let Some(mutation) = set(leases, id, ttl) {
+            mutations.push(mutation);
+        }
+    }
     for id in ended {
         if leases.contains(id) && overlay.first_lease_key(id, &[])?.is_none() {
             leases.remove(id);
@@ -53,11 +57,18 @@ pub(crate) fn update<V: View>(
 /// take-over. A lease may have been revoked and granted again since that snapshot, so no lease is
 /// added or shortened.
 pub(crate) fn extend(leases: &mut Leases, granted: &[(i64, i64)]) -> Vec<Mutation> {
-    let raise = |&(id, ttl): &(i64, i64)| {
-        let is_shorter = leases.ttl(id).is_some_and(|current| (1..ttl).contains(&current));
-        if is_shorter { set(leases, id, ttl) } else { None }
-    };
-    granted.iter().filter_map(raise).collect()
+    let mut mutations = Vec::new();
+    for &(id, ttl) in granted {
+        // A lease whose TTL is 0 is being revoked, and is not extended.
+        let is_shorter = leases.ttl(id).is_some_and(|current| current > 0 && current < ttl);
+        if !is_shorter {
+            continue;
+        }
+        if let Some(mutation) = set(leases, id, ttl) {
+            mutations.push(mutation);
+        }
+    }
+    mutations
 }
 
 /// Gives each lease twice its TTL, until its next renewal. A source that was paused during a
@@ -65,25 +76,37 @@ pub(crate) fn extend(leases: &mut Leases, granted: &[(i64, i64)]) -> Vec<Mutatio
 /// response, and then relies on the lease for another TTL.
 pub(crate) fn double(leases: &mut Leases) -> Vec<Mutation> {
     let all: Vec<_> = leases.iter().collect();
-    let double = |(id, ttl): (i64, i64)| {
+    let mut mutations = Vec::new();
+    for (id, ttl) in all {
         let left = Leases::TTL_MAX.min(2 * ttl);
-        leases.checkpoint(id, left).map(|ttl| Mutation::SetLeaseLeft { id, ttl, left })
-    };
-    all.into_iter().filter_map(double).collect()
+        if let Some(ttl) = leases.checkpoint(id, left) {
+            mutations.push(Mutation::SetLeaseLeft { id, ttl, left });
+        }
+    }
+    mutations
 }
 
 /// Resets the remaining time of each lease to its full TTL. A standby does not learn of renewals,
 /// so an old checkpoint could end a lease too early.
 pub(crate) fn clear_checkpoints(leases: &mut Leases) -> Vec<Mutation> {
+    // A remaining time of 0 means that the lease has no checkpoint.
     let ids: Vec<_> = leases.iter().map(|(id, _)| id).filter(|id| leases.left(*id) != 0).collect();
-    let clear =
-        |id| leases.checkpoint(id, 0).map(|ttl| Mutation::SetLeaseLeft { id, ttl, left: 0 });
-    ids.into_iter().filter_map(clear).collect()
+    let mut mutations = Vec::new();
+    for id in ids {
+        if let Some(ttl) = leases.checkpoint(id, 0) {
+            mutations.push(Mutation::SetLeaseLeft { id, ttl, left: 0 });
+        }
+    }
+    mutations
 }
 
 /// Adds a lease or changes its TTL, and returns the mutation if the table has changed. The id 0
 /// means "no lease", and is ignored. The TTL is at least 1, because 0 means "being revoked".
 fn set(leases: &mut Leases, id: i64, ttl: i64) -> Option<Mutation> {
     let ttl = ttl.clamp(1, Leases::TTL_MAX);
-    (id != 0 && leases.set(id, ttl)).then_some(Mutation::SetLease { id, ttl })
+    if id == 0 {
+        return None;
+    }
+    let has_changed = leases.set(id, ttl);
+    has_changed.then_some(Mutation::SetLease { id, ttl })
 }

@@ -23,44 +23,87 @@ pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<boo
         };
     }
 
-    // The effect of the earlier changes of this revision: (create revision, version) for a key that
-    // was put, and `None` for a key that was deleted.
-    let mut written = BTreeMap::new();
-    let mut removed = Spans::default();
+    let mut dry_run = DryRun { view, written: BTreeMap::new(), deleted_ranges: Spans::default() };
     for change in &revision.changes {
-        let live = |key: &Bytes| match written.get(key) {
-            Some(numbers) => Ok(*numbers),
-            None if removed.contains(key) => Ok(None),
-            None => {
-                view.live(key).map(|row| row.map(|row| (row.fields().create, row.fields().version)))
-            }
+        let is_valid = match change {
+            KeyChange::Put(put) => dry_run.put(put, revision.number)?,
+            KeyChange::Delete { key } => dry_run.delete(key)?,
+            KeyChange::DeleteRange { first, last } => dry_run.delete_range(first, last)?,
+            // This must be the only change of its revision, which is the case handled above.
+            KeyChange::DeleteLeased { .. } => false,
         };
-        match change {
-            KeyChange::Put(SourcePut { key, value, create, version, .. }) => {
-                let expected = match live(key)? {
-                    Some((create, version)) => (create, version + 1),
-                    // A put without a value keeps the old value, so it cannot create a key.
-                    None if value.is_some() && !key.is_empty() => (revision.number, 1),
-                    None => return Ok(false),
-                };
-                if expected != (*create, *version) {
-                    return Ok(false);
-                }
-                written.insert(key, Some(expected));
-            }
-            KeyChange::Delete { key } if live(key)?.is_some() => _ = written.insert(key, None),
-            // A range must begin at an existing key, and contain no key that this revision has put.
-            KeyChange::DeleteRange { first, last }
-                if first <= last
-                    && live(first)?.is_some()
-                    && !written.range::<&Bytes, _>(first..=last).any(|(_, put)| put.is_some()) =>
-            {
-                removed.insert(first.clone(), successor(last));
-            }
-            _ => return Ok(false),
+        if !is_valid {
+            return Ok(false);
         }
     }
     Ok(!revision.changes.is_empty())
+}
+
+/// The numbers of a key that must be the same on the standby and at the source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct KeyNumbers {
+    create: i64,
+    version: i64,
+}
+
+/// The state in `view` together with the changes of a revision that have been checked so far. The
+/// methods that apply a change return whether that change is valid.
+struct DryRun<'r, V> {
+    view: &'r V,
+    /// The keys that were put, and with `None` those that were deleted individually.
+    written: BTreeMap<&'r Bytes, Option<KeyNumbers>>,
+    deleted_ranges: Spans,
+}
+
+impl<'r, V: View> DryRun<'r, V> {
+    /// Returns `None` if the key does not exist.
+    fn numbers_of(&self, key: &Bytes) -> Result<Option<KeyNumbers>, Fault> {
+        if let Some(numbers) = self.written.get(key) {
+            return Ok(*numbers);
+        }
+        if self.deleted_ranges.contains(key) {
+            return Ok(None);
+        }
+        let Some(stored) = self.view.live(key)? else { return Ok(None) };
+        let fields = stored.fields();
+        Ok(Some(KeyNumbers { create: fields.create, version: fields.version }))
+    }
+
+    fn put(&mut self, put: &'r SourcePut, revision: i64) -> Result<bool, Fault> {
+        let expected = match self.numbers_of(&put.key)? {
+            Some(previous) => KeyNumbers { version: previous.version + 1, ..previous },
+            // A put without a value keeps the old value, so it cannot create a key.
+            None if put.value.is_none() || put.key.is_empty() => return Ok(false),
+            None => KeyNumbers { create: revision, version: 1 },
+        };
+        let at_source = KeyNumbers { create: put.create, version: put.version };
+        if at_source != expected {
+            return Ok(false);
+        }
+        self.written.insert(&put.key, Some(expected));
+        Ok(true)
+    }
+
+    fn delete(&mut self, key: &'r Bytes) -> Result<bool, Fault> {
+        if self.numbers_of(key)?.is_none() {
+            return Ok(false);
+        }
+        self.written.insert(key, None);
+        Ok(true)
+    }
+
+    /// A range must begin at an existing key, and contain no key that this revision has put.
+    fn delete_range(&mut self, first: &'r Bytes, last: &'r Bytes) -> Result<bool, Fault> {
+        if first > last || self.numbers_of(first)?.is_none() {
+            return Ok(false);
+        }
+        let mut written_within = self.written.range::<&Bytes, _>(first..=last);
+        if written_within.any(|(_key, numbers)| numbers.is_some()) {
+            return Ok(false);
+        }
+        self.deleted_ranges.insert(first.clone(), successor(last));
+        Ok(true)
+    }
 }
 
 /// Writes changes that [`follows`] has accepted, with the same code that executes a client's puts

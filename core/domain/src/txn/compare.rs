@@ -9,10 +9,10 @@ use crate::view::Detail;
 use crate::{At, Fault, Order, Timeline, View};
 
 /// Starting the scan of a range takes about as long as reading 64 rows.
-const RANGE_ROWS: i64 = 64;
+const SCAN_START_ROWS: i64 = 64;
 /// Reading 256 bytes of a large value, which is stored apart from its row, takes about as long as
 /// reading a row.
-const ROW_BYTES: usize = 256;
+const APART_BYTES_PER_ROW: usize = 256;
 
 /// Whether the condition holds for the key, or for every key of the range.
 ///
@@ -57,14 +57,14 @@ pub fn rows(view: &impl Timeline, compares: &[Compare], most: i64) -> Result<i64
         if cost > most {
             break;
         }
-        cost += RANGE_ROWS;
+        cost += SCAN_START_ROWS;
         if !matches!(compare.operand, Operand::Value(_)) {
             cost += view.count(&compare.range, At::Now)?;
             continue;
         }
         view.scan_at(Order::Ascending, &compare.range, At::Now, Detail::Heads, &mut |row| {
             let apart_bytes = row.fields().apart.map_or(0, |apart| apart.len);
-            cost += 1 + (apart_bytes / ROW_BYTES) as i64;
+            cost += 1 + (apart_bytes / APART_BYTES_PER_ROW) as i64;
             if cost > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
@@ -81,8 +81,9 @@ fn holds_for(compare: &Compare, fields: Option<Fields<'_>>) -> bool {
         Operand::Modified(operand) => fields.modified.cmp(operand),
         Operand::Lease(operand) => fields.lease.cmp(operand),
         Operand::Value(_) if missing => return false,
-        Operand::Unknown => Ordering::Equal,
         Operand::Value(operand) => fields.value.cmp(operand.as_ref()),
+        // As in etcd, a target that is not known compares as equal for every key.
+        Operand::Unknown => Ordering::Equal,
     };
     match compare.relation {
         Relation::Equal => ordering == Ordering::Equal,

@@ -47,7 +47,8 @@ pub fn run<V: View>(
     }
 }
 
-/// Evaluates the conditions, including nested ones, and adds their number to `reads`.
+/// Evaluates the conditions up to the first that fails, and then chooses for the transactions that
+/// are nested in the selected branch. Adds the number of evaluated conditions to `reads`.
 fn choose(view: &impl View, txn: Txn, reads: &mut u32) -> Result<Chosen, Fault> {
     let mut succeeded = true;
     for condition in &txn.compare {
@@ -128,7 +129,9 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
 /// for memory.
 fn position_of<V: View>(writer: &Writer<'_, '_, V>, query: Range) -> RangeAt {
     let before = match query.revision {
+        // The range names no revision.
         0 => writer.next_position(),
+        // The state at a revision is the state before the first write of the next one.
         older => Revision::start_of(older + 1),
     };
     RangeAt { query, before }

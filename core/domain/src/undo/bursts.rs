@@ -63,7 +63,7 @@ pub struct Burst {
     /// The first keys, as text.
     pub keys: Vec<String>,
     /// The number of objects that were marked in this burst, and are not yet removed.
-    terminating: u64,
+    terminating_count: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -73,7 +73,7 @@ pub struct Bursts {
     /// The time that is given for a deletion may be too early by up to this much.
     time_error_ms: u64,
     /// The newest bursts, oldest first. The last one is kept even if `limit` is 0.
-    newest: VecDeque<Burst>,
+    kept: VecDeque<Burst>,
     /// The number of all bursts.
     pub count: u64,
     /// The number of deletions that were skipped because the key had a lease.
@@ -92,7 +92,7 @@ impl Bursts {
             limit,
             include_leased,
             time_error_ms,
-            newest: VecDeque::new(),
+            kept: VecDeque::new(),
             count: 0,
             leased: 0,
             terminating: BTreeMap::new(),
@@ -109,6 +109,7 @@ impl Bursts {
     pub fn add(&mut self, deletion: &Deletion, time_ms: Option<i64>) {
         let Deletion { ref key, revision, kind, has_lease } = *deletion;
         if has_lease && !self.include_leased {
+            // A marked object is counted later, when its key is removed.
             if kind != DeletionKind::Marked {
                 self.leased += 1;
             }
@@ -116,16 +117,10 @@ impl Bursts {
         }
 
         let moment = Moment { revision, time_ms };
-        let is_continued = self.newest.back().is_some_and(|last| self.continues(last, moment));
-        // If the object was marked in the last burst, that burst no longer waits for it.
+        let is_continued = self.kept.back().is_some_and(|burst| self.continues(burst, moment));
         let marked_at = self.untrack_terminating(key);
-        if let Some(last) = self.newest.back_mut()
-            && marked_at.is_some_and(|marked_at| marked_at >= last.first.revision)
-        {
-            last.terminating -= 1;
-            if is_continued {
-                last.last = moment;
-            }
+        if let Some(marked_at) = marked_at {
+            self.end_wait_for_object(marked_at, moment, is_continued);
         }
         // The object was already counted when it was marked.
         if kind == DeletionKind::Finalized && marked_at.is_some() {
@@ -142,25 +137,41 @@ impl Bursts {
         if kind == DeletionKind::Marked {
             self.track_terminating(key, revision);
         }
+        self.count_in_last_burst(deletion, moment);
+    }
 
-        let Some(burst) = self.newest.back_mut() else { return };
+    /// If an object was marked in the last burst, that burst no longer waits for it. The burst is
+    /// also extended to `moment` if no pause lies between them (`is_continued`).
+    fn end_wait_for_object(&mut self, marked_at: i64, moment: Moment, is_continued: bool) {
+        let Some(burst) = self.kept.back_mut() else { return };
+        if marked_at < burst.first.revision {
+            return;
+        }
+        burst.terminating_count -= 1;
+        if is_continued {
+            burst.last = moment;
+        }
+    }
+
+    fn count_in_last_burst(&mut self, deletion: &Deletion, moment: Moment) {
+        let Some(burst) = self.kept.back_mut() else { return };
         burst.last = moment;
         burst.count += 1;
-        if kind == DeletionKind::Marked {
-            burst.terminating += 1;
+        if deletion.kind == DeletionKind::Marked {
+            burst.terminating_count += 1;
         }
         if burst.keys.len() < KEYS_NAMED {
-            burst.keys.push(shown(key));
+            burst.keys.push(shown(&deletion.key));
         }
     }
 
     /// The newest bursts, oldest first.
     pub fn newest(&self) -> impl Iterator<Item = &Burst> {
-        self.newest.iter().take(self.limit)
+        self.kept.iter().take(self.limit)
     }
 
     fn continues(&self, burst: &Burst, next: Moment) -> bool {
-        let pause = if burst.terminating > 0 { PAUSE_WHILE_TERMINATING } else { PAUSE };
+        let pause = if burst.terminating_count > 0 { PAUSE_WHILE_TERMINATING } else { PAUSE };
         let is_near = next.revision - burst.last.revision <= pause.revisions;
         let (Some(next_ms), Some(last_ms)) = (next.time_ms, burst.last.time_ms) else {
             return is_near;
@@ -171,11 +182,11 @@ impl Bursts {
     }
 
     fn begin(&mut self, first: Moment) {
-        if self.newest.len() >= self.limit {
-            self.newest.pop_front();
+        if self.kept.len() >= self.limit {
+            self.kept.pop_front();
         }
-        let burst = Burst { first, last: first, count: 0, keys: Vec::new(), terminating: 0 };
-        self.newest.push_back(burst);
+        let burst = Burst { first, last: first, count: 0, keys: Vec::new(), terminating_count: 0 };
+        self.kept.push_back(burst);
         self.count += 1;
     }
 

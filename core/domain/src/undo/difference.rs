@@ -66,24 +66,29 @@ pub struct Finding {
 /// Compares the two states of one key. `None` if their values are the same.
 pub fn compare(then: Option<Key>, now: Option<Key>, selection: Selection) -> Option<Finding> {
     let has_lease = then.iter().chain(&now).any(|it| it.has_lease);
-    let (difference, write, order) = match (then, now) {
+    let mut finding = match (then, now) {
         (None, None) => return None,
         (Some(then), Some(now)) if then.value == now.value => return None,
-        (Some(Key { key, value, create, .. }), now) => {
-            let difference = if now.is_some() { Difference::Changed } else { Difference::Deleted };
-            let modified = now.map_or(0, |it| it.modified);
-            (difference, Write { key, value: Some(value), modified }, create)
-        }
-        (None, Some(Key { key, create, modified, .. })) => {
-            (Difference::Created, Write { key, value: None, modified }, -create)
-        }
+        (Some(then), Some(now)) => Finding {
+            difference: Difference::Changed,
+            write: Write { key: then.key, value: Some(then.value), modified: now.modified },
+            order: then.create,
+        },
+        (Some(then), None) => Finding {
+            difference: Difference::Deleted,
+            write: Write { key: then.key, value: Some(then.value), modified: 0 },
+            order: then.create,
+        },
+        (None, Some(now)) => Finding {
+            difference: Difference::Created,
+            write: Write { key: now.key, value: None, modified: now.modified },
+            order: -now.create,
+        },
     };
-    let is_skipped = has_lease && !selection.include_leased;
-    Some(Finding {
-        difference: if is_skipped { Difference::Leased } else { difference },
-        write,
-        order,
-    })
+    if has_lease && !selection.include_leased {
+        finding.difference = Difference::Leased;
+    }
+    Some(finding)
 }
 
 impl From<Write> for Command {
@@ -100,6 +105,7 @@ impl From<Write> for Command {
                 lease: 0,
                 prev_kv: false,
                 ignore_value: false,
+                // A key that exists keeps its current lease, and a deleted key returns without one.
                 ignore_lease: modified != 0,
             }),
             None => Operation::DeleteRange(DeleteRange { range, prev_kv: false }),

@@ -31,14 +31,21 @@ impl Scope {
     /// Whether the key is selected. A part that ends within the prefix is not compared with the
     /// segment, because it would match in every key.
     pub fn contains(&self, key: &[u8]) -> bool {
-        let mut start = 0;
-        let is_segment = |part: &[u8]| {
-            let end = start + part.len();
-            start = end + 1;
-            end > self.prefix.len() && part == self.segment
-        };
-        key.starts_with(&self.prefix)
-            && (self.segment.is_empty() || key.split(|byte| *byte == b'/').any(is_segment))
+        if !key.starts_with(&self.prefix) {
+            return false;
+        }
+        if self.segment.is_empty() {
+            return true;
+        }
+        let mut part_start = 0;
+        for part in key.split(|byte| *byte == b'/') {
+            let part_end = part_start + part.len();
+            if part_end > self.prefix.len() && part == self.segment {
+                return true;
+            }
+            part_start = part_end + 1;
+        }
+        false
     }
 }
 

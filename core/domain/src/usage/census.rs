@@ -63,8 +63,9 @@ pub struct Sizes {
 pub struct Census {
     query: Query,
     total: Size,
-    levels: [Level; DEPTH_MAX],
-    keys: Level,
+    prefix_levels: [Level; DEPTH_MAX],
+    /// Whole keys are ranked like one more level, on which each key is a group of its own.
+    key_level: Level,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +96,9 @@ impl Census {
     pub fn add_history(&mut self, key: &[u8], bytes: u64) {
         if key.starts_with(&self.query.prefix) {
             self.total.history_bytes += bytes;
-            self.groups(key).for_each(|(level, name)| level.history.add(name, bytes));
+            for (level, name) in self.levels_with_names(key) {
+                level.history.add(name, bytes);
+            }
         }
     }
 
@@ -104,13 +107,18 @@ impl Census {
         self.total.keys += 1;
         self.total.live_bytes += bytes;
         let limit = self.query.limit;
-        self.groups(key).for_each(|(level, name)| level.add_live(name, bytes, limit));
+        for (level, name) in self.levels_with_names(key) {
+            level.add_live(name, bytes, limit);
+        }
     }
 
     /// Pairs each level with the name under which it counts `key`.
-    fn groups<'k>(&mut self, key: &'k [u8]) -> impl Iterator<Item = (&mut Level, &'k [u8])> {
+    fn levels_with_names<'k>(
+        &mut self,
+        key: &'k [u8],
+    ) -> impl Iterator<Item = (&mut Level, &'k [u8])> {
         let names = prefixes(key, &self.query.prefix);
-        self.levels.iter_mut().zip(names).chain([(&mut self.keys, shortened(key))])
+        self.prefix_levels.iter_mut().zip(names).chain([(&mut self.key_level, shortened(key))])
     }
 
     /// The bytes of all rows so far.
@@ -120,25 +128,33 @@ impl Census {
 
     pub fn finish(self) -> Sizes {
         let Query { prefix, limit } = self.query;
-        let levels = self.levels.map(|level| level.finish(limit));
-        let mut children = Children::new();
-        for (depth, level) in levels.iter().enumerate() {
-            for group in &level.groups {
-                let parent =
-                    depth.checked_sub(1).and_then(|it| prefixes(&group.name, &prefix).nth(it));
-                children.entry(parent.unwrap_or_default()).or_default().push(group);
-            }
-        }
+        let levels = self.prefix_levels.map(|level| level.finish(limit));
+        let children = children_by_parent(&levels, &prefix);
         let mut tree = Vec::new();
         let mut omitted = levels.each_ref().map(|level| level.offered);
         append_within(&[], &children, &mut omitted, &mut tree);
-        let keys = self.keys.finish(limit).groups;
+        let keys = self.key_level.finish(limit).groups;
         Sizes { prefix, total: self.total, prefixes: tree, keys, omitted }
     }
 }
 
 /// The groups of the next level within each prefix, the heaviest first.
 type Children<'g> = HashMap<&'g [u8], Vec<&'g Group>>;
+
+/// Lists each group under the name of its parent. The parent of the first level is the empty name.
+fn children_by_parent<'g>(levels: &'g [Heaviest], query_prefix: &Bytes) -> Children<'g> {
+    let mut children = Children::new();
+    for (depth, level) in levels.iter().enumerate() {
+        for group in &level.groups {
+            let parent = match depth {
+                0 => &[],
+                _ => prefixes(&group.name, query_prefix).nth(depth - 1).unwrap_or_default(),
+            };
+            children.entry(parent).or_default().push(group);
+        }
+    }
+    children
+}
 
 /// Appends the descendants of `parent` to `tree`, depth first. `omitted` has one counter for each
 /// remaining level, which is decremented for each appended group.
@@ -166,11 +182,13 @@ impl Level {
         self.open.size.live_bytes += bytes;
     }
 
+    /// Ends the open group, and offers it together with its history as one of the heaviest.
     fn close(&mut self, limit: usize) {
         let size = std::mem::take(&mut self.open.size);
         let name = &self.open.name;
         if size.keys > 0 {
-            self.heaviest.offer(name, size.with_history(self.history.take(name)), limit);
+            let history = self.history.take(name);
+            self.heaviest.offer(name, size.with_history(history), limit);
         }
     }
 
@@ -185,6 +203,7 @@ impl Level {
 }
 
 impl Heaviest {
+    /// Keeps the group if it is among the `limit` heaviest. Equal sizes are ordered by name.
     fn offer(&mut self, name: &[u8], size: Size, limit: usize) {
         self.offered += 1;
         let rank = (Reverse(size.bytes()), name);
@@ -223,7 +242,7 @@ pub(super) struct Sum {
 pub(super) struct Sketch {
     sums: HashMap<Vec<u8>, Sum>,
     /// The largest possible sum of a name that is not in the table.
-    dropped: u64,
+    dropped_sum_max: u64,
 }
 
 impl Sketch {
@@ -235,20 +254,21 @@ impl Sketch {
         if self.sums.len() == CAPACITY {
             self.drop_lighter_half();
         }
-        self.sums.insert(name.to_vec(), Sum { counted: weight, error: self.dropped });
+        self.sums.insert(name.to_vec(), Sum { counted: weight, error: self.dropped_sum_max });
     }
 
     fn drop_lighter_half(&mut self) {
         let mut bounds: Vec<_> = self.sums.values().map(|it| it.counted + it.error).collect();
         let (_lighter, median, _heavier) = bounds.select_nth_unstable(CAPACITY / 2);
-        self.dropped = *median;
-        self.sums.retain(|_, it| it.counted + it.error > self.dropped);
+        self.dropped_sum_max = *median;
+        self.sums.retain(|_, it| it.counted + it.error > self.dropped_sum_max);
     }
 
     /// Removes a name, and returns its sum.
     pub(super) fn take(&mut self, name: &[u8]) -> Sum {
+        // An empty table is checked first, which saves hashing the name.
         let sum = if self.sums.is_empty() { None } else { self.sums.remove(name) };
-        sum.unwrap_or(Sum { counted: 0, error: self.dropped })
+        sum.unwrap_or(Sum { counted: 0, error: self.dropped_sum_max })
     }
 
     fn into_sums(self) -> impl Iterator<Item = (Vec<u8>, Sum)> {

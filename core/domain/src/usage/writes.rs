@@ -12,6 +12,13 @@ const PERIOD_MS: i64 = 10_000;
 const PERIODS: i64 = 6;
 /// The number of keys in a reservoir. Up to 100 writes per second, every write is in the sample.
 const CAPACITY: usize = 1024;
+/// The shortest time by which a count is divided, so that a new sample gives no huge rates.
+const WINDOW_MS_MIN: i64 = 1000;
+/// A sample may have missed a rare key, so the variance is computed as if each reservoir contained
+/// this many more hits.
+const EXTRA_HITS: f64 = 2.0;
+/// The number of standard deviations in [`Rate::error`].
+const ERROR_DEVIATIONS: f64 = 3.0;
 
 /// An estimate of writes per second.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -51,13 +58,14 @@ impl WriteSample {
         }
         let Some(Reservoir { writes, keys, .. }) = self.reservoirs.back_mut() else { return };
         *writes += 1;
-        // Reservoir sampling: once the reservoir is full, the key replaces a random one with the
-        // probability `CAPACITY / writes`.
         if keys.len() < CAPACITY {
             keys.push(shortened(key).into());
-        } else if let Some(slot) =
-            usize::try_from(random % *writes).ok().and_then(|it| keys.get_mut(it))
-        {
+            return;
+        }
+        // Reservoir sampling: the index lies within the full reservoir with the probability
+        // `CAPACITY / writes`, and the key then replaces the one at that index.
+        let Ok(index) = usize::try_from(random % *writes) else { return };
+        if let Some(slot) = keys.get_mut(index) {
             *slot = shortened(key).into();
         }
     }
@@ -65,7 +73,7 @@ impl WriteSample {
     /// The time that the rates cover: 60 to 70 seconds, or less after a start.
     pub fn window_ms(&self, now_ms: i64) -> i64 {
         let oldest_period_ms = (now_ms / PERIOD_MS - PERIODS) * PERIOD_MS;
-        (now_ms - self.since_ms.max(oldest_period_ms)).max(1000)
+        (now_ms - self.since_ms.max(oldest_period_ms)).max(WINDOW_MS_MIN)
     }
 
     fn reservoirs_in_window(&self, now_ms: i64) -> impl Iterator<Item = &Reservoir> {
@@ -80,11 +88,12 @@ impl WriteSample {
             let hits = reservoir.keys.iter().filter(|key| test(key)).count() as f64;
             let weight = reservoir.weight();
             writes += hits * weight;
-            // A sample may have missed a rare key, so few hits get a larger variance.
-            variance += (hits + 2.0) * weight * (weight - 1.0);
+            // Each write is sampled with the probability `1 / weight`, and then counts `weight`
+            // times. Each hit therefore adds `weight * (weight - 1)` to the estimated variance.
+            variance += (hits + EXTRA_HITS) * weight * (weight - 1.0);
         }
         let seconds = self.window_ms(now_ms) as f64 / 1000.0;
-        Rate { per_second: writes / seconds, error: 3.0 * variance.sqrt() / seconds }
+        Rate { per_second: writes / seconds, error: ERROR_DEVIATIONS * variance.sqrt() / seconds }
     }
 
     /// The rate of all keys, which is exact.

@@ -15,8 +15,23 @@ struct CohortId(u64);
 #[derive(Debug)]
 struct Cohort {
     stream: StreamId,
+    /// The revision that the watchers need next.
     next: i64,
     watchers: BTreeSet<WatcherId>,
+}
+
+impl Cohort {
+    /// Moves the watchers of `smaller` into this cohort, whose id is `id`.
+    fn absorb(
+        mut self,
+        id: CohortId,
+        smaller: Self,
+        cohort_of: &mut BTreeMap<WatcherId, CohortId>,
+    ) -> Self {
+        cohort_of.extend(smaller.watchers.iter().map(|watcher| (*watcher, id)));
+        self.watchers.extend(smaller.watchers);
+        self
+    }
 }
 
 /// The lagging watchers. Empty cohorts, and streams without a cohort, are removed at once.
@@ -26,15 +41,16 @@ pub struct Backlog {
     streams: BTreeMap<StreamId, BTreeMap<i64, CohortId>>,
     cohorts: HashMap<CohortId, Cohort>,
     cohort_of: BTreeMap<WatcherId, CohortId>,
-    next_cohort: u64,
+    last_cohort_id: u64,
 }
 
 impl Backlog {
     /// Adds a watcher that is not in the backlog.
     pub fn add(&mut self, watcher: WatcherId, stream: StreamId, next: i64) {
-        self.next_cohort += 1;
-        let new = CohortId(self.next_cohort);
-        let id = *self.streams.entry(stream).or_default().entry(next).or_insert(new);
+        // The new id remains unused if the stream already has a cohort for this revision.
+        self.last_cohort_id += 1;
+        let by_next = self.streams.entry(stream).or_default();
+        let id = *by_next.entry(next).or_insert(CohortId(self.last_cohort_id));
         let empty = Cohort { stream, next, watchers: BTreeSet::new() };
         self.cohorts.entry(id).or_insert(empty).watchers.insert(watcher);
         self.cohort_of.insert(watcher, id);
@@ -89,17 +105,16 @@ impl Backlog {
         let mut merged: Option<(CohortId, Cohort)> = None;
         while let Some((&at, &id)) = by_next.range(from..=next).next() {
             by_next.remove(&at);
-            let Some(mut other) = self.cohorts.remove(&id) else { continue };
-            let Some((largest_id, largest)) = &mut merged else {
-                merged = Some((id, other));
-                continue;
-            };
-            if other.watchers.len() > largest.watchers.len() {
-                *largest_id = id;
-                std::mem::swap(largest, &mut other);
-            }
-            self.cohort_of.extend(other.watchers.iter().map(|watcher| (*watcher, *largest_id)));
-            largest.watchers.extend(other.watchers);
+            let Some(cohort) = self.cohorts.remove(&id) else { continue };
+            merged = Some(match merged {
+                None => (id, cohort),
+                Some((_, earlier)) if cohort.watchers.len() > earlier.watchers.len() => {
+                    (id, cohort.absorb(id, earlier, &mut self.cohort_of))
+                }
+                Some((earlier_id, earlier)) => {
+                    (earlier_id, earlier.absorb(earlier_id, cohort, &mut self.cohort_of))
+                }
+            });
         }
         if let Some((id, cohort)) = merged {
             by_next.insert(next, id);

@@ -24,12 +24,13 @@ impl Pending<'_> {
     /// after the revision `until`, or when `space` is used up, but never within a revision. Returns
     /// the index after the last selected event.
     pub fn take(&self, from: usize, until: i64, space: &mut usize) -> usize {
-        let mut current = None;
+        let mut previous_revision = None;
         for (index, event) in self.events.iter().enumerate().skip(from) {
-            let begins_revision = current.replace(event.at.main) != Some(event.at.main);
+            let begins_revision = previous_revision != Some(event.at.main);
             if begins_revision && (*space == 0 || event.at.main > until) {
                 return index;
             }
+            previous_revision = Some(event.at.main);
             *space = space.saturating_sub(self.bytes(event));
         }
         self.events.len()
@@ -81,6 +82,7 @@ pub fn interleave(watchers: &[Pending<'_>], space: &mut usize) -> Vec<Run> {
         && let Some(Reverse(Head { watcher, index: from, .. })) = heads.pop()
         && let Some(pending) = watchers.get(watcher)
     {
+        // This watcher may continue up to and including the next revision of any other watcher.
         let until = heads.peek().map_or(i64::MAX, |Reverse(next)| next.revision);
         let end = pending.take(from, until, space);
         runs.push(Run { watcher, events: from..end });

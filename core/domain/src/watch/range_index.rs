@@ -46,7 +46,11 @@ impl RangeIndex {
             Ordering::Less => node.left.remove(range, id),
             Ordering::Greater => node.right.remove(range, id),
             Ordering::Equal => match node.right.pop_first() {
-                Some(next) => (node.range, node.id) = next,
+                // The next range in the order takes the place of the removed one.
+                Some((next_range, next_id)) => {
+                    node.range = next_range;
+                    node.id = next_id;
+                }
                 None => self.0 = node.left.0.take(),
             },
         }
@@ -68,6 +72,7 @@ impl RangeIndex {
         }
     }
 
+    /// Removes and returns the first range in the order of the tree.
     fn pop_first(&mut self) -> Option<(KeyRange, GroupId)> {
         if let Some(first) = self.0.as_mut()?.left.pop_first() {
             self.balance();
@@ -109,13 +114,11 @@ impl RangeIndex {
 
     /// Makes the child on the side `rising` the root. `other` must be the opposite side.
     fn rotate(&mut self, rising: Side, other: Side) {
-        let Some(mut child) = self.0.as_mut().and_then(|root| rising(root).0.take()) else {
-            return;
-        };
-        if let Some(root) = &mut self.0 {
-            *rising(root) = std::mem::take(other(&mut child));
-            root.update();
-        }
+        let Some(root) = &mut self.0 else { return };
+        let Some(mut child) = rising(root).0.take() else { return };
+        // The child's inner subtree moves to the old root, which then moves below the child.
+        *rising(root) = std::mem::take(other(&mut child));
+        root.update();
         *other(&mut child) = std::mem::take(self);
         child.update();
         self.0 = Some(child);

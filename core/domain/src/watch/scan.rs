@@ -56,10 +56,25 @@ pub struct Sharing<'r> {
     registry: &'r Registry,
     /// The revision that a watcher needs next; `None` if it takes no part in the pass.
     next_of: &'r dyn Fn(WatcherId) -> Option<i64>,
-    /// The watchers of each group that take part, sorted by their next revision.
-    members: HashMap<GroupId, Vec<(i64, WatcherId)>>,
+    /// Caches the result of `participants_of` for each group.
+    participants: HashMap<GroupId, Vec<Participant>>,
     /// A buffer that `groups` reuses.
     found: Vec<GroupId>,
+}
+
+/// A watcher that takes part in a pass. The fields are compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Participant {
+    next_revision: i64,
+    watcher: WatcherId,
+}
+
+/// The events that one group gets, before they are divided among its watchers.
+struct GroupEvents<'r> {
+    group: GroupId,
+    spec: &'r Spec,
+    /// Indexes into the events of the pass.
+    indexes: Vec<usize>,
 }
 
 impl std::fmt::Debug for Sharing<'_> {
@@ -70,7 +85,7 @@ impl std::fmt::Debug for Sharing<'_> {
 
 impl<'r> Sharing<'r> {
     pub fn new(registry: &'r Registry, next_of: &'r dyn Fn(WatcherId) -> Option<i64>) -> Self {
-        Self { registry, next_of, members: HashMap::new(), found: Vec::new() }
+        Self { registry, next_of, participants: HashMap::new(), found: Vec::new() }
     }
 
     /// The groups with a watcher that needs the changes of `key` at `revision`. Their filters are
@@ -80,17 +95,14 @@ impl<'r> Sharing<'r> {
         key: &[u8],
         revision: i64,
     ) -> impl Iterator<Item = (GroupId, &'r Spec)> {
-        let Self { registry, next_of, members, found } = self;
+        let Self { registry, next_of, participants, found } = self;
         let registry = *registry;
         registry.find(key, found);
         found.retain(|group| {
-            let members = members.entry(*group).or_insert_with(|| {
-                let watchers = registry.watchers(*group);
-                let mut all: Vec<_> = watchers.filter_map(|id| Some((next_of(id)?, id))).collect();
-                all.sort_unstable();
-                all
-            });
-            members.first().is_some_and(|(next, _)| *next <= revision)
+            let sorted = participants
+                .entry(*group)
+                .or_insert_with(|| participants_of(registry, *group, *next_of));
+            sorted.first().is_some_and(|earliest| earliest.next_revision <= revision)
         });
         found.iter().filter_map(move |group| Some((*group, registry.spec(*group)?)))
     }
@@ -98,31 +110,58 @@ impl<'r> Sharing<'r> {
     /// Divides the events among the groups. The shares are ordered by their oldest event, so that a
     /// stream with room for only some shares does not skip the same watcher each time.
     pub fn shares(mut self, events: &[Event]) -> Vec<Share> {
-        let mut shares = Vec::new();
-        let mut places = HashMap::new();
+        let by_group = self.events_by_group(events);
+        by_group.into_iter().map(|selected| self.share_of(selected, events)).collect()
+    }
+
+    /// The groups that get an event, in the order of their first event.
+    fn events_by_group(&mut self, events: &[Event]) -> Vec<GroupEvents<'r>> {
+        let mut by_group: Vec<GroupEvents<'r>> = Vec::new();
+        let mut position_of = HashMap::new();
         for (index, event) in events.iter().enumerate() {
             let groups = self.groups(&event.key, event.at.main);
             for (group, spec) in groups.filter(|(_, spec)| spec.wants(event.is_delete())) {
-                let place = *places.entry(group).or_insert(shares.len());
-                match shares.get_mut(place) {
-                    None => shares.push((group, spec, vec![index])),
-                    Some((_, _, indexes)) => indexes.push(index),
+                // A group that is new gets the position after the end.
+                let position = *position_of.entry(group).or_insert(by_group.len());
+                match by_group.get_mut(position) {
+                    Some(selected) => selected.indexes.push(index),
+                    None => by_group.push(GroupEvents { group, spec, indexes: vec![index] }),
                 }
             }
         }
-        let share = |(group, spec, indexes): (GroupId, &Spec, Vec<usize>)| {
-            let mut watchers: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for (next, id) in self.members.remove(&group).unwrap_or_default() {
-                let is_known = |at: &usize| events.get(*at).is_some_and(|it| it.at.main < next);
-                let known = indexes.partition_point(is_known);
-                if known < indexes.len() {
-                    watchers.entry(known).or_default().push(id);
-                }
-            }
-            Share { spec: spec.clone(), events: indexes, watchers }
-        };
-        shares.into_iter().map(share).collect()
+        by_group
     }
+
+    fn share_of(&mut self, selected: GroupEvents<'_>, events: &[Event]) -> Share {
+        let GroupEvents { group, spec, indexes } = selected;
+        let participants = self.participants.remove(&group).unwrap_or_default();
+        let mut watchers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for Participant { next_revision, watcher } in participants {
+            let skipped = indexes.partition_point(|index| {
+                events.get(*index).is_some_and(|event| event.at.main < next_revision)
+            });
+            if skipped < indexes.len() {
+                watchers.entry(skipped).or_default().push(watcher);
+            }
+        }
+        Share { spec: spec.clone(), events: indexes, watchers }
+    }
+}
+
+/// The watchers of a group that take part in the pass, sorted by their next revision.
+fn participants_of(
+    registry: &Registry,
+    group: GroupId,
+    next_of: &dyn Fn(WatcherId) -> Option<i64>,
+) -> Vec<Participant> {
+    let mut participants = Vec::new();
+    for watcher in registry.watchers(group) {
+        if let Some(next_revision) = next_of(watcher) {
+            participants.push(Participant { next_revision, watcher });
+        }
+    }
+    participants.sort_unstable();
+    participants
 }
 
 #[cfg(test)]

@@ -230,6 +230,7 @@ impl SourceClient {
             async |channel, request| LeaseClient::new(channel).lease_time_to_live(request).await;
         let lease = self.call(TIMEOUT, request, send).await?;
         let time = LeaseTime { granted: lease.granted_ttl, left: lease.ttl };
+        // For an unknown lease, etcd responds with a granted TTL of 0 instead of an error.
         Ok((time.granted > 0).then_some(time))
     }
 
@@ -254,21 +255,26 @@ impl SourceClient {
 
     /// Makes a call that changes the source. The error also tells whether the change may have been
     /// executed.
-    pub(super) async fn change<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+    pub(super) async fn call_to_change<
+        M: Clone,
+        T,
+        F: Future<Output = Result<Response<T>, Status>>,
+    >(
         &self,
         limit: Duration,
         message: M,
         send: impl Fn(Channel, Request<M>) -> F,
     ) -> Result<T, FailedChange> {
-        let called = self.try_call(limit, message, send).await;
-        let called = called.map_err(|error| FailedChange { outcome: Outcome::Refused, error })?;
-        called.map_err(|status| {
-            let is_refused = matches!(CallFailure::of(&status), CallFailure::Refused(_));
-            FailedChange {
-                outcome: if is_refused { Outcome::Refused } else { Outcome::Unknown },
-                error: SourceError::of(&self.url, &status),
+        match self.try_call(limit, message, send).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(status)) => {
+                let is_refused = matches!(CallFailure::of(&status), CallFailure::Refused(_));
+                let outcome = if is_refused { Outcome::Refused } else { Outcome::Unknown };
+                Err(FailedChange { outcome, error: SourceError::of(&self.url, &status) })
             }
-        })
+            // The source has refused the token and the new login has failed, so nothing changed.
+            Err(error) => Err(FailedChange { outcome: Outcome::Refused, error }),
+        }
     }
 
     fn explain(&self, status: &Status) -> SourceError {
@@ -313,12 +319,24 @@ impl SourceClient {
         refused: Option<AsciiMetadataValue>,
     ) -> Result<Option<AsciiMetadataValue>, SourceError> {
         let _exclusive = self.logging_in.lock().await;
-        let Token(token) = self.token();
-        let Some(Login { user, password }) = &self.login else { return Ok(token) };
-        if token != refused {
-            return Ok(token);
+        let Token(current) = self.token();
+        let Some(login) = &self.login else { return Ok(current) };
+        if current != refused {
+            return Ok(current);
         }
+        let mut new_token = self.authenticate(login).await?;
+        if let Some(value) = &mut new_token {
+            value.set_sensitive(true);
+        }
+        self.token.lock().clone_from(&new_token);
+        Ok(new_token)
+    }
 
+    /// Sends the user and the password, and returns the token, or `None` if auth is off.
+    async fn authenticate(
+        &self,
+        Login { user, password }: &Login,
+    ) -> Result<Option<AsciiMetadataValue>, SourceError> {
         let password = password_text(password).map_err(|why| {
             let file = match password {
                 Password::File(path) => path.display().to_string(),
@@ -329,23 +347,13 @@ impl SourceClient {
         let request =
             pb::AuthenticateRequest { name: user.clone(), password: password.expose().to_owned() };
         let mut client = AuthClient::new(self.channel.clone());
-        let mut token = match within(TIMEOUT, client.authenticate(request)).await {
-            Ok(response) => response.into_inner().token.parse::<AsciiMetadataValue>().ok(),
+        match within(TIMEOUT, client.authenticate(request)).await {
+            Ok(response) => Ok(response.into_inner().token.parse().ok()),
             Err(status) => match CallFailure::of(&status) {
-                CallFailure::Refused(Refusal::AuthIsOff) => None,
-                _ => {
-                    return Err(with_cause(
-                        self.explain(&status),
-                        invisible_in_password(&password),
-                    ));
-                }
+                CallFailure::Refused(Refusal::AuthIsOff) => Ok(None),
+                _ => Err(with_cause(self.explain(&status), invisible_in_password(&password))),
             },
-        };
-        if let Some(token) = &mut token {
-            token.set_sensitive(true);
         }
-        self.token.lock().clone_from(&token);
-        Ok(token)
     }
 
     /// Whether a watch that starts exactly at the compacted revision receives the deletes of that
@@ -383,6 +391,7 @@ impl SourceClient {
         if self.reports_auth_revision() {
             let send = async |channel, request| AuthClient::new(channel).auth_status(request).await;
             let status = self.call(TIMEOUT, pb::AuthStatusRequest {}, send).await?;
+            // This store counts auth revisions from 1, so a reported 0 must compare equal to 1.
             let revision = status.auth_revision.max(1);
             return Ok(Some(AuthStatus { is_enabled: status.enabled, revision }));
         }
@@ -397,15 +406,15 @@ impl SourceClient {
     }
 
     async fn has_users_or_roles(&self) -> Result<bool, SourceError> {
-        let users = async |channel, request| AuthClient::new(channel).user_list(request).await;
-        let roles = async |channel, request| AuthClient::new(channel).role_list(request).await;
+        let list_users = async |channel, request| AuthClient::new(channel).user_list(request).await;
+        let list_roles = async |channel, request| AuthClient::new(channel).role_list(request).await;
         let (users, roles) = tokio::try_join!(
-            self.try_call(TIMEOUT, pb::AuthUserListRequest {}, users),
-            self.try_call(TIMEOUT, pb::AuthRoleListRequest {}, roles)
+            self.try_call(TIMEOUT, pb::AuthUserListRequest {}, list_users),
+            self.try_call(TIMEOUT, pb::AuthRoleListRequest {}, list_roles)
         )?;
-        match users.and_then(|list| Ok((list.users, roles?.roles))) {
-            Ok((users, roles)) => Ok(!users.is_empty() || !roles.is_empty()),
-            Err(status) => match CallFailure::of(&status) {
+        match (users, roles) {
+            (Ok(users), Ok(roles)) => Ok(!users.users.is_empty() || !roles.roles.is_empty()),
+            (Err(status), _) | (_, Err(status)) => match CallFailure::of(&status) {
                 // These refusals occur only while auth is on, which requires a user.
                 CallFailure::Refused(Refusal::NoUser | Refusal::Permission) => Ok(true),
                 _ => Err(SourceError::of(&self.url, &status)),

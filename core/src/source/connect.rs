@@ -31,7 +31,9 @@ use crate::tls::{Connection, Outgoing};
 const STREAM_WINDOW: u32 = 1 << 20;
 /// The connection's window is as large as the windows of this many streams together, so that unread
 /// streams never block the others.
-const STREAMS_MAX: u32 = SEGMENTS_MAX as u32 + 8;
+const STREAMS_MAX: u32 = SEGMENTS_MAX as u32 + OTHER_STREAMS;
+/// The allowance for streams besides the `SEGMENTS_MAX` watches with which a standby catches up.
+const OTHER_STREAMS: u32 = 8;
 
 /// How core identifies itself to the source, and verifies the source.
 #[derive(Debug, Clone)]
@@ -85,7 +87,7 @@ pub(super) async fn connect(
     })?;
     let activity = Arc::<Activity>::default();
     let connection = Monitored { connection, activity: Arc::clone(&activity) };
-    let channel = endpoint.connect_with_connector(Once(Some(connection))).await;
+    let channel = endpoint.connect_with_connector(SingleConnector(Some(connection))).await;
     let channel = channel.map_err(|error| SourceError::of_connection(url, &error))?;
     Ok((channel.clone(), Watchdog::start(channel, activity)))
 }
@@ -96,9 +98,9 @@ pub(super) async fn connect(
 struct Closed;
 
 /// A connector that hands out its one connection, and fails every later attempt to connect.
-struct Once(Option<Monitored>);
+struct SingleConnector(Option<Monitored>);
 
-impl Service<Uri> for Once {
+impl Service<Uri> for SingleConnector {
     type Response = TokioIo<Monitored>;
     type Error = Closed;
     type Future = Ready<Result<Self::Response, Self::Error>>;
@@ -159,6 +161,7 @@ async fn close_when_silent(channel: Channel, activity: Arc<Activity>) {
         sleep(TICK).await;
         let has_read = activity.has_read.swap(false, Ordering::Relaxed);
         silence = if has_read { Duration::ZERO } else { silence + TICK };
+        // Probe once in each period of silence. The response matters only as received bytes.
         if silence == QUIET {
             probes.shutdown().await;
             probes.spawn(probe(channel.clone()));

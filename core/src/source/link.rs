@@ -13,14 +13,14 @@ use super::error::SourceError;
 #[derive(Debug, Default)]
 pub struct Link {
     /// The connection for all requests except lease renewals.
-    connected: watch::Sender<Connected>,
-    /// The connection for lease renewals. It is usually the same as `connected`. But renewals keep
+    requests: watch::Sender<Connected>,
+    /// The connection for lease renewals. It is usually the same as `requests`. But renewals keep
     /// using a connection even if its reads fail, or if this standby cannot continue its history.
-    renewing: watch::Sender<Connected>,
+    renewals: watch::Sender<Connected>,
     /// A worker notifies this after a request has failed, to have the connection checked.
     pub suspected: Notify,
     /// The number of reads of the source's revision that have begun.
-    reads: AtomicU64,
+    reads_begun: AtomicU64,
     /// The last successful read. It is locked during a read.
     last_read: Mutex<RevisionRead>,
 }
@@ -58,14 +58,14 @@ impl Connected {
 impl Link {
     /// Sets the connection for both renewals and other requests.
     pub fn set(&self, connected: Connected) {
-        self.renewing.send_replace(connected.clone());
-        self.connected.send_replace(connected);
+        self.renewals.send_replace(connected.clone());
+        self.requests.send_replace(connected);
     }
 
     /// Like [`Self::set`], but renewals keep their connection if they have one.
     pub fn suspend(&self, connected: Connected) {
         match self.for_renewals() {
-            Some(_kept) => drop(self.connected.send_replace(connected)),
+            Some(_kept) => drop(self.requests.send_replace(connected)),
             None => self.set(connected),
         }
     }
@@ -75,20 +75,20 @@ impl Link {
     pub fn set_for_renewals(&self, source: Option<Arc<SourceClient>>) {
         let renewing = match source {
             Some(source) => Connected::To(source),
-            None => self.connected.borrow().clone(),
+            None => self.requests.borrow().clone(),
         };
-        self.renewing.send_replace(renewing);
+        self.renewals.send_replace(renewing);
     }
 
     pub fn for_renewals(&self) -> Option<Arc<SourceClient>> {
-        match &*self.renewing.borrow() {
+        match &*self.renewals.borrow() {
             Connected::To(source) => Some(Arc::clone(source)),
             Connected::Soon | Connected::Failed => None,
         }
     }
 
     pub fn renews_at(&self, source: &Arc<SourceClient>) -> bool {
-        self.renewing.borrow().is_to(source)
+        self.renewals.borrow().is_to(source)
     }
 
     /// Returns when `traffic` no longer uses the connection `source`.
@@ -98,21 +98,21 @@ impl Link {
 
     /// Returns when renewals no longer use this connection.
     pub async fn until_renewals_leave(&self, source: &Arc<SourceClient>) {
-        drop(self.renewing.subscribe().wait_for(|now| !now.is_to(source)).await);
+        self.until_given_up(source, Traffic::Renewals).await;
     }
 
     pub fn is_connected(&self) -> bool {
-        matches!(*self.connected.borrow(), Connected::To(_))
+        matches!(*self.requests.borrow(), Connected::To(_))
     }
 
     pub fn has_failed(&self) -> bool {
-        matches!(*self.connected.borrow(), Connected::Failed)
+        matches!(*self.requests.borrow(), Connected::Failed)
     }
 
     pub fn subscribe(&self, traffic: Traffic) -> watch::Receiver<Connected> {
         match traffic {
-            Traffic::Renewals => self.renewing.subscribe(),
-            Traffic::OtherRequests => self.connected.subscribe(),
+            Traffic::Renewals => self.renewals.subscribe(),
+            Traffic::OtherRequests => self.requests.subscribe(),
         }
     }
 
@@ -129,7 +129,7 @@ impl Link {
     ) -> Result<Option<i64>, SourceError> {
         let ttl = Arc::clone(&source).renew(id).await?;
         if ttl.is_none() {
-            drop(self.connected.subscribe().wait_for(|now| now.is_to(&source)).await);
+            drop(self.requests.subscribe().wait_for(|now| now.is_to(&source)).await);
         }
         Ok(ttl)
     }
@@ -137,11 +137,13 @@ impl Link {
     /// Returns the source's revision from a linearizable read that begins after this call. All
     /// calls that arrive during one read share the next read.
     pub async fn revision(&self, source: &SourceClient) -> Result<i64, SourceError> {
-        let begun_before_call = self.reads.load(Ordering::SeqCst);
+        let begun_before_call = self.reads_begun.load(Ordering::SeqCst);
         let mut last = self.last_read.lock().await;
+        // A read that began before this call may have missed a write, so it cannot be shared.
         if last.number <= begun_before_call {
-            let number = self.reads.fetch_add(1, Ordering::SeqCst) + 1;
-            *last = RevisionRead { number, revision: source.revision().await? };
+            let number = self.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
+            let revision = source.revision().await?;
+            *last = RevisionRead { number, revision };
         }
         Ok(last.revision)
     }

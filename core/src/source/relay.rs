@@ -103,9 +103,10 @@ impl Incoming {
     /// Returns the next part of the response, or `None` at its end. After an error, the client
     /// cannot know the outcome of its write.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let part = match std::mem::take(&mut self.arrived) {
-            arrived if arrived.is_empty() => within(TIMEOUT, raw::next(&mut self.body)).await,
-            arrived => Ok(Some(arrived)),
+        let part = if self.arrived.is_empty() {
+            within(TIMEOUT, raw::next(&mut self.body)).await
+        } else {
+            Ok(Some(std::mem::take(&mut self.arrived)))
         };
         match part {
             Ok(Some(part)) if part.len() <= self.left => {
@@ -123,14 +124,20 @@ impl Incoming {
 /// the length of the message after the header. Returns `None` unless the message is uncompressed
 /// and begins with a complete header.
 pub fn take_header(bytes: &mut Bytes) -> Option<(i64, usize)> {
-    let is_compressed = bytes.try_get_u8().ok()?;
-    let len = bytes.try_get_u32().ok()? as usize;
-    let before = bytes.len();
-    if is_compressed != 0 || bytes.try_get_u8().ok()? != HEADER_TAG {
+    let is_compressed = bytes.try_get_u8().ok()? != 0;
+    let message_len = bytes.try_get_u32().ok()? as usize;
+    if is_compressed {
+        return None;
+    }
+    let len_with_header = bytes.len();
+    let first_tag = bytes.try_get_u8().ok()?;
+    if first_tag != HEADER_TAG {
         return None;
     }
     let header = ResponseHeader::decode_length_delimited(&mut *bytes).ok()?;
-    Some((header.revision, len.checked_sub(before - bytes.len())?))
+    let header_len = len_with_header - bytes.len();
+    let len_after_header = message_len.checked_sub(header_len)?;
+    Some((header.revision, len_after_header))
 }
 
 #[cfg(test)]

@@ -52,6 +52,7 @@ impl SourceClient {
         Ok((ttl > 0).then_some(ttl))
     }
 
+    /// Waits for more renewals to arrive, and then sends all of them in concurrent batches.
     async fn send_waiting(self: Arc<Self>) {
         sleep(LINGER).await;
         let mut waiting = std::mem::take(&mut *self.renewals.lock()).into_iter().peekable();
@@ -63,18 +64,22 @@ impl SourceClient {
     }
 
     /// Sends a batch, and passes each response to its waiting caller. After a failure or a stall,
-    /// it returns `None` and drops the remaining reply channels, so that those callers retry alone.
-    async fn send_batch(&self, batch: Vec<Renewal>) -> Option<()> {
+    /// it drops the remaining reply channels, so that those callers retry alone.
+    async fn send_batch(&self, batch: Vec<Renewal>) {
         let starting = self.start_renewing(batch.iter().map(|(id, _reply)| *id).collect());
-        let (first, mut rest) = timeout(STALL_TIMEOUT, starting).await.ok()?.ok()?;
-        let mut next = Some(first);
+        let Ok(Ok((mut response, mut rest))) = timeout(STALL_TIMEOUT, starting).await else {
+            return;
+        };
         for (id, reply) in batch {
-            let response = next.filter(|response| response.id == id)?;
+            // The responses must arrive in the order of the requests.
+            if response.id != id {
+                return;
+            }
             let _is_cancelled = reply.send(response.ttl);
             // After the last response, this reads the end, so that the stream is not reset.
-            next = timeout(STALL_TIMEOUT, rest.message()).await.ok()?.ok()?;
+            let Ok(Ok(Some(next))) = timeout(STALL_TIMEOUT, rest.message()).await else { return };
+            response = next;
         }
-        Some(())
     }
 
     /// Opens a stream that renews `ids`. Returns the first response, and the stream of the

@@ -49,6 +49,7 @@ pub enum Described {
 pub fn standing(description: &wire::Description, successor: Successor) -> Standing {
     let recorded =
         |wire::Successor { cluster_id, hand_overs }| Successor { cluster_id, hand_overs };
+    // On the wire, 0 means that the source is not a standby.
     let standby_of = Some(description.standby_of).filter(|id| *id != 0);
     successor.standing(standby_of, description.successor.map(recorded))
 }
@@ -65,8 +66,8 @@ pub enum Named {
 }
 
 /// Asks all URLs of `METASTORE_FOLLOW` at once, and returns the first standby or primary that is
-/// found. `own` is the id of the asking cluster.
-pub async fn identify(settings: &Settings, own: u64) -> Named {
+/// found.
+pub async fn identify(settings: &Settings, own_cluster_id: u64) -> Named {
     const FIND_TIMEOUT: Duration = Duration::from_secs(3);
     let urls = &settings.follow.urls;
     let access = Access::of(settings);
@@ -76,10 +77,10 @@ pub async fn identify(settings: &Settings, own: u64) -> Named {
     let ask = async |url: &String| {
         let client = SourceClient::connect(url, &access).await.map_err(|why| why.to_string())?;
         match client.describe().await.map_err(|why| why.to_string())? {
-            Described::Metastore(description) if description.standby_of == own => {
+            Described::Metastore(description) if description.standby_of == own_cluster_id => {
                 Ok(Named::Standby(client.cluster_id))
             }
-            _ if client.cluster_id != own && client.check_primary().await.is_ok() => {
+            _ if client.cluster_id != own_cluster_id && client.check_primary().await.is_ok() => {
                 Ok(Named::Primary(client.cluster_id))
             }
             _ => Err(format!("{url} in METASTORE_FOLLOW is not its standby")),
@@ -109,12 +110,13 @@ pub fn voter_url(cluster_id: u64) -> String {
 impl SourceClient {
     /// Finds out whether the source is etcd or metastore, and returns the description of metastore.
     pub async fn describe(&self) -> Result<Described, SourceError> {
-        self.check_for(0).await
+        const NO_SUCCESSOR: u64 = 0;
+        self.describe_for(NO_SUCCESSOR).await
     }
 
     /// Like [`Self::describe`], but the description also lists the obstacles to a hand-over to the
-    /// cluster whose id is `check_for`. With 0, nothing is checked.
-    pub async fn check_for(&self, check_for: u64) -> Result<Described, SourceError> {
+    /// cluster whose id is `successor_id`. With 0, nothing is checked.
+    pub async fn describe_for(&self, successor_id: u64) -> Result<Described, SourceError> {
         let send = async |channel, request| match Client::new(channel).describe(request).await {
             Ok(response) => Ok(response.map(Described::Metastore)),
             Err(status) if status.code() == Code::Unimplemented => {
@@ -123,7 +125,7 @@ impl SourceClient {
             }
             Err(other) => Err(other),
         };
-        self.call(TIMEOUT, wire::DescribeRequest { check_for }, send).await
+        self.call(TIMEOUT, wire::DescribeRequest { check_for: successor_id }, send).await
     }
 
     /// Asks a source that is metastore to hand over. The source withdraws its proposal after
@@ -150,7 +152,7 @@ impl SourceClient {
                 .hand_over(request)
                 .await
         };
-        self.change(limit, request, send).await
+        self.call_to_change(limit, request, send).await
     }
 
     /// Reads the member list and the status of this member. Both calls work without a quorum.
@@ -199,7 +201,7 @@ impl SourceClient {
                  over; see `etcdctl alarm list` at the source"
             )));
         }
-        let bump = match self.describe().await? {
+        let bumped_revision = match self.describe().await? {
             Described::Metastore(description) if description.standby_of != 0 => {
                 return Err(SourceError::Refused(format!(
                     "{url} is a standby itself; use the URLs of its source, the cluster {:x}, or \
@@ -212,7 +214,7 @@ impl SourceClient {
         };
         // A linearizable read succeeds only if the source has a quorum.
         self.revision().await?;
-        Ok(bump)
+        Ok(bumped_revision)
     }
 
     /// Raises or clears the alarm CORRUPT. etcd accepts any member id for an alarm, so the
@@ -226,13 +228,13 @@ impl SourceClient {
         let alarm = pb::AlarmType::Corrupt.into();
         let send = async |channel, request| MaintenanceClient::new(channel).alarm(request).await;
         let request = pb::AlarmRequest { action, member_id: cluster_id, alarm };
-        self.change(TIMEOUT, request, send).await.map(drop)
+        self.call_to_change(TIMEOUT, request, send).await.map(drop)
     }
 
     pub async fn remove_member(&self, id: u64) -> Result<(), FailedChange> {
         let send =
             async |channel, request| ClusterClient::new(channel).member_remove(request).await;
-        self.change(MEMBERS_TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
+        self.call_to_change(MEMBERS_TIMEOUT, pb::MemberRemoveRequest { id }, send).await.map(drop)
     }
 
     /// Adds the voter that never starts. `cluster_id` is the standby's id.
@@ -240,7 +242,7 @@ impl SourceClient {
         let request =
             pb::MemberAddRequest { peer_ur_ls: vec![voter_url(cluster_id)], is_learner: false };
         let send = async |channel, request| ClusterClient::new(channel).member_add(request).await;
-        self.change(MEMBERS_TIMEOUT, request, send).await.map(drop)
+        self.call_to_change(MEMBERS_TIMEOUT, request, send).await.map(drop)
     }
 }
 

@@ -50,7 +50,8 @@ struct Responses {
 impl SourceClient {
     /// Watches all keys from the revision `first` on.
     pub async fn watch(&self, first: i64) -> Result<Watch, SourceError> {
-        self.watch_range(ANY_KEY, first).await
+        const ALL_KEYS_END: Bytes = ANY_KEY;
+        self.watch_range(ALL_KEYS_END, first).await
     }
 
     /// Finds the source's compacted revision by watching from revision 1, which the source refuses.
@@ -114,7 +115,8 @@ impl Responses {
                 return Ok(decoded);
             }
             let ended = || Status::unavailable("it has ended the watch");
-            self.decoder.push(&raw::next(&mut self.body).await?.ok_or_else(ended)?);
+            let bytes = raw::next(&mut self.body).await?.ok_or_else(ended)?;
+            self.decoder.push(&bytes);
         }
     }
 }
@@ -124,7 +126,7 @@ impl Watch {
     pub async fn next(&mut self) -> Result<Watched, SourceError> {
         let watched = self.responses.next().await.and_then(|decoded| match decoded {
             Decoded::Event(event) => {
-                change(event).ok_or_else(|| Status::unknown("an event is invalid"))
+                watched_change(event).ok_or_else(|| Status::unknown("an event is invalid"))
             }
             Decoded::End(pb::WatchResponse { compact_revision: compacted @ 1.., .. }) => {
                 Ok(Watched::Compacted { compacted })
@@ -143,7 +145,8 @@ impl Watch {
     }
 }
 
-fn change(event: mvccpb::Event) -> Option<Watched> {
+/// Converts an event. Returns `None` if it has no key-value pair, or an unknown type.
+fn watched_change(event: mvccpb::Event) -> Option<Watched> {
     let mvccpb::KeyValue { key, create_revision: create, mod_revision, version, value, lease } =
         event.kv?;
     let change = match EventType::try_from(event.r#type).ok()? {
@@ -197,12 +200,15 @@ impl WatchDecoder {
         loop {
             let Some(left) = self.left else {
                 // A message begins with gRPC's prefix: a compression flag, and the length.
-                let Some(&[flag, a, b, c, d]) = self.buffer.first_chunk() else { return Ok(None) };
+                let Some(&[compression, ref len @ ..]) = self.buffer.first_chunk::<PREFIX_LEN>()
+                else {
+                    return Ok(None);
+                };
                 // The call accepts no compression.
-                if flag != 0 {
+                if compression != 0 {
                     return Err(Undecodable);
                 }
-                self.left = Some(u32::from_be_bytes([a, b, c, d]) as usize);
+                self.left = Some(u32::from_be_bytes(*len) as usize);
                 self.buffer.advance(PREFIX_LEN);
                 continue;
             };
@@ -210,24 +216,44 @@ impl WatchDecoder {
                 self.left = None;
                 return Ok(Some(Decoded::End(std::mem::take(&mut self.other_fields))));
             }
-            let Some(head) = self.buffer.get(..left.min(HEAD_BYTES_MAX)) else { return Ok(None) };
-            let FieldHead { number, head_len, len } = field_head(head).ok_or(Undecodable)?;
-            if len > left.min(RESPONSE_BYTES_MAX) {
-                return Err(Undecodable);
-            }
-            let Some(field) = self.buffer.get(..len) else { return Ok(None) };
-            // The field is decoded from a slice, so that a key does not keep the buffer in memory.
-            let event = match field.get(head_len..) {
-                Some(content) if number == EVENTS => mvccpb::Event::decode(content).map(Some),
-                _ => self.other_fields.merge(field).map(|()| None),
-            };
-            self.buffer.advance(len);
-            self.left = Some(left - len);
-            if let Some(event) = event.map_err(|_error| Undecodable)? {
-                return Ok(Some(Decoded::Event(event)));
+            match self.take_field(left)? {
+                TakenField::Incomplete => return Ok(None),
+                TakenField::Event(event) => return Ok(Some(Decoded::Event(event))),
+                TakenField::Other => {}
             }
         }
     }
+
+    /// Removes the next field from the buffer and decodes it, if all of its bytes have arrived.
+    /// The current message has `left` more bytes.
+    fn take_field(&mut self, left: usize) -> Result<TakenField, Undecodable> {
+        let Some(head) = self.buffer.get(..left.min(HEAD_BYTES_MAX)) else {
+            return Ok(TakenField::Incomplete);
+        };
+        let FieldHead { number, head_len, len } = field_head(head).ok_or(Undecodable)?;
+        if len > left.min(RESPONSE_BYTES_MAX) {
+            return Err(Undecodable);
+        }
+        let Some(field) = self.buffer.get(..len) else { return Ok(TakenField::Incomplete) };
+        // The field is decoded from a slice, so that a key does not keep the buffer in memory.
+        let taken = match field.get(head_len..) {
+            Some(content) if number == EVENTS => {
+                mvccpb::Event::decode(content).map(TakenField::Event)
+            }
+            _ => self.other_fields.merge(field).map(|()| TakenField::Other),
+        };
+        self.buffer.advance(len);
+        self.left = Some(left - len);
+        taken.map_err(|_error| Undecodable)
+    }
+}
+
+enum TakenField {
+    /// More bytes are required, and nothing was taken.
+    Incomplete,
+    Event(mvccpb::Event),
+    /// The field is not an event, and was merged into `other_fields`.
+    Other,
 }
 
 /// What the first bytes of a protobuf field say about it.

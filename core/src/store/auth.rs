@@ -23,7 +23,7 @@ pub(super) const TOKEN: &[u8] = b"token/";
 const CLOCK: &[u8] = b"token-clock";
 /// The key range of the switch, the users and the roles. `0` is the byte after `/`.
 pub(super) const TABLES: Range<&[u8]> = b"auth/"..b"auth0";
-/// The key range of the tokens and of their clock.
+/// The key range of the tokens and of their clock, which sorts first because `-` is below `/`.
 pub(super) const TOKENS: Range<&[u8]> = CLOCK..b"token0";
 
 /// Returns the row's key, as two parts to concatenate, and its value. The value is `None` if the
@@ -44,23 +44,27 @@ pub(super) fn encode(row: &Row) -> ([&[u8]; 2], Option<Vec<u8>>) {
 /// Returns `None` if the row is damaged. That includes values that are never stored, such as an
 /// empty name or an auth revision of 0.
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Row> {
-    let name = |bytes| str::from_utf8(bytes).ok().filter(|it| !it.is_empty()).map(Arc::from);
-    Some(if key == SWITCH {
-        let pb::Switch { is_enabled, revision, disabled_at, changes } =
-            Message::decode(value).ok()?;
-        if revision == 0 || changes == 0 {
-            return None;
-        }
-        Row::Switch(Switch { is_enabled, revision, disabled_at, changes })
+    if key == SWITCH {
+        decode_switch(value).map(Row::Switch)
     } else if key == CLOCK {
-        Row::Clock(decode_number(value)?)
-    } else if let Some(user) = key.strip_prefix(USER) {
-        Row::User(name(user)?, Some(decode_user(value)?))
-    } else if let Some(role) = key.strip_prefix(ROLE) {
-        Row::Role(name(role)?, Some(decode_role(value)?))
+        decode_number(value).map(Row::Clock)
+    } else if let Some(name) = key.strip_prefix(USER) {
+        Some(Row::User(decode_name(name)?, Some(decode_user(value)?)))
+    } else if let Some(name) = key.strip_prefix(ROLE) {
+        Some(Row::Role(decode_name(name)?, Some(decode_role(value)?)))
     } else {
-        Row::Token(key.strip_prefix(TOKEN)?.try_into().ok()?, Some(decode_token(value)?))
-    })
+        let hash = key.strip_prefix(TOKEN)?.try_into().ok()?;
+        Some(Row::Token(hash, Some(decode_token(value)?)))
+    }
+}
+
+fn decode_name(bytes: &[u8]) -> Option<Arc<str>> {
+    str::from_utf8(bytes).ok().filter(|name| !name.is_empty()).map(Arc::from)
+}
+
+fn decode_switch(value: &[u8]) -> Option<Switch> {
+    let pb::Switch { is_enabled, revision, disabled_at, changes } = Message::decode(value).ok()?;
+    (revision > 0 && changes > 0).then_some(Switch { is_enabled, revision, disabled_at, changes })
 }
 
 fn encode_user(user: &User) -> Vec<u8> {

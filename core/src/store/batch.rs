@@ -28,8 +28,7 @@ const KEPT_BYTES: usize = 8 << 20;
 pub struct Batch {
     buffer: Vec<u8>,
     writes: Vec<Write>,
-    /// Large values.
-    shared: Vec<Bytes>,
+    large_values: Vec<Bytes>,
 }
 
 /// One write. `key` and `value` are ranges in the batch's `buffer`. For a range delete, they are
@@ -45,8 +44,8 @@ struct Write {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Put,
-    /// The value is in `shared`. Its index there is the start of the range `value`.
-    PutShared,
+    /// The value is in `large_values`. Its index there is the start of the range `value`.
+    PutLarge,
     Delete,
     DeleteRange,
 }
@@ -71,8 +70,8 @@ pub enum WriteRef<'b> {
 impl Batch {
     /// The approximate size of the batch in RocksDB's encoding, in bytes.
     pub fn encoded_bytes(&self) -> usize {
-        let shared: usize = self.shared.iter().map(Bytes::len).sum();
-        self.buffer.len() + shared + self.writes.len() * WRITE_HEAD_BYTES + BATCH_HEAD_BYTES
+        let large_bytes: usize = self.large_values.iter().map(Bytes::len).sum();
+        self.buffer.len() + large_bytes + self.writes.len() * WRITE_HEAD_BYTES + BATCH_HEAD_BYTES
     }
 
     /// Sorts the writes by column and key. That makes them cheaper, because RocksDB finds the
@@ -96,7 +95,7 @@ impl Batch {
     pub fn clear(&mut self) {
         self.buffer.clear();
         self.writes.clear();
-        self.shared.clear();
+        self.large_values.clear();
         self.buffer.shrink_to(KEPT_BYTES);
         self.writes.shrink_to(KEPT_BYTES / size_of::<Write>());
     }
@@ -106,11 +105,11 @@ impl Batch {
         self.push(column, Kind::Put, key, value);
     }
 
-    fn put_shared(&mut self, column: Column, key: &[u8], value: &Bytes) {
+    fn put_large(&mut self, column: Column, key: &[u8], value: &Bytes) {
         let key = self.append(&[key]);
-        let index = self.shared.len();
-        self.shared.push(value.clone());
-        self.writes.push(Write { column, kind: Kind::PutShared, key, value: index..index });
+        let index = self.large_values.len();
+        self.large_values.push(value.clone());
+        self.writes.push(Write { column, kind: Kind::PutLarge, key, value: index..index });
     }
 
     pub fn delete(&mut self, column: Column, key: &[&[u8]]) {
@@ -128,8 +127,8 @@ impl Batch {
             let value = bytes(&write.value);
             let write_ref = match write.kind {
                 Kind::Put => WriteRef::Put { key, value },
-                Kind::PutShared => {
-                    let value = self.shared.get(write.value.start);
+                Kind::PutLarge => {
+                    let value = self.large_values.get(write.value.start);
                     WriteRef::Put { key, value: value.map(AsRef::as_ref).unwrap_or_default() }
                 }
                 Kind::Delete => WriteRef::Delete { key },
@@ -149,7 +148,7 @@ impl Batch {
     pub fn add(&mut self, mutation: &Mutation) {
         match mutation {
             Mutation::SetValue { at, value } => {
-                self.put_shared(Column::Values, &encode_position(*at), value);
+                self.put_large(Column::Values, &encode_position(*at), value);
             }
             Mutation::SetLive { key, version } => {
                 let at = encode_position(version.modified);
@@ -223,6 +222,7 @@ impl Batch {
     }
 
     fn add_auth(&mut self, row: &Row) {
+        // The switch row is stored only once the cluster has had a user or a role.
         if matches!(row, Row::Switch(_)) {
             self.put(Column::Meta, &[META_HAS_USERS], &[]);
         }

@@ -19,6 +19,11 @@ use crate::disk::faults::damaged;
 
 /// The length of an encoded position.
 pub const POSITION_LEN: usize = 16;
+/// The length of the head of a row of `events`: see [`encode_event_head`].
+const EVENT_HEAD_LEN: usize = 1 + 8 + 8 + 4;
+/// An alarm consists of the member id (8 bytes), the kind (1) and the cause (1).
+const ALARM_LEN: usize = 8 + 1 + 1;
+/// The kinds of events.
 const PUT: u8 = 0;
 const DELETE: u8 = 1;
 
@@ -56,6 +61,7 @@ pub fn decode_position(bytes: &[u8]) -> Option<Revision> {
 /// the terminator 00 01 is appended. Escaped keys sort like the original keys, whatever follows
 /// them.
 pub fn escape_key(key: &[u8]) -> Vec<u8> {
+    // Leave room for the terminator, and for the position that follows in a key of `history`.
     let mut out = Vec::with_capacity(key.len() + 2 + POSITION_LEN);
     escape_into(key, &mut out);
     out.extend_from_slice(&[0, 1]);
@@ -86,8 +92,12 @@ pub fn decode_history_key(bytes: &[u8]) -> Option<(Vec<u8>, Revision)> {
     let mut rest = escaped.strip_suffix(&[0, 1])?.iter();
     while let Some(&byte) = rest.next() {
         key.push(byte);
-        if byte == 0 && rest.next() != Some(&0xff) {
-            return None;
+        if byte == 0 {
+            // Skip the FF that must follow each 00.
+            let escape = rest.next();
+            if escape != Some(&0xff) {
+                return None;
+            }
         }
     }
     Some((key, at))
@@ -105,13 +115,14 @@ pub fn decode_version(row: Bytes) -> Option<Version> {
     let modified = decode_position(row.get(..POSITION_LEN)?)?;
     let fields = row.slice(POSITION_LEN..);
     let decoded = Fields::decode(&fields)?;
+    // The revision is stored twice: in the position, and in the fields.
     (decoded.modified == modified.main).then_some(Version { modified, fields })
 }
 
 /// Encodes the part of a row of `events` before the user key: the kind, the totals of rows and
 /// bytes that are no longer live, and the length of the key.
-pub fn encode_event_head(event: &LoggedEvent) -> [u8; 21] {
-    let mut head = [0; 21];
+pub fn encode_event_head(event: &LoggedEvent) -> [u8; EVENT_HEAD_LEN] {
+    let mut head = [0; EVENT_HEAD_LEN];
     let (kind, rest) = head.split_at_mut(1);
     let (rows, rest) = rest.split_at_mut(8);
     let (bytes, key_len) = rest.split_at_mut(8);
@@ -163,17 +174,16 @@ pub fn decode_event<'r>(key: &[u8], row: &'r [u8]) -> Option<EventRow<'r>> {
     let (key_len, rest) = rest.split_first_chunk::<4>()?;
     let key_len = usize::try_from(u32::from_be_bytes(*key_len)).ok()?;
     let (user_key, ended) = rest.split_at_checked(key_len)?;
-    Some(EventRow {
-        at: decode_position(key)?,
-        is_delete: match *kind {
-            PUT => false,
-            DELETE => true,
-            _ => return None,
-        },
-        dead: DeadTotals { rows: decode_number(rows)?, bytes: decode_number(bytes)? },
-        key: user_key,
-        ended,
-    })
+    let at = decode_position(key)?;
+    let is_delete = match *kind {
+        PUT => false,
+        DELETE => true,
+        _ => return None,
+    };
+    let dead_rows = decode_number(rows)?;
+    let dead_bytes = decode_number(bytes)?;
+    let dead = DeadTotals { rows: dead_rows, bytes: dead_bytes };
+    Some(EventRow { at, is_delete, dead, key: user_key, ended })
 }
 
 /// Decodes a lease: id, TTL, and remaining seconds at the last checkpoint (0 without a checkpoint).
@@ -194,8 +204,7 @@ pub fn encode_alarms(alarms: &Alarms) -> Vec<u8> {
 
 pub fn decode_alarms(bytes: &[u8]) -> Option<Alarms> {
     let mut raised = Vec::new();
-    // Each alarm consists of the member id (8 bytes), the kind (1) and the cause (1).
-    for row in bytes.chunks(10) {
+    for row in bytes.chunks(ALARM_LEN) {
         let (member, [kind, cause]) = row.split_at_checked(8)? else {
             return None;
         };

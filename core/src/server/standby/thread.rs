@@ -71,7 +71,9 @@ fn start(worker: Arc<Worker>) -> Result<oneshot::Receiver<Infallible>, Fault> {
                 () = running.closed() => {}
             }
         });
+        // If the cluster becomes a standby again, requests wait for the new connection.
         worker.context.following.link.set(Connected::Soon);
+        // This completes `ended`, so the supervisor does not wait for `LINGER`.
         drop(running);
         runtime.block_on(async { sleep(LINGER).await });
         runtime.shutdown_background();
@@ -141,47 +143,56 @@ async fn lead(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
     let may_follow = |state: &MemberState| {
         state.role == Role::Leader && state.standby.is_some_and(|standby| standby.stopped.is_none())
     };
-    let mut last_transfer = None;
+    let mut last_transfer_ms = None;
     loop {
         context.until(may_follow).await;
         tokio::select! {
             biased;
             () = context.until(|state| !may_follow(state)) => context.following.resign(),
-            _ = join(follow(worker, urls, leases), transfer_if_cut_off(context, &mut last_transfer)) => {}
+            _ = join(
+                follow(worker, urls, leases),
+                transfer_if_cut_off(context, &mut last_transfer_ms),
+            ) => {}
         }
     }
 }
 
 /// Transfers the leadership if this member cannot reach the source, and another voter does not
-/// report the same. `last_ms` is the time of the last transfer.
-async fn transfer_if_cut_off(context: &Context, last_ms: &mut Option<i64>) -> Infallible {
+/// report the same. `last_transfer_ms` is the time of the last transfer for that reason.
+async fn transfer_if_cut_off(context: &Context, last_transfer_ms: &mut Option<i64>) -> Infallible {
     loop {
         let works_since_ms = clock::monotonic_ms();
         context.following.until_failing(Task::Lag).await;
+        // After a minute of contact with the source, the last transfer no longer counts.
         if clock::monotonic_ms() - works_since_ms >= minute_ms() {
-            *last_ms = None;
+            *last_transfer_ms = None;
         }
-        let recovered = context.following.until_working(Task::Lag);
-        let recovers = timeout(TRANSFER_AFTER, recovered).await.is_ok();
+        let recovery = context.following.until_working(Task::Lag);
+        let has_recovered = timeout(TRANSFER_AFTER, recovery).await.is_ok();
         let now_ms = clock::monotonic_ms();
-        // A later voluntary transfer (for priority, or away from a slow leader) may have brought
-        // the leadership back. That lifts the interval, because voluntary transfers have their own
-        // limit.
-        let voluntary_ms = context.peers.backoff.get().last.map(|transfer| transfer.at_ms);
-        let is_allowed = last_ms.is_none_or(|at_ms| now_ms - at_ms > TRANSFER_INTERVAL_MS)
-            || voluntary_ms > *last_ms;
-        if !recovers
+        let is_allowed = may_transfer(context, *last_transfer_ms, now_ms);
+        if !has_recovered
             && is_allowed
             && let Some(next) = transfers::best_voter(context, |it| !it.report.lacks_source).await
         {
             tracing::warn!("this member cannot reach the source, and transfers the leadership");
             // Record the time first, because this future is dropped when the transfer succeeds.
-            *last_ms = Some(now_ms);
+            *last_transfer_ms = Some(now_ms);
             if transfers::transfer(context, next).await.is_err() {
-                *last_ms = None;
+                *last_transfer_ms = None;
             }
         }
     }
+}
+
+/// Whether [`TRANSFER_INTERVAL_MS`] allows another transfer.
+fn may_transfer(context: &Context, last_transfer_ms: Option<i64>, now_ms: i64) -> bool {
+    let voluntary_ms = context.peers.backoff.get().last.map(|transfer| transfer.at_ms);
+    let Some(last_transfer_ms) = last_transfer_ms else { return true };
+    // A later voluntary transfer (for priority, or away from a slow leader) may have brought the
+    // leadership back. That lifts the interval, because voluntary transfers have their own limit.
+    let is_lifted = voluntary_ms.is_some_and(|at_ms| at_ms > last_transfer_ms);
+    is_lifted || now_ms - last_transfer_ms > TRANSFER_INTERVAL_MS
 }
 
 /// Opens one session after the other. Returns only if there are no URLs.
@@ -265,6 +276,7 @@ async fn repeat(
     }
 }
 
+/// Waits until the standby has stopped following, and logs the reason once.
 async fn log_stop(context: &Context) {
     let status = &context.replica.status;
     let reason = |state: &MemberState| state.standby.and_then(|standby| standby.stopped);

@@ -11,6 +11,7 @@ use crate::server::cluster::{force, leaving};
 use crate::store::directory::{Name, cluster_id};
 use crate::store::snapshot::flushed_revision;
 
+/// The message if the reason for a refusal is no longer found when the message is built.
 const CHANGED: &str = "its files have changed while core read them; start core again";
 pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no empty cluster; \
     give pod 0 the standby's volume, or remove that setting";
@@ -27,6 +28,7 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
     if let Ok(Some(found)) = foreign(&member.data_dir) {
         return vec![exit(Fault::corrupt(found.to_string()))];
     }
+    // A member without data asks DNS for the first members. Assume that DNS lists others.
     let asks_dns = member.discovery.is_some() && matches!(disk.data, Data::None | Data::Unfinished);
     let wishes = facts::wishes(settings, member.cluster.len() > 1 || asks_dns);
     let mut facts = Facts { disk, wishes, known: Known::default() };
@@ -64,8 +66,9 @@ fn backup_comparison(settings: &Settings) -> Option<String> {
 /// Returns a warning if the value of `METASTORE_FORCE_NEW_CLUSTER` was already used. The value is a
 /// number, and each number forces a new cluster only once. This changes nothing.
 pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
-    let used = force::used(settings);
-    let is_used_up = (1..=used).contains(&settings.member.force_new_cluster);
+    let highest_used = force::used(settings);
+    // The value 0 means that the setting is absent.
+    let is_used_up = (1..=highest_used).contains(&settings.member.force_new_cluster);
     // The exception is data restored from etcd with settings that omit etcd's other members. Even a
     // used value has an effect there, so there is no warning.
     if !is_used_up || omitted_peers(settings).is_some() {
@@ -74,7 +77,7 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
     let remedy = format!(
         "remove it; if a majority is lost again, choose the survivor as docs/operations/recovery.md \
          says, and set it to {} there",
-        used.saturating_add(1)
+        highest_used.saturating_add(1)
     );
     let reason = "this value was used at an earlier start, and has no effect now";
     vec![settings.finding("METASTORE_FORCE_NEW_CLUSTER", reason, remedy)]

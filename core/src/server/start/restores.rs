@@ -44,58 +44,63 @@ struct Failure {
 }
 
 impl Attempts {
-    /// Attempts `step`, and returns `None` whether the attempt succeeds or fails: the caller reads
-    /// the disk again. During the pause after a failure, this makes no attempt, and returns the
-    /// reason for that failure.
+    /// During the pause after a failed attempt, returns the reason for that failure. Returns `None`
+    /// if the next attempt is due.
+    pub(super) fn reason_for_pause(&self) -> Option<Waiting> {
+        let failure = self.last_failure.as_ref()?;
+        (failure.at.elapsed() < self.pause).then(|| failure.waiting.clone())
+    }
+
+    /// Attempts `step`. A failed restore is no error: it begins a pause, and the caller finds out
+    /// by reading the disk again.
     pub(super) async fn attempt(
         &mut self,
         opening: &Opening,
         step: &StartStep,
-    ) -> Result<Option<Waiting>, Fault> {
+    ) -> Result<(), Fault> {
         let status = &opening.status;
         let began = Instant::now();
-        if let Some(failure) = &self.last_failure
-            && failure.at.elapsed() < self.pause
-        {
-            return Ok(Some(failure.waiting.clone()));
-        }
-        let attempt = match step {
+        let run_restore = match step {
             StartStep::Copy => copy,
             StartStep::Promote => promote,
             _ => restore_from,
         };
-        let outcome = opening.blocking(move |it| Ok(attempt(it))).await?;
+        let outcome = opening.blocking(move |it| Ok(run_restore(it))).await?;
+        // Clear the phase and the progress that `run` has published.
         status.update(|state| state.phase = Phase::Starting);
         status.set_replay(0, 0);
         match outcome {
-            Ok(restored) => {
-                // Nearly every restore causes this warning, so it is logged, but not shown on the
-                // status page.
-                if let Some(warning) = restored.revision_warning("METASTORE_RESTORE_BUMP_REVISION")
-                {
-                    tracing::warn!("{warning}");
-                }
-                let Restored { source_revision, revision, keys, unix_ms, warnings, .. } = restored;
-                let moment = unix_ms.map(shown_time);
-                tracing::info!(source_revision, moment, revision, keys, "the data is restored");
-                for warning in warnings {
-                    tracing::warn!("{warning}");
-                    status.warn(warning);
-                }
-                status.set_waiting("");
-            }
-            Err(waiting) => {
-                self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-                if *step == StartStep::Copy {
-                    let by_cost = PAUSE_MAX_CHEAP.max(PAUSE_FACTOR * began.elapsed());
-                    self.pause = self.pause.min(by_cost);
-                }
-                tracing::error!(retry_seconds = self.pause.as_secs(), "{}", waiting.reason);
-                self.last_failure = Some(Failure { at: Instant::now(), waiting });
-            }
+            Ok(restored) => report_success(opening, restored),
+            Err(waiting) => self.begin_pause(step, began, waiting),
         }
-        Ok(None)
+        Ok(())
     }
+
+    /// Logs the failure of the attempt that started at `began`, and sets the pause before the next.
+    fn begin_pause(&mut self, step: &StartStep, began: Instant, waiting: Waiting) {
+        self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        if *step == StartStep::Copy {
+            let by_cost = PAUSE_MAX_CHEAP.max(PAUSE_FACTOR * began.elapsed());
+            self.pause = self.pause.min(by_cost);
+        }
+        tracing::error!(retry_seconds = self.pause.as_secs(), "{}", waiting.reason);
+        self.last_failure = Some(Failure { at: Instant::now(), waiting });
+    }
+}
+
+fn report_success(Opening { status, .. }: &Opening, restored: Restored) {
+    // Nearly every restore causes this warning, so it is logged, but not shown on the status page.
+    if let Some(warning) = restored.revision_warning("METASTORE_RESTORE_BUMP_REVISION") {
+        tracing::warn!("{warning}");
+    }
+    let Restored { source_revision, revision, keys, unix_ms, warnings, .. } = restored;
+    let moment = unix_ms.map(shown_time);
+    tracing::info!(source_revision, moment, revision, keys, "the data is restored");
+    for warning in warnings {
+        tracing::warn!("{warning}");
+        status.warn(warning);
+    }
+    status.set_waiting("");
 }
 
 // The next three functions block. Their error is the reason that the start shows while it waits.

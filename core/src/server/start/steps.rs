@@ -38,11 +38,13 @@ const TAKEN_RETRY: Duration = Duration::from_millis(50);
 
 pub(crate) struct Start {
     pub opening: Opening,
+    /// What the earlier steps have done, and learned from other members.
     known: Known,
     first_members: FirstMembers,
     peers: Option<PeerThread>,
+    /// The last responses of the listed members.
     responses: Responses,
-    attempts: Attempts,
+    restore_attempts: Attempts,
     /// The reason for waiting that was logged last.
     logged_reason: String,
     /// This start could not set damaged data aside, so a restart would not help.
@@ -57,7 +59,7 @@ impl Start {
             known: Known::default(),
             peers: None,
             responses: Responses::default(),
-            attempts: Attempts::default(),
+            restore_attempts: Attempts::default(),
             logged_reason: String::new(),
             keeps_damage: false,
         }
@@ -109,8 +111,10 @@ impl Start {
             }
             StartStep::Listen => self.listen(&facts.disk).await?,
             StartStep::AskForQuorum => {
-                self.keeps_damage = !rejoin::others_have_quorum(opening).await;
-                self.known.others_have_quorum = Some(!self.keeps_damage);
+                let others_have_quorum = rejoin::others_have_quorum(opening).await;
+                self.known.others_have_quorum = Some(others_have_quorum);
+                // Damaged data is set aside only if the other pods have a quorum.
+                self.keeps_damage = !others_have_quorum;
             }
             StartStep::AskSiblings => self.ask_siblings(facts.disk.is_restored).await?,
             StartStep::AskListed => {
@@ -123,8 +127,9 @@ impl Start {
             StartStep::Agree(list) => self.responses.agree(directory, list)?,
             StartStep::Join(pods) => self.join(pods).await,
             StartStep::Restore | StartStep::Copy | StartStep::Promote => {
-                if let Some(failure) = self.attempts.attempt(opening, step).await? {
-                    self.wait(failure).await;
+                match self.restore_attempts.reason_for_pause() {
+                    Some(waiting) => self.wait(waiting).await,
+                    None => self.restore_attempts.attempt(opening, step).await?,
                 }
             }
             StartStep::CheckCluster => {
@@ -168,6 +173,7 @@ impl Start {
         let awaits_call = settings.has_stored_peer_urls() && (disk.differs || disk.is_damaged);
         let listen = &settings.listen;
         let has_peers = self.first_members.members.len() > 1 || awaits_call;
+        // A lone member on a host binds no peer URL here.
         let urls = if has_peers || settings.pod.is_some() { &listen.peer_urls[..] } else { &[] };
         let bind = || sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS", listen);
         self.peers = Some(peers::start(settings, calls.clone(), take_with_retry(bind).await?)?);
@@ -190,12 +196,14 @@ impl Start {
         let settings = Arc::clone(&self.opening.settings);
         let Some(pod) = &settings.pod else {
             let answers = restored::ask_others(&settings).await;
+            // A host has no StatefulSet, so the number of replicas is only a placeholder.
             self.known.siblings = Some((Replicas::Configured(0), answers));
             return Ok(());
         };
         let replicas = discovery::replicas(pod, &self.opening.status);
         if !is_restored {
             self.first_members = discovery::first_members(&settings, pod, &replicas);
+            // This is called only so that the peer port reports that this pod has no data.
             self.introduce()?;
         }
         self.known.siblings = Some((replicas, discovery::ask_siblings(pod).await));
@@ -327,6 +335,7 @@ fn perform_locally(opening: &Opening, step: &StartStep, facts: &Facts) -> Result
             incoming.stage.discard(&[Name::Differs, Name::Diverged, Name::Damaged])?;
             incoming.tidy()
         }
+        // `Start::run` and `Start::perform` take all other steps.
         _ => Ok(()),
     }
 }

@@ -28,7 +28,7 @@ use crate::disk::faults::io_fault;
 pub struct Aside {
     data_dir: PathBuf,
     /// The subdirectory `set-aside`.
-    kept: Stage,
+    subdirectory: Stage,
 }
 
 /// Why and when the data in `set-aside` was put there.
@@ -40,11 +40,11 @@ pub struct KeptData {
 
 impl Aside {
     pub fn of(data_dir: &Path) -> Self {
-        Self { data_dir: data_dir.to_owned(), kept: Stage::of(data_dir, Name::SetAside) }
+        Self { data_dir: data_dir.to_owned(), subdirectory: Stage::of(data_dir, Name::SetAside) }
     }
 
     pub fn path(&self) -> &Path {
-        self.kept.path()
+        self.subdirectory.path()
     }
 
     /// Asks the next start to set the data aside. Durable on return.
@@ -53,17 +53,18 @@ impl Aside {
     }
 
     pub fn requested(&self) -> Option<Rejoin> {
-        reason(&Record::of(&self.data_dir, Name::Rejoin))
+        read_reason(&Record::of(&self.data_dir, Name::Rejoin))
     }
 
     /// Moves the data to `set-aside`, and deletes any data that was set aside earlier. Call this
     /// again after a crash. Durable on return.
     pub fn set_aside(&self) -> Result<(), Fault> {
         let part = Stage::of(&self.data_dir, Name::SettingAside);
-        self.kept.refuse_foreign()?;
+        self.subdirectory.refuse_foreign()?;
         // Older data is deleted first, because a full disk may have no space for a new directory.
-        self.kept.remove()?;
+        self.subdirectory.remove()?;
         Stage::of(&self.data_dir, Name::Incoming).remove()?;
+        // Once the data is gone, this marker keeps the member from bootstrapping a new cluster.
         Record::of(&self.data_dir, Name::Joining).mark()?;
         part.create()?;
         part.swap_out(Name::of_member())?;
@@ -74,27 +75,29 @@ impl Aside {
 
     /// Returns `None` if no data is set aside.
     pub fn kept(&self) -> Option<KeptData> {
-        let record = self.kept.record(Name::Rejoin);
-        Some(KeptData { reason: reason(&record), at: record.written_at()? })
+        let record = self.subdirectory.record(Name::Rejoin);
+        let reason = read_reason(&record);
+        let at = record.written_at()?;
+        Some(KeptData { reason, at })
     }
 
     /// Deletes the data that was set aside, but keeps the record of why and when. Returns whether
     /// there was any such data.
     pub fn free_space(&self) -> Result<bool, Fault> {
         let large = [Name::State, Name::Log];
-        let is_there = large.iter().any(|name| self.kept.has(*name));
-        self.kept.discard(&large)?;
+        let is_there = large.iter().any(|name| self.subdirectory.has(*name));
+        self.subdirectory.discard(&large)?;
         Ok(is_there)
     }
 
     pub fn delete(&self) -> Result<(), Fault> {
-        self.kept.remove()
+        self.subdirectory.remove()
     }
 }
 
 /// Reads the reason from a `REJOIN` file, or returns `None` if there is no known reason. A crash of
 /// an earlier release may have left the file empty. The member then detects the reason again.
-fn reason(record: &Record) -> Option<Rejoin> {
+fn read_reason(record: &Record) -> Option<Rejoin> {
     let text = record.text()?;
     let all = [Rejoin::Left, Rejoin::Removed, Rejoin::Damaged, Rejoin::Promoted];
     all.into_iter().find(|it| it.name() == text.trim())

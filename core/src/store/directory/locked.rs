@@ -150,11 +150,10 @@ impl Directory {
         if let Some(incarnation) = read_incarnation(&self.path)? {
             return Ok(incarnation);
         }
-        let incarnation = Incarnation {
-            number: rand::random::<u64>() | 1,
-            is_used: has_identity(&self.path)?,
-            ..Incarnation::default()
-        };
+        // Setting the lowest bit keeps the number from being 0.
+        let number = rand::random::<u64>() | 1;
+        let is_used = has_identity(&self.path)?;
+        let incarnation = Incarnation { number, is_used, ..Incarnation::default() };
         self.write_incarnation(&incarnation)?;
         Ok(incarnation)
     }
@@ -194,6 +193,7 @@ impl Directory {
 
     /// Writes the identity. On return the directory has data, durably.
     pub fn finish(&self, identity: &Identity) -> Result<(), Fault> {
+        // The guard is the file `member`: see `Self::guard`.
         guard::begin(&self.path)?;
         self.write_identity(identity)?;
         self.record(Name::Creating).remove()
@@ -265,10 +265,11 @@ pub fn cluster_id(directory: &Path) -> Option<u64> {
 pub fn read_incarnation(directory: &Path) -> Result<Option<Incarnation>, Fault> {
     let record = Record::of(directory, Name::Volume);
     let Some(text) = record.read()? else { return Ok(None) };
-    let known: Option<Incarnation> = serde_json::from_slice(&text)
+    let stored: Option<Incarnation> = serde_json::from_slice(&text)
         .map_err(|error| damaged(format!("{}: {error}", record.path().display())))?;
     let has_data = has_identity(directory)?;
-    Ok(known.filter(|incarnation| has_data || !incarnation.has_had_data()))
+    let has_lost_data = !has_data && stored.as_ref().is_some_and(Incarnation::has_had_data);
+    Ok(if has_lost_data { None } else { stored })
 }
 
 fn has_identity(directory: &Path) -> Result<bool, Fault> {

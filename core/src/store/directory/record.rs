@@ -50,14 +50,18 @@ impl Record {
     /// Reads the number in the file. A missing file counts as 0, and an empty file as 1. Returns
     /// `None` if the file cannot be read or parsed.
     pub fn number(&self) -> Option<u32> {
-        match self.text().as_deref().map(str::trim) {
-            None if !self.exists() => Some(0),
-            Some("") => Some(1),
-            text => text?.parse().ok(),
+        let Some(text) = self.text() else {
+            let is_missing = !self.exists();
+            return is_missing.then_some(0);
+        };
+        match text.trim() {
+            "" => Some(1),
+            digits => digits.parse().ok(),
         }
     }
 
-    /// Writes a number for [`Self::number`]. The number 1 is stored as an empty file.
+    /// Writes a number for [`Self::number`]. The number 1 is stored as an empty file, which can
+    /// usually be created even on a full disk.
     pub fn write_number(&self, number: u32) -> Result<(), Fault> {
         if number == 1 { self.mark() } else { self.write(format!("{number}\n")) }
     }

@@ -20,6 +20,10 @@ const MEMTABLE_BYTES_MAX: u64 = 192 * MIB;
 /// The minimum memory that core needs besides its block cache: 48 MiB for memtables, 80 MiB for the
 /// program and the Raft log, and 128 MiB for clients.
 pub const MEMORY_BESIDES: u64 = 256 * MIB;
+/// Of the memory beyond [`MEMORY_BESIDES`], the block cache may use a quarter, and the memtables a
+/// sixteenth.
+const CACHE_SHARE_DIVISOR: u64 = 4;
+const MEMTABLE_SHARE_DIVISOR: u64 = 16;
 /// Each compaction thread requires both this many processors and `MEMORY_PER_THREAD`.
 const PROCESSORS_PER_THREAD: u64 = 4;
 const MEMORY_PER_THREAD: u64 = 512 * MIB;
@@ -72,7 +76,9 @@ pub(super) struct DataBytes {
 impl Budget {
     /// A budget with a cache of exactly this size, and the minimum of everything else.
     pub fn fixed(cache_bytes: u64) -> Self {
-        Self::of_process(0, 1).with_cache(cache_bytes)
+        let memory_bytes = 0;
+        let processors = 1;
+        Self::of_process(memory_bytes, processors).with_cache(cache_bytes)
     }
 
     /// For a process with this much memory and this many processors. Most of a large memory is left
@@ -83,8 +89,9 @@ impl Budget {
         let files = memory_bytes / MEMORY_PER_OPEN_FILE;
         Self {
             cache_bytes_min: CACHE_BYTES_MIN,
-            cache_bytes_max: (spare / 4).max(CACHE_BYTES_USUAL),
-            memtable_bytes_max: (spare / 16).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
+            cache_bytes_max: (spare / CACHE_SHARE_DIVISOR).max(CACHE_BYTES_USUAL),
+            memtable_bytes_max: (spare / MEMTABLE_SHARE_DIVISOR)
+                .clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
             compaction_threads: threads.clamp(1, COMPACTION_THREADS_MAX.into()) as u8,
             open_files: files.clamp(OPEN_TABLES_MIN.into(), OPEN_TABLES_MAX.into()) as u16,
         }
@@ -98,10 +105,11 @@ impl Budget {
     /// Divides the threads, and the space kept free on a volume of `volume_bytes`, among the
     /// compactions.
     pub(super) fn compactions(&self, volume_bytes: u64) -> Compactions {
-        let bytes = rewriting_bytes(keep_free_bytes(volume_bytes)).max(COMPACTION_BYTES_MIN);
-        let fitting = (bytes / SHARED_COMPACTION_BYTES_MIN).clamp(1, COMPACTIONS_MAX.into()) as u8;
-        let at_once = self.compaction_threads.min(fitting);
-        let bytes_each = bytes / u64::from(at_once);
+        let space_bytes = rewriting_bytes(keep_free_bytes(volume_bytes)).max(COMPACTION_BYTES_MIN);
+        let fitting_in_space =
+            (space_bytes / SHARED_COMPACTION_BYTES_MIN).clamp(1, COMPACTIONS_MAX.into()) as u8;
+        let at_once = self.compaction_threads.min(fitting_in_space);
+        let bytes_each = space_bytes / u64::from(at_once);
         Compactions {
             at_once,
             threads_each: self.compaction_threads / at_once,
@@ -127,9 +135,10 @@ impl Budget {
         (data.latest + others / 16).clamp(self.cache_bytes_min, self.cache_bytes_max)
     }
 
-    /// The memtable size for this much data. It grows with `latest`, because flushed rows are
-    /// merged into that column, and fewer flushes save more work if the column is large.
+    /// The memtable size for this much data: an eighth of `latest`, because flushed rows are merged
+    /// into that column, and fewer flushes save more work if the column is large.
     pub(super) fn memtable_bytes(&self, data: DataBytes) -> u64 {
+        // `clamp` could panic, because `with_memtables` may set a maximum below the minimum.
         (data.latest / 8).max(MEMTABLE_BYTES_MIN).min(self.memtable_bytes_max)
     }
 }

@@ -37,15 +37,19 @@ pub(crate) fn warn_if_too_large(directory: &Path) {
     /// The file that was last warned of. A start may open a database several times, and should warn
     /// only once.
     static WARNED_OF: Mutex<Option<PathBuf>> = Mutex::new(None);
-    let Some((path, bytes)) = current(directory) else { return };
+    let Some((path, bytes)) = current_manifest(directory) else { return };
     if bytes <= LARGE_BYTES {
         return;
     }
-    // A deleted table takes at least 80 bytes in the file, and at most 105 in memory.
+    // A deleted table takes at least 80 bytes in the file, and at most 105 in memory. So one
+    // and a half times the file's size is enough to read it.
     let needed = MEMORY_BESIDES + bytes + bytes / 2;
-    if let Some(limit) = cgroup::limits().memory_bytes.filter(|limit| *limit < needed)
-        && WARNED_OF.lock().replace(path.clone()).as_ref() != Some(&path)
-    {
+    let Some(limit) = cgroup::limits().memory_bytes else { return };
+    if limit >= needed {
+        return;
+    }
+    let last_warned_of = WARNED_OF.lock().replace(path.clone());
+    if last_warned_of.as_ref() != Some(&path) {
         tracing::warn!(
             target: LOG_TARGET,
             file = ?path,
@@ -75,6 +79,7 @@ pub(super) fn replace_if_obsolete<T>(db: &DB, flush: impl FnOnce() -> T) -> T {
             tracing::debug!(error, "RocksDB cannot record a changed option");
         }
     };
+    // With no growth allowed, RocksDB starts a new MANIFEST when it records the flush.
     allow_growth(c"0");
     let flushed = flush();
     allow_growth(GROWTH_DEFAULT);
@@ -86,14 +91,14 @@ fn is_mostly_obsolete(db: &DB) -> bool {
         RECORD_BYTES + file.start_key.iter().chain(&file.end_key).map(Vec::len).sum::<usize>()
     };
     let live_bytes = |files: Vec<LiveFile>| files.iter().map(record_bytes).sum::<usize>();
-    let bytes = current(db.path()).map_or(0, |(_, bytes)| bytes as usize);
+    let bytes = current_manifest(db.path()).map_or(0, |(_, bytes)| bytes as usize);
     bytes > MANIFEST_BYTES
         && db.live_files().is_ok_and(|files| bytes > OBSOLETE_RATIO * live_bytes(files))
 }
 
 /// The path and the size of the MANIFEST in use. Errors are ignored here, because RocksDB reports a
 /// missing file when it opens the database.
-fn current(directory: &Path) -> Option<(PathBuf, u64)> {
+fn current_manifest(directory: &Path) -> Option<(PathBuf, u64)> {
     let name = fs::read_to_string(directory.join("CURRENT")).ok()?;
     let path = directory.join(name.trim_end());
     let bytes = path.metadata().ok()?.len();

@@ -28,7 +28,7 @@ struct Columns {
 type Damage = Arc<BTreeSet<(usize, Vec<u8>)>>;
 
 /// Fails if the row was marked as damaged.
-fn check(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
+fn check_undamaged(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
     if !damage.is_empty() && damage.contains(&(column as usize, key.to_vec())) {
         return Err(
             damaged(format!("a block of the column {} is damaged", column.name())).of_rows()
@@ -73,7 +73,9 @@ impl MemoryEngine {
         let torn_rows = {
             let state = self.state.lock();
             let mut survived = state.flushed.clone();
-            state.unflushed.iter().take(kept_of_torn).for_each(|batch| survived.apply(batch));
+            for batch in state.unflushed.iter().take(kept_of_torn) {
+                survived.apply(batch);
+            }
             Arc::clone(survived.rows(torn))
         };
         self.crash(kept);
@@ -216,7 +218,7 @@ impl Engine for MemoryEngine {
         let damage = Arc::clone(&self.state.lock().newest.damage);
         // Checking the first damaged key in every column yields the fault that a read would return.
         let Some((_, key)) = damage.first() else { return Ok(()) };
-        Column::ALL.iter().try_for_each(|column| check(&damage, *column, key))
+        Column::ALL.iter().try_for_each(|column| check_undamaged(&damage, *column, key))
     }
 
     fn physical_bytes(&self) -> u64 {
@@ -248,7 +250,7 @@ impl Reads for MemoryEngine {
 
 impl Reads for Columns {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        check(&self.damage, column, key)?;
+        check_undamaged(&self.damage, column, key)?;
         Ok(self.rows(column).get(key).cloned())
     }
 
@@ -304,7 +306,7 @@ impl MemoryCursor {
         Ok(cursor)
     }
 
-    /// Moves to the first row at or after `start`.
+    /// Moves to the first row from `start` on, in the order of the cursor.
     fn move_to(&mut self, start: Bound<&[u8]>) -> Result<(), Fault> {
         let next = match self.order {
             Order::Ascending => self.rows.range::<[u8], _>((start, Bound::Unbounded)).next(),
@@ -315,7 +317,7 @@ impl MemoryCursor {
         let inside = next.filter(|(key, _)| is_inside(key));
         self.current = inside.map(|(key, value)| (key.clone(), value.clone()));
         match &self.current {
-            Some((key, _)) => check(&self.damage, self.column, key),
+            Some((key, _)) => check_undamaged(&self.damage, self.column, key),
             None => Ok(()),
         }
     }

@@ -40,7 +40,7 @@ pub(super) struct ReadAhead {
 #[derive(Debug, Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    changed: Condvar,
+    queue_changed: Condvar,
     /// A token bucket: the number of values that may be read ahead, at most [`QUEUE_MAX`]. All
     /// readers share it, so a cached list can use the tokens of a cold one.
     tokens: AtomicUsize,
@@ -91,8 +91,8 @@ impl ReadAhead {
     /// Queues as many keys as there are tokens. If there are too few tokens, the last keys are
     /// queued, because the reader is about to read the first keys itself.
     pub(super) fn request(&self, keys: &[&[u8]], purpose: Purpose) {
-        let tokens = self.shared.change_tokens(|tokens| tokens.saturating_sub(keys.len()));
-        let (_left_out, keys) = keys.split_at(keys.len().saturating_sub(tokens));
+        let available = self.shared.fetch_update_tokens(|tokens| tokens.saturating_sub(keys.len()));
+        let (_left_out, keys) = keys.split_at(keys.len().saturating_sub(available));
         if keys.is_empty() {
             return;
         }
@@ -102,11 +102,11 @@ impl ReadAhead {
         let excess = queued.len().saturating_sub(QUEUE_MAX);
         queued.drain(..excess);
         drop(queue);
-        self.shared.changed.notify_one();
+        self.shared.queue_changed.notify_one();
     }
 
     /// Runs a read of `count` values on this thread, and records how much it has used the disk.
-    pub(super) fn observe<T>(&self, count: usize, read: impl FnOnce() -> T) -> T {
+    pub(super) fn run_and_record_misses<T>(&self, count: usize, read: impl FnOnce() -> T) -> T {
         let before = blocks_read();
         let result = read();
         self.shared.record_misses(count, blocks_read().saturating_sub(before));
@@ -117,7 +117,7 @@ impl ReadAhead {
 impl Drop for ReadAhead {
     fn drop(&mut self) {
         self.shared.queue.lock().is_closed = true;
-        self.shared.changed.notify_all();
+        self.shared.queue_changed.notify_all();
         // The threads keep the database open, and the caller may want to open it again.
         for thread in self.threads.drain(..) {
             drop(thread.join());
@@ -127,13 +127,14 @@ impl Drop for ReadAhead {
 
 impl Shared {
     fn work(&self, read: impl Fn(&[u8])) {
-        let mut blocks = blocks_read();
+        let mut blocks_before = blocks_read();
         let mut finished = None;
         while let Some((key, purpose)) = self.take_next(finished) {
             read(&key);
             finished = Some(purpose);
-            let before = std::mem::replace(&mut blocks, blocks_read());
-            self.record_misses(1, blocks.saturating_sub(before));
+            let blocks_after = blocks_read();
+            self.record_misses(1, blocks_after.saturating_sub(blocks_before));
+            blocks_before = blocks_after;
         }
     }
 
@@ -150,7 +151,7 @@ impl Shared {
             }
             match queue.next_purpose(log_needs_share()) {
                 Some(purpose) => break purpose,
-                None => self.changed.wait(&mut queue),
+                None => self.queue_changed.wait(&mut queue),
             }
         };
         let key = queue.keys(purpose).pop_front()?;
@@ -161,7 +162,7 @@ impl Shared {
         drop(queue);
         // Each thread wakes the next one, so that the reader pays for only one wake-up.
         if has_more {
-            self.changed.notify_one();
+            self.queue_changed.notify_one();
         }
         Some((key, purpose))
     }
@@ -169,15 +170,16 @@ impl Shared {
     /// Adds the tokens for a read of `count` values that took `blocks` from the disk.
     fn record_misses(&self, count: usize, blocks: usize) {
         let misses = blocks.div_ceil(BLOCKS_PER_MISS).min(count);
-        self.change_tokens(|tokens| (tokens + misses * TOKENS_PER_MISS).min(QUEUE_MAX));
+        self.fetch_update_tokens(|tokens| (tokens + misses * TOKENS_PER_MISS).min(QUEUE_MAX));
     }
 
-    /// Applies `change` to the number of tokens, and returns the previous number. If the number
+    /// Applies `update` to the number of tokens, and returns the previous number. If the number
     /// stays the same, nothing is written.
-    fn change_tokens(&self, change: impl Fn(usize) -> usize) -> usize {
-        let changed = |tokens| Some(change(tokens)).filter(|new| *new != tokens);
-        let result = self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed);
-        result.unwrap_or_else(|unchanged| unchanged)
+    fn fetch_update_tokens(&self, update: impl Fn(usize) -> usize) -> usize {
+        let new_if_different = |old| Some(update(old)).filter(|new| *new != old);
+        match self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, new_if_different) {
+            Ok(previous) | Err(previous) => previous,
+        }
     }
 }
 

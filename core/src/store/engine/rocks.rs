@@ -61,6 +61,7 @@ pub struct RocksEngine {
     read_ahead: ReadAhead,
     level_zero: LevelZero,
     write_load: WriteLoad,
+    /// `compact_tombstones` has made its first, more thorough pass.
     has_compacted_tombstones: AtomicBool,
     /// `None` if the database was opened for reading, with a cache of its own.
     memory: Option<Memory>,
@@ -92,6 +93,7 @@ impl RocksEngine {
         }
         let is_new = mode == OpenMode::Create;
         let db = open_columns(path, is_new, &memory, columns)?;
+        // `read_only` supplies the initial values of the other fields. The database is writable.
         let mut engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
         let db = Arc::clone(&engine.db);
         engine.read_ahead.start(move |key| reads::load_value(&db, key));
@@ -146,7 +148,8 @@ impl RocksEngine {
             if found == next {
                 return Ok(true);
             }
-            left = left.get(left.partition_point(|key| key[..] < *found)..).unwrap_or_default();
+            let missing_count = left.partition_point(|key| key[..] < *found);
+            left = left.get(missing_count..).unwrap_or_default();
         }
         rows.status().map_err(|error| self.fault(&error))?;
         Ok(false)
@@ -158,7 +161,7 @@ impl RocksEngine {
     }
 
     /// The sum of a property over all columns.
-    fn sum(&self, name: &PropName) -> u64 {
+    fn sum_of_property(&self, name: &PropName) -> u64 {
         let families = Column::ALL.iter().filter_map(|column| self.db.cf_handle(column.name()));
         let numbers = families.map(|family| self.db.property_int_value_cf(family, name));
         numbers.filter_map(|number| number.ok().flatten()).sum()
@@ -295,6 +298,7 @@ impl Engine for RocksEngine {
     }
 
     fn drop_released_history(&self) -> Result<(), Fault> {
+        // Only a compaction drops rows, so they must be in files first.
         self.flush()?;
         // One file at a time, so that other disk work can run in between.
         let mut left = self.files(Column::History)?;
@@ -352,7 +356,8 @@ impl Engine for RocksEngine {
     }
 
     fn drop_rows(&self, column: Column, file: &TableFile, keys: Vec<Bytes>) -> Result<bool, Fault> {
-        // The compaction filter removes the rows of these keys during the rewrite.
+        // The compaction filter removes the rows of these keys during the rewrite. Only the column
+        // `values` has that filter.
         self.removals.values.write().clone_from(&keys);
         self.rewrite(column, &file.first, &file.last)?;
         self.removals.values.write().clear();
@@ -387,8 +392,8 @@ impl Engine for RocksEngine {
         if self.write_load.measure_is_busy(Instant::now()) {
             return Ok(());
         }
-        let files = || self.db.live_files().map_err(|error| self.fault(&error));
-        let mut chosen = files()?;
+        let live_files = || self.db.live_files().map_err(|error| self.fault(&error));
+        let mut chosen = live_files()?;
         chosen.retain(|file| {
             file.column_family_name == column.name() && file.num_deletions >= TOMBSTONES_MIN
         });
@@ -407,7 +412,7 @@ impl Engine for RocksEngine {
         }
         for file in chosen {
             // An earlier rewrite in this loop may already have replaced this file.
-            if files()?.iter().any(|live| live.name == file.name)
+            if live_files()?.iter().any(|live| live.name == file.name)
                 && let (Some(first), Some(last)) = (file.start_key, file.end_key)
             {
                 self.rewrite(column, &first, &last)?;
@@ -425,17 +430,22 @@ impl Engine for RocksEngine {
         files.retain(|file| file.level > 0);
         files.sort_by(|a, b| (level(a), &a.start_key).cmp(&(level(b), &b.start_key)));
         let rules = small_files::rules(self.write_load.measure_is_busy(Instant::now()));
-        let merge = |files: &[LiveFile]| {
-            let sizes: Vec<_> = files.iter().map(|file| file.size as u64).collect();
-            let chosen =
-                rules.iter().find_map(|rule| rule.choose(&sizes, self.file_bytes_max()))?;
-            let family = self.db.cf_handle(&files.first()?.column_family_name)?;
+        for of_level in files.chunk_by(|a, b| level(a) == level(b)) {
+            let sizes: Vec<_> = of_level.iter().map(|file| file.size as u64).collect();
+            let chosen = rules.iter().find_map(|rule| rule.choose(&sizes, self.file_bytes_max()));
+            let Some(run) = chosen.and_then(|range| of_level.get(range)) else { continue };
+            let family =
+                of_level.first().and_then(|file| self.db.cf_handle(&file.column_family_name));
+            let Some(family) = family else { continue };
             // An error is ignored, because another compaction may have taken one of the files. If
             // the cause is damage or the disk, RocksDB reports it at the next write, as it does for
             // its own compactions.
-            compact_files(&self.db, family, files.get(chosen)?).ok()
-        };
-        files.chunk_by(|a, b| level(a) == level(b)).find_map(merge).is_some()
+            let merged = compact_files(&self.db, family, run);
+            if merged.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
     fn checkpoint(&self, path: &Path) -> Result<(), Fault> {
@@ -455,7 +465,7 @@ impl Engine for RocksEngine {
         };
         let latest = self.db.property_int_value_cf(family, ESTIMATE_LIVE_DATA_SIZE);
         let latest = latest.ok().flatten().unwrap_or_default();
-        memory.fit(DataBytes { latest, all: self.sum(TOTAL_SST_FILES_SIZE) });
+        memory.fit(DataBytes { latest, all: self.sum_of_property(TOTAL_SST_FILES_SIZE) });
         if let Some(files) = self.level_zero.update_choice() {
             let trigger = [("level0_file_num_compaction_trigger", &*files.to_string())];
             // RocksDB applies the option even if it cannot write its `OPTIONS` file, which core
@@ -467,11 +477,11 @@ impl Engine for RocksEngine {
     }
 
     fn physical_bytes(&self) -> u64 {
-        self.sum(TOTAL_SST_FILES_SIZE) + self.unflushed_bytes()
+        self.sum_of_property(TOTAL_SST_FILES_SIZE) + self.unflushed_bytes()
     }
 
     fn unflushed_bytes(&self) -> u64 {
-        self.sum(CUR_SIZE_ALL_MEM_TABLES)
+        self.sum_of_property(CUR_SIZE_ALL_MEM_TABLES)
     }
 
     fn stall(&self) -> Stall {

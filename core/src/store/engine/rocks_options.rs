@@ -21,10 +21,10 @@ use crate::store::codec;
 use crate::store::columns::Column;
 
 const MIB: usize = 1 << 20;
-/// The block cache is created with at least its maximum size divided by this factor, and is resized
-/// later. RocksDB fixes the number of shards at creation. A cache created at its maximum would have
-/// so many shards that, while it is small, a shard could not hold a file's Bloom filter. The
-/// cache's hash table is sized for entries of 450 bytes, so it has room for this growth.
+/// RocksDB fixes the number of the block cache's shards at creation. A cache created at its maximum
+/// size would have so many shards that, while it is small, a shard could not hold a file's Bloom
+/// filter. So the cache is created smaller, and may later grow by up to this factor. Its hash table
+/// is sized for entries of 450 bytes, so it has room for that growth.
 const CACHE_GROWTH: u64 = 16;
 /// Four times RocksDB's default, so that a scan looks up only a quarter as many blocks.
 const BLOCK_BYTES: usize = 16 << 10;
@@ -90,13 +90,15 @@ impl Memory {
     /// The memory of an empty store, on a volume of `volume_bytes`.
     pub(super) fn new(budget: Budget, volume_bytes: u64) -> Self {
         const ALLOW_STALL: bool = false;
+        /// With 0, RocksDB adapts the hash table to the sizes of the entries.
+        const AUTOMATIC_ENTRY_SIZE: usize = 0;
         let empty = DataBytes::default();
-        let created = budget.cache_bytes(empty).max(budget.cache_bytes_max / CACHE_GROWTH);
+        let created_bytes = budget.cache_bytes(empty).max(budget.cache_bytes_max / CACHE_GROWTH);
         let memtable_bytes = size(budget.memtable_bytes(empty));
         let memory = Self {
             budget,
             compactions: budget.compactions(volume_bytes),
-            cache: Cache::new_hyper_clock_cache(size(created), 0),
+            cache: Cache::new_hyper_clock_cache(size(created_bytes), AUTOMATIC_ENTRY_SIZE),
             memtables: WriteBufferManager::new_write_buffer_manager(memtable_bytes, ALLOW_STALL),
         };
         memory.fit(empty);
@@ -138,7 +140,7 @@ pub(super) fn of_database(
     options.set_bytes_per_sync(PIECE_BYTES as u64 / 2);
     options.set_compaction_readahead_size(PIECE_BYTES);
     let Compactions { at_once, threads_each, .. } = memory.compactions;
-    // RocksDB gives a quarter of the jobs to flushes, and at least one.
+    // The extra job is for flushes: RocksDB gives them a quarter of the jobs, and at least one.
     options.set_max_background_jobs(i32::from(at_once) + 1);
     options.set_max_subcompactions(threads_each.into());
     options.set_max_open_files(memory.budget.open_files.into());
@@ -171,61 +173,100 @@ pub(super) fn of_column(
     memory: &Memory,
     removals: &Removals,
 ) -> Result<Options, rocksdb::Error> {
+    const MEMTABLES_MAX: i32 = 3;
     let memtable_bytes = size(memory.budget.memtable_bytes_max);
     let mut options = Options::default().get_options_from_string(UNCACHE_DELETED)?;
-    if matches!(column, Column::Latest) {
-        options = options.get_options_from_string(SORTED_LOOKUPS)?;
-        options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_BYTES / memtable_bytes as f64);
-        options.set_memtable_whole_key_filtering(true);
+    if column == Column::Latest {
+        options = with_options_of_latest(options, memtable_bytes)?;
     }
-    if matches!(column, Column::Events | Column::Births | Column::Values) {
+    if is_in_revision_order(column) {
         options = options.get_options_from_string(NEVER_REWRITTEN)?;
+        options.set_compression_type(DBCompressionType::Lz4);
+    } else {
+        options.set_compression_per_level(&COMPRESSION);
     }
+    options.set_block_based_table_factory(&table_options(column, &memory.cache));
+    options.set_max_write_buffer_number(MEMTABLES_MAX);
+    options.set_write_buffer_size(memtable_bytes);
+    options.set_level_zero_file_num_compaction_trigger(level_zero_files(column));
+    limit_compactions(&mut options, memory.compactions);
+    filter_compactions(&mut options, column, removals.clone());
+    Ok(options)
+}
+
+fn is_in_revision_order(column: Column) -> bool {
+    matches!(column, Column::Events | Column::Births | Column::Values)
+}
+
+/// Adds the options that speed up lookups and scans in `latest`.
+fn with_options_of_latest(
+    mut base: Options,
+    memtable_bytes: usize,
+) -> Result<Options, rocksdb::Error> {
+    const WINDOW_ROWS: usize = 1024;
+    const DELETES_IN_WINDOW: usize = 512;
+    const DELETED_SHARE_OF_FILE: f64 = 0.5;
+    let mut options = base.get_options_from_string(SORTED_LOOKUPS)?;
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_BYTES / memtable_bytes as f64);
+    options.set_memtable_whole_key_filtering(true);
+    // Rewrites a file soon if deletes make up half of it, or half of a window of consecutive rows.
+    // Scans have to step over them until then.
+    options.add_compact_on_deletion_collector_factory(
+        WINDOW_ROWS,
+        DELETES_IN_WINDOW,
+        DELETED_SHARE_OF_FILE,
+    );
+    Ok(options)
+}
+
+/// The layout and the caching of a column's table files.
+fn table_options(column: Column, cache: &Cache) -> BlockBasedOptions {
+    const TABLE_FORMAT_VERSION: i32 = 5;
+    const BLOOM_BITS_PER_KEY: f64 = 10.0;
+    const ONE_FILTER_PER_BLOCK: bool = false;
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&memory.cache);
-    // A read that does not fill the cache would not cache the index either, and would read it for
-    // each value. So an open file of `values` keeps its index: about 10 bytes for each block.
-    table.set_cache_index_and_filter_blocks(column != Column::Values);
-    table.set_block_size(BLOCK_BYTES);
+    table.set_block_cache(cache);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    table.set_format_version(TABLE_FORMAT_VERSION);
     if column == Column::Values {
+        // A read that does not fill the cache would not cache the index either, and would read it
+        // for each value. So an open file keeps its index: about 10 bytes for each block.
+        table.set_cache_index_and_filter_blocks(false);
         table.set_block_size(VALUE_BLOCK_BYTES);
         table.set_index_block_restart_interval(INDEX_RESTART_INTERVAL);
+    } else {
+        table.set_cache_index_and_filter_blocks(true);
+        table.set_block_size(BLOCK_BYTES);
     }
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    table.set_format_version(5);
-    if matches!(column, Column::Latest) {
-        table.set_bloom_filter(10.0, false);
-        // Rewrites a file soon when many of its keys were deleted. Scans have to step over them
-        // until then.
-        options.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+    if column == Column::Latest {
+        table.set_bloom_filter(BLOOM_BITS_PER_KEY, ONE_FILTER_PER_BLOCK);
     }
-    options.set_block_based_table_factory(&table);
-    options.set_max_write_buffer_number(3);
-    options.set_write_buffer_size(memtable_bytes);
-    let level_zero = match column {
+    table
+}
+
+/// The number of files in level 0 at which a column is compacted.
+fn level_zero_files(column: Column) -> i32 {
+    const ROCKSDB_DEFAULT: i32 = 4;
+    /// `history` is small and seldom read, and each compaction writes all of it.
+    const FILES_FOR_HISTORY: i32 = 12;
+    match column {
         Column::Latest => FILES_FOR_READS.into(),
-        // The column is small and seldom read, and each compaction writes all of it.
-        Column::History => 12,
-        _ => 4,
-    };
-    options.set_level_zero_file_num_compaction_trigger(level_zero);
+        Column::History => FILES_FOR_HISTORY,
+        _ => ROCKSDB_DEFAULT,
+    }
+}
+
+/// Turns periodic compactions off, and makes the others fit into their share of the free space.
+fn limit_compactions(options: &mut Options, compactions: Compactions) {
     // With a compaction filter, RocksDB would rewrite all files every 30 days, and the next backup
     // would upload them again.
     options.set_periodic_compaction_seconds(0);
     options.set_level_compaction_dynamic_level_bytes(true);
-    options.set_target_file_size_base(memory.compactions.file_bytes);
-    options.set_max_compaction_bytes(memory.compactions.bytes_each);
+    options.set_target_file_size_base(compactions.file_bytes);
+    options.set_max_compaction_bytes(compactions.bytes_each);
     // The limit above does not apply to the compaction of a flushed file, whose keys may overlap
-    // the whole base level. So the base level itself is kept small enough.
-    options.set_max_bytes_for_level_base(memory.compactions.bytes_each / 2);
-    match column {
-        Column::Events | Column::Births | Column::Values => {
-            options.set_compression_type(DBCompressionType::Lz4);
-        }
-        _ => options.set_compression_per_level(&COMPRESSION),
-    }
-    filter_compactions(&mut options, column, removals.clone());
-    Ok(options)
+    // the whole base level. So the base level itself is kept to half of the limit.
+    options.set_max_bytes_for_level_base(compactions.bytes_each / 2);
 }
 
 fn filter_compactions(options: &mut Options, column: Column, removals: Removals) {

@@ -39,7 +39,7 @@ impl RocksEngine {
         let read =
             || self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), ARE_SORTED, &options);
         let found = match column {
-            Column::Values => self.read_ahead.observe(keys.len(), read),
+            Column::Values => self.read_ahead.run_and_record_misses(keys.len(), read),
             _ => read(),
         };
         let mut rows = Vec::with_capacity(keys.len());

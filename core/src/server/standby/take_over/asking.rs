@@ -99,7 +99,7 @@ async fn ask<'w>(
         Ok(mut response) => {
             let description = response.description.take().unwrap_or_default();
             let is_done = standing(&description, own) == Standing::HandedOver;
-            checks::sentences(&description.obstacles).iter().for_each(|why| notes.fail(why));
+            checks::sanitized(&description.obstacles).iter().for_each(|why| notes.fail(why));
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
             (outcome, Some(SourceReply { session, description, response: Some(response) }))
         }

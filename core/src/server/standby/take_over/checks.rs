@@ -23,6 +23,8 @@ use crate::source::{AuthStatus, Described, standing, voter_url};
 const HEALTH_INTERVAL: Duration = Duration::from_millis(5200);
 /// How long the leader may take to copy a recent change of users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(15);
+/// The most messages that are taken from one list that another process has sent.
+const MESSAGES_MAX: usize = 8;
 
 const OLDER: &str = "the source runs an older release of metastore, which cannot hand over, so nothing \
                      was changed; upgrade the source first";
@@ -35,26 +37,38 @@ pub(super) async fn plan<'w>(
     members: &mut Members<'w>,
     is_thorough: bool,
 ) -> Result<(pb::TakeOverPlan, Survey<'w>), String> {
-    let worker = members.worker;
-    let own = members.worker.context.identity.cluster_id;
-    let mut survey = survey_source(members).await?;
-    match survey.session.source.check_for(own).await.map_err(|error| error.to_string())? {
-        Described::Etcd => {}
-        Described::Older => return Err(OLDER.to_owned()),
+    let own_cluster_id = members.worker.context.identity.cluster_id;
+    let survey = survey_source(members).await?;
+    let described = survey.session.source.describe_for(own_cluster_id).await;
+    match described.map_err(|error| error.to_string())? {
+        Described::Etcd => etcd_plan(members, survey, is_thorough).await,
+        Described::Older => Err(OLDER.to_owned()),
         Described::Metastore(description) => {
             let plan = metastore_plan(&survey, &description, is_thorough).await;
-            return Ok((plan, Survey { description: Some(description), ..survey }));
+            Ok((plan, Survey { description: Some(description), ..survey }))
         }
     }
-    let is_fenced = survey.source.fenced_by() == Some(own);
-    let mut obstacles = standby_obstacles(worker, LEVEL_TAKE_OVER).await;
+}
+
+/// Makes the plan for a source that is etcd, and returns it with the newest survey.
+async fn etcd_plan<'w>(
+    members: &mut Members<'w>,
+    mut survey: Survey<'w>,
+    is_thorough: bool,
+) -> Result<(pb::TakeOverPlan, Survey<'w>), String> {
+    let own_cluster_id = members.worker.context.identity.cluster_id;
+    let is_fenced = survey.source.fenced_by() == Some(own_cluster_id);
+    let mut obstacles = standby_obstacles(members.worker, LEVEL_TAKE_OVER).await;
     obstacles.extend(etcd_obstacles(members, &survey));
     if obstacles.is_empty() && is_thorough && !is_fenced {
+        // Every voter responds at some URL, or there would be an obstacle.
         members.forget_silent();
-        let until = Instant::now() + HEALTH_INTERVAL;
+        // The members must stay connected for `HEALTH_INTERVAL` before one can be removed. The
+        // comparison of the data counts towards that time.
+        let healthy_at = Instant::now() + HEALTH_INTERVAL;
         obstacles.extend(data_obstacles(&survey).await);
         if obstacles.is_empty() && survey.members.len() > 1 {
-            sleep_until(until).await;
+            sleep_until(healthy_at).await;
         }
         // Ask again. A member that has restarted during the wait has lost its connection, and is
         // reported as not responding.
@@ -63,7 +77,7 @@ pub(super) async fn plan<'w>(
     }
     // A take-over removes all of etcd's members except the one that has reported.
     let kept_id = survey.source.reporter;
-    let voter_url = voter_url(own);
+    let voter_url = voter_url(own_cluster_id);
     let source_version = survey.session.source.version.clone();
     let base = base_plan(&survey);
     let plan =
@@ -78,13 +92,16 @@ async fn metastore_plan(
 ) -> pb::TakeOverPlan {
     let worker = survey.session.worker;
     let context = survey.session.context;
-    let own = Successor::of(context.identity.cluster_id, context.replica.status.state().hand_over);
-    let standing = standing(source, own);
+    let successor =
+        Successor::of(context.identity.cluster_id, context.replica.status.state().hand_over);
+    let standing = standing(source, successor);
     let mut obstacles = standby_obstacles(worker, LEVEL_HAND_OVER).await;
     match (standing, source.standby_of) {
         (Standing::HandedOver, _) => {}
-        (Standing::Primary, _) => obstacles.extend(sentences(&source.obstacles)),
-        (Standing::Standby, id) if id == own.cluster_id => obstacles.push(UNFINISHED.to_owned()),
+        (Standing::Primary, _) => obstacles.extend(sanitized(&source.obstacles)),
+        (Standing::Standby, id) if id == successor.cluster_id => {
+            obstacles.push(UNFINISHED.to_owned())
+        }
         (Standing::Standby, id) => obstacles.push(taken_over_by(id)),
     }
     let is_primary = standing == Standing::Primary;
@@ -93,16 +110,18 @@ async fn metastore_plan(
     }
     pb::TakeOverPlan {
         is_metastore: true,
-        warnings: if is_primary { sentences(&source.warnings) } else { Vec::new() },
+        warnings: if is_primary { sanitized(&source.warnings) } else { Vec::new() },
         is_fenced: standing == Standing::HandedOver,
         obstacles,
         ..base_plan(survey)
     }
 }
 
-/// Limits the number and the length of messages that another process has sent, and escapes them.
-pub(super) fn sentences(texts: &[String]) -> Vec<String> {
-    texts.iter().take(8).map(|text| format!("{:.500}", harmless(text))).collect()
+/// Limits the number of messages that another process has sent, escapes them, and cuts each off
+/// after 500 characters.
+pub(super) fn sanitized(texts: &[String]) -> Vec<String> {
+    let sanitize = |text: &String| format!("{:.500}", harmless(text));
+    texts.iter().take(MESSAGES_MAX).map(sanitize).collect()
 }
 
 /// The part of a plan that does not depend on the kind of the source.
@@ -132,6 +151,7 @@ async fn survey_source<'w>(members: &mut Members<'w>) -> Result<Survey<'w>, Stri
     Err(if failures.is_empty() { standby::NO_URLS.to_owned() } else { failures })
 }
 
+/// The obstacles in the standby itself. `level` is the feature level that the take-over requires.
 async fn standby_obstacles(worker: &Worker, level: u32) -> Vec<String> {
     let status = &worker.context.replica.status;
     let stopped = status.standby().and_then(|standby| standby.stopped);
@@ -171,12 +191,12 @@ fn etcd_obstacles(members: &Members<'_>, survey: &Survey<'_>) -> Vec<String> {
             .to_owned(),
         Obstacle::OtherTakeOver(id) => taken_over_by(id),
     };
-    let own = members.worker.context.identity.cluster_id;
-    survey.source.obstacles(own).into_iter().map(sentence).collect()
+    let own_cluster_id = members.worker.context.identity.cluster_id;
+    survey.source.obstacles(own_cluster_id).into_iter().map(sentence).collect()
 }
 
 async fn data_obstacles(survey: &Survey<'_>) -> Vec<String> {
-    match compare(survey).await {
+    match find_difference(survey).await {
         Ok(None) => Vec::new(),
         Ok(Some(difference)) => vec![difference],
         Err(failure) => vec![failure.to_string()],
@@ -185,7 +205,7 @@ async fn data_obstacles(survey: &Survey<'_>) -> Vec<String> {
 
 /// Returns how the standby differs from the source, if it does. This also tests the standby's
 /// credentials, because HashKV requires the role root, as the calls of a take-over do.
-async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, Failure> {
+async fn find_difference(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, Failure> {
     session.verify_history().await?;
     if !History::default().is_equal(session).await? {
         return Ok(Some(format!("the standby's hash differs from the source's; {NEW_COPY}")));
@@ -195,8 +215,8 @@ async fn compare(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, 
     let copied = session.context.until(|_state| {
         // Enabling auth is the only change that does not raise the auth revision, so the flag is
         // compared if the revisions are equal.
-        let own = AuthStatus::of(&status.auth());
-        (own.revision, own.is_enabled) >= (at_source.revision, at_source.is_enabled)
+        let at_standby = AuthStatus::of(&status.auth());
+        (at_standby.revision, at_standby.is_enabled) >= (at_source.revision, at_source.is_enabled)
     });
     if timeout(USERS_TIMEOUT, copied).await.is_ok() {
         return Ok(None);

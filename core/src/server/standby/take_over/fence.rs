@@ -41,22 +41,22 @@ struct Fence<'a, 'w> {
     notes: Notes<'w>,
     leases: &'a mut Leases,
     /// The source's leases when they were copied.
-    copied: BTreeSet<i64>,
+    copied_leases: BTreeSet<i64>,
 }
 
 /// A step that has failed or has to wait, with the message for the operator.
-struct Failed {
+struct StepFailure {
     outcome: Outcome,
     why: String,
 }
 
-impl From<FailedChange> for Failed {
+impl From<FailedChange> for StepFailure {
     fn from(FailedChange { outcome, error }: FailedChange) -> Self {
         Self { outcome, why: error.to_string() }
     }
 }
 
-impl From<Failure> for Failed {
+impl From<Failure> for StepFailure {
     fn from(failure: Failure) -> Self {
         Self { outcome: Outcome::Unknown, why: failure.to_string() }
     }
@@ -72,24 +72,29 @@ pub(super) async fn run<'w>(
     mut attempt: Attempt,
 ) {
     let status = &members.worker.context.replica.status;
-    let mut fence = Fence { members, notes, leases, copied: BTreeSet::new() };
-    let mut led_since = Instant::now();
+    let mut fence = Fence { members, notes, leases, copied_leases: BTreeSet::new() };
+    let mut has_leader_since = Instant::now();
     while notes.is_in(Phase::Fencing) {
         let survey = fence.members.survey().await;
         let source = survey.as_ref().map(|survey| survey.source.clone());
-        if source.as_ref().is_none_or(|source| source.leader == 0) {
-            led_since = Instant::now();
+        // Only time in which the source has a leader counts towards `OVERDUE`.
+        let has_leader = source.as_ref().is_some_and(|source| source.leader != 0);
+        if !has_leader {
+            has_leader_since = Instant::now();
         }
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
-        let step =
-            attempt.next(&Facts { source, is_stopped, is_overdue: led_since.elapsed() > OVERDUE });
+        let step = attempt.next(&Facts {
+            source,
+            is_stopped,
+            is_overdue: has_leader_since.elapsed() > OVERDUE,
+        });
         let performed = match &survey {
             Some(survey) => fence.perform(step, survey, &attempt).await,
             None => Err(waiting_failure(Waiting::ForResponse, &attempt)),
         };
         match performed {
             Ok(()) => attempt.record(step, Outcome::Done),
-            Err(Failed { outcome, why }) => {
+            Err(StepFailure { outcome, why }) => {
                 attempt.record(step, outcome);
                 notes.fail(&why);
                 sleep(PAUSE).await;
@@ -99,23 +104,24 @@ pub(super) async fn run<'w>(
 }
 
 impl Fence<'_, '_> {
+    /// Performs one step, and reports to the operator what it has changed.
     async fn perform(
         &mut self,
         step: FenceStep,
         survey: &Survey<'_>,
         attempt: &Attempt,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), StepFailure> {
         let session = &survey.session;
         let source = &survey.session.source;
-        let own = session.context.identity.cluster_id;
-        let done = match step {
+        let own_cluster_id = session.context.identity.cluster_id;
+        let progress_note = match step {
             FenceStep::RaiseAlarm => {
-                source.set_alarm(own, AlarmAction::Activate).await?;
+                source.set_alarm(own_cluster_id, AlarmAction::Activate).await?;
                 "raised the alarm CORRUPT at the source, which refuses writes now".to_owned()
             }
             FenceStep::Copy { revision } => {
-                self.copy(session, revision).await?;
-                format!("copied revision {revision}; leases: {}", self.copied.len())
+                self.copy_until(session, revision).await?;
+                format!("copied revision {revision}; leases: {}", self.copied_leases.len())
             }
             FenceStep::Remove { member } => {
                 source.remove_member(member).await?;
@@ -123,17 +129,12 @@ impl Fence<'_, '_> {
                 format!("removed the source's member {}", member_label(&survey.members, member))
             }
             FenceStep::AddVoter => {
-                source.add_voter(own).await?;
+                source.add_voter(own_cluster_id).await?;
                 "added a voter that never starts, so the source has no quorum".to_owned()
             }
-            FenceStep::Verify { .. } => return Ok(self.verify(session).await?),
+            FenceStep::Verify { .. } => return Ok(self.verify_leases(session).await?),
             FenceStep::CopyRest { revision } => {
-                copy_rest(session, revision).await.map_err(|failure| match failure {
-                    Failure::Source(error) => {
-                        Failed { outcome: Outcome::Unknown, why: format!("{error}; {FORCE}") }
-                    }
-                    other => other.into(),
-                })?;
+                copy_rest(session, revision).await.map_err(with_force_advice)?;
                 format!("copied revision {revision}, and the leases of the source's last snapshot")
             }
             FenceStep::Serve { revision } => {
@@ -141,38 +142,49 @@ impl Fence<'_, '_> {
                 format!("this cluster accepts writes after revision {revision}")
             }
             FenceStep::ClearAlarm => {
-                source.set_alarm(own, AlarmAction::Deactivate).await?;
+                source.set_alarm(own_cluster_id, AlarmAction::Deactivate).await?;
                 "cleared this standby's alarm at the source".to_owned()
             }
             FenceStep::Undo(cause) => return Ok(self.notes.undo(cause).await?),
             FenceStep::Wait(reason) => return Err(waiting_failure(reason, attempt)),
         };
-        self.notes.done(&done);
+        self.notes.done(&progress_note);
         Ok(())
     }
 
-    async fn copy(&mut self, session: &Session<'_>, revision: i64) -> Result<(), Failure> {
+    /// Waits until the leader's watch has copied `revision`, and then copies the leases.
+    async fn copy_until(&mut self, session: &Session<'_>, revision: i64) -> Result<(), Failure> {
         let copying = async {
             session.reach(revision).await;
             self.leases.copy_all(session).await
         };
         let late =
             |_| Failure::Local(format!("the standby has not copied revision {revision} yet"));
-        self.copied = timeout(COPY_TIMEOUT, copying).await.map_err(late)??;
+        self.copied_leases = timeout(COPY_TIMEOUT, copying).await.map_err(late)??;
         Ok(())
     }
 
     /// Verifies that the source still has exactly the leases that were copied.
-    async fn verify(&self, session: &Session<'_>) -> Result<(), Failure> {
-        let are_same = BTreeSet::from_iter(session.source.leases().await?) == self.copied;
+    async fn verify_leases(&self, session: &Session<'_>) -> Result<(), Failure> {
+        let are_same = BTreeSet::from_iter(session.source.leases().await?) == self.copied_leases;
         let changed = "the source's leases have changed, so its alarm was cleared meanwhile";
         if are_same { Ok(()) } else { Err(Failure::Local(changed.to_owned())) }
     }
 }
 
+/// Adds the advice [`FORCE`] if a call to the fenced source has failed.
+fn with_force_advice(failure: Failure) -> StepFailure {
+    match failure {
+        Failure::Source(error) => {
+            StepFailure { outcome: Outcome::Unknown, why: format!("{error}; {FORCE}") }
+        }
+        other => other.into(),
+    }
+}
+
 /// Builds the message for a wait. The messages contain no error details, so that each is reported
 /// only once. The task that measures the lag reports the errors.
-fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> Failed {
+fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> StepFailure {
     let why = match waiting {
         Waiting::ForResponse if attempt.may_have_fenced() => {
             &format!("waiting for the source to respond; start it, and {FORCE}")
@@ -181,7 +193,7 @@ fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> Failed {
         Waiting::ForLeader => "waiting for the source to have a leader; start all of its members",
         Waiting::ForLastEntries => "waiting for the source's last member to step down",
     };
-    Failed { outcome: Outcome::Unknown, why: why.to_owned() }
+    StepFailure { outcome: Outcome::Unknown, why: why.to_owned() }
 }
 
 /// Copies the remaining revisions from a fenced source, and the users and leases from its snapshot.

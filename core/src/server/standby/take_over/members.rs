@@ -29,13 +29,14 @@ pub(super) struct Members<'w> {
     /// Why each URL has failed in the last survey.
     pub failures: Vec<String>,
     /// The leader has responded in the last survey.
-    has_leader: bool,
+    leader_responded: bool,
     /// The auth token that was obtained just before the take-over began.
     token: Option<Token>,
 }
 
 struct Endpoint {
     url: String,
+    /// This is `None` before the first survey, and after a failure.
     client: Option<SourceClient>,
     /// The member that has last responded there.
     member: Option<u64>,
@@ -52,61 +53,93 @@ pub(super) struct Survey<'w> {
     pub description: Option<Description>,
 }
 
+/// A member's report, and the connection on which it has arrived.
+struct Answer {
+    report: Report,
+    client: SourceClient,
+}
+
+impl Answer {
+    fn is_from_leader(&self) -> bool {
+        self.report.source.leader == self.report.source.reporter
+    }
+
+    /// Orders the answers of a survey. It prefers a fenced member, then a leader, then the highest
+    /// term, then a member that knows a leader.
+    fn rank(&self) -> (bool, bool, u64, bool) {
+        let Report { source, term, .. } = &self.report;
+        let is_fenced = source.fenced_by().is_some();
+        let knows_leader = source.leader != 0;
+        (is_fenced, self.is_from_leader(), *term, knows_leader)
+    }
+}
+
 impl<'w> Members<'w> {
     pub(super) fn new(worker: &'w Worker) -> Self {
         let urls = worker.context.settings().follow.urls.clone();
         let endpoint = |url| Endpoint { url, client: None, member: None };
         let endpoints = urls.into_iter().map(endpoint).collect();
-        Self { worker, endpoints, failures: Vec::new(), has_leader: false, token: None }
+        Self { worker, endpoints, failures: Vec::new(), leader_responded: false, token: None }
     }
 
-    /// Asks all members at once. `None`: no member responds.
+    /// Asks all members at once. Returns `None` if no member responds.
     pub(super) async fn survey(&mut self) -> Option<Survey<'w>> {
+        let answers = self.ask_all().await;
+        self.leader_responded = answers.iter().any(Answer::is_from_leader);
+        let responding_ids: Vec<_> =
+            answers.iter().map(|answer| answer.report.source.reporter).collect();
+
+        let best = answers.into_iter().max_by_key(Answer::rank)?;
+        if best.is_from_leader() {
+            self.forget_unlisted(&best.report.source);
+        }
+        let Answer { report, mut client } = best;
+        let Report { mut source, members, .. } = report;
+        for member in &mut source.members {
+            member.responds = responding_ids.contains(&member.id);
+        }
+        client.is_fenced = source.fenced_by().is_some();
         let worker = self.worker;
+        let session = Session { worker, context: &worker.context, source: client };
+        Some(Survey { source, members, session, description: None })
+    }
+
+    /// Asks at all URLs at once. Returns the answers, and stores the errors in `failures`.
+    async fn ask_all(&mut self) -> Vec<Answer> {
         let context = &*self.worker.context;
-        let limit = if self.has_leader { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
+        let connect_timeout = if self.leader_responded { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
         // Prefer an existing token to a login, which requires the source's quorum.
         let token = self.token.clone().or_else(|| context.following.token.lock().clone());
         let endpoints = self.endpoints.iter_mut();
-        let reports = endpoints.map(|endpoint| endpoint.report(context, token.clone(), limit));
-        let outcomes = join_all(reports).await;
+        let calls = endpoints.map(|endpoint| endpoint.ask(context, token.clone(), connect_timeout));
+        let outcomes = join_all(calls).await;
 
-        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-        self.failures = errors.map(ToString::to_string).collect();
-        let reports: Vec<_> = outcomes.into_iter().flatten().collect();
-        self.has_leader =
-            reports.iter().any(|(report, _)| report.source.leader == report.source.reporter);
-        let responding: Vec<_> = reports.iter().map(|(report, _)| report.source.reporter).collect();
+        self.failures.clear();
+        let mut answers = Vec::new();
+        for outcome in outcomes {
+            match outcome {
+                Ok(answer) => answers.push(answer),
+                Err(error) => self.failures.push(error.to_string()),
+            }
+        }
+        answers
+    }
 
-        // Prefer a fenced member, then a leader, then the highest term, then a member that knows a
-        // leader.
-        let rank = |(Report { source, term, .. }, _): &(Report, _)| {
-            let leads = source.leader == source.reporter;
-            (source.fenced_by().is_some(), leads, *term, source.leader != 0)
-        };
-        let (Report { mut source, members, .. }, mut client) =
-            reports.into_iter().max_by_key(rank)?;
-        for member in &mut source.members {
-            member.responds = responding.contains(&member.id);
-        }
-        if source.leader == source.reporter {
-            // Forget unreachable members that the leader no longer lists. Their removal may have
-            // succeeded although its response was lost.
-            let is_listed = |id| source.members.iter().any(|member| member.id == id);
-            self.endpoints.retain(|endpoint| {
-                endpoint.client.is_some() || endpoint.member.is_none_or(is_listed)
-            });
-        }
-        client.is_fenced = source.fenced_by().is_some();
-        let session = Session { worker, context, source: client };
-        Some(Survey { source, members, session, description: None })
+    /// Forgets unreachable members that the leader no longer lists. Their removal may have
+    /// succeeded although its response was lost.
+    fn forget_unlisted(&mut self, at_leader: &SourceState) {
+        let is_listed = |id| at_leader.members.iter().any(|member| member.id == id);
+        self.endpoints
+            .retain(|endpoint| endpoint.client.is_some() || endpoint.member.is_none_or(is_listed));
     }
 
     /// Gives all connections a new token. A fenced source cannot replace one that expires.
     pub(super) async fn log_in_again(&mut self, source: &SourceClient) -> Result<(), SourceError> {
         let token = source.log_in_again().await?;
         let clients = self.endpoints.iter().filter_map(|endpoint| endpoint.client.as_ref());
-        clients.for_each(|client| client.set_token(token.clone()));
+        for client in clients {
+            client.set_token(token.clone());
+        }
         self.token = Some(token);
         Ok(())
     }
@@ -126,12 +159,12 @@ impl<'w> Members<'w> {
 impl Endpoint {
     /// Asks this member for its state, and connects first if necessary. A failure drops the
     /// connection.
-    async fn report(
+    async fn ask(
         &mut self,
         context: &Context,
         token: Option<Token>,
         connect_timeout: Duration,
-    ) -> Result<(Report, SourceClient), SourceError> {
+    ) -> Result<Answer, SourceError> {
         let url = &self.url;
         let client = match self.client.take() {
             Some(client) => client,
@@ -141,7 +174,8 @@ impl Endpoint {
         };
         let report = within(REPORT_TIMEOUT, url, client.report()).await?;
         self.member = Some(report.source.reporter);
-        Ok((report, self.client.insert(client).clone()))
+        self.client = Some(client.clone());
+        Ok(Answer { report, client })
     }
 }
 

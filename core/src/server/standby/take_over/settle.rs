@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for a call that only serves to append an entry to etcd's log. The entry can
 /// never be committed, so the call never succeeds.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(500);
-/// Each try downloads a snapshot.
+/// How often the last copy of the users is tried. Each try downloads a snapshot.
 const TRIES: usize = 3;
 const PAUSE: Duration = Duration::from_secs(2);
 
@@ -36,37 +36,46 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
     }
     notes.done("waiting up to 100 seconds for the source's last member to step down");
     let has_stepped_down = timeout(STEP_DOWN_MAX, wait_for_step_down(members)).await.is_ok();
-    for _ in 0..TRIES {
-        if !has_stepped_down || !notes.is_in(Phase::Settling) {
-            break;
+    if has_stepped_down {
+        for _ in 0..TRIES {
+            if !notes.is_in(Phase::Settling) {
+                break;
+            }
+            let Err(why) = survey_and_finish(members, notes).await else { return };
+            notes.fail(&why);
+            sleep(PAUSE).await;
         }
-        let failure = match members.survey().await {
-            Some(survey) => match finish(&survey, notes).await {
-                Ok(()) => return,
-                Err(failure) => failure.to_string(),
-            },
-            None => members.failures.join("; "),
-        };
-        notes.fail(&failure);
-        sleep(PAUSE).await;
     }
+    // The source has not stepped down, or its snapshot cannot be read. End the attempt anyway.
     let may_renew = !has_stepped_down;
-    while notes.is_in(Phase::Settling) && give_up(notes, may_renew).await.is_err() {
-        sleep(PAUSE).await;
+    while notes.is_in(Phase::Settling) {
+        match give_up(notes, may_renew).await {
+            Ok(()) => return,
+            Err(_not_recorded) => sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Makes one try to [`finish`]. The error is the message for the operator.
+async fn survey_and_finish(members: &mut Members<'_>, notes: Notes<'_>) -> Result<(), String> {
+    match members.survey().await {
+        Some(survey) => finish(&survey, notes).await.map_err(|failure| failure.to_string()),
+        None => Err(members.failures.join("; ")),
     }
 }
 
 /// Waits until etcd's last member reports that it has no leader.
 async fn wait_for_step_down(members: &mut Members<'_>) {
-    let own = members.worker.context.identity.cluster_id;
+    let own_cluster_id = members.worker.context.identity.cluster_id;
     loop {
-        match members.survey().await.filter(|survey| survey.source.fenced_by() == Some(own)) {
+        let survey = members.survey().await;
+        match survey.filter(|survey| survey.source.fenced_by() == Some(own_cluster_id)) {
             Some(survey) if survey.source.leader == 0 => return,
             // Make etcd append an entry, because it persists its commit index only with the next
             // entry. Otherwise the member could become the leader again after a restart, and renew
             // leases.
             Some(Survey { session, .. }) => {
-                let appending = session.source.set_alarm(own, AlarmAction::Activate);
+                let appending = session.source.set_alarm(own_cluster_id, AlarmAction::Activate);
                 drop(timeout(APPEND_TIMEOUT, appending).await);
             }
             None => {}
@@ -79,6 +88,7 @@ async fn wait_for_step_down(members: &mut Members<'_>) {
 async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
     let Survey { source, session, .. } = survey;
     let replica = &session.context.replica;
+    // The last revision that the take-over has copied from the source.
     let last = replica.status.state().take_over.map_or(0, |newest| newest.revision);
     if source.revision > last {
         notes.fail(&format!(
@@ -89,8 +99,9 @@ async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
     let granted = copy_users(session).await?;
     // A lease id may have been granted again with a longer TTL, unnoticed, between the last two
     // listings of leases. Adopt the longer TTL in that case.
-    let is_longer =
-        |(id, ttl): &(i64, i64)| replica.leases.granted_ttl(*id).is_some_and(|own| own < *ttl);
+    let is_longer = |(id, ttl): &(i64, i64)| {
+        replica.leases.granted_ttl(*id).is_some_and(|copied_ttl| copied_ttl < *ttl)
+    };
     let leases = granted.iter().filter(is_longer).collect();
     notes.propose(Change::Finish { leases, may_renew: false }).await?;
     notes.done("the source renews no leases any more, and its last users are copied");

@@ -26,22 +26,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leases>) {
     let context = &worker.context;
     let mut requests = context.take_over.requests.lock().await;
-    let unfinished = |state: &MemberState| match state.take_over {
-        Some(newest) if state.role == Role::Leader && !newest.has_ended() => Some(newest),
-        _ => None,
-    };
     loop {
         tokio::select! {
             biased;
-            () = context.until(|state| unfinished(state).is_some()) => {
-                // A new leader may not have applied the end of the attempt.
-                let is_current = worker.linearize().await.is_ok();
-                let found = unfinished(&context.replica.status.state());
-                if is_current && let Some(TakeOver { attempt, source_kind: kind, .. }) = found {
-                    let notes = Notes { worker, attempt };
-                    notes.done("this member continues an interrupted take-over");
-                    carry_out(Members::new(worker), notes, leases.lock().await, kind, None).await;
-                }
+            () = context.until(|state| attempt_to_resume(state).is_some()) => {
+                resume(worker, leases).await;
                 tokio::time::sleep(PAUSE).await;
             }
             Some((request, reply)) = requests.recv() => serve(worker, leases, request, reply).await,
@@ -51,18 +40,42 @@ pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leas
     }
 }
 
-async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, mut reply: Reply) {
+/// The unfinished attempt, if there is one and this member is the leader.
+fn attempt_to_resume(state: &MemberState) -> Option<TakeOver> {
+    state.take_over.filter(|newest| state.role == Role::Leader && !newest.has_ended())
+}
+
+/// Continues an interrupted attempt.
+async fn resume(worker: &Worker, leases: &Mutex<Leases>) {
+    // A new leader may not have applied the end of the attempt, so it catches up and looks again.
+    let has_caught_up = worker.linearize().await.is_ok();
+    let unfinished = attempt_to_resume(&worker.context.replica.status.state());
+    if has_caught_up && let Some(TakeOver { attempt, source_kind: kind, .. }) = unfinished {
+        let notes = Notes { worker, attempt };
+        notes.done("this member continues an interrupted take-over");
+        carry_out(Members::new(worker), notes, leases.lock().await, kind, None).await;
+    }
+}
+
+async fn serve(worker: &Worker, leases: &Mutex<Leases>, request: Request, reply: Reply) {
+    match request {
+        Request::Check { is_thorough } => serve_check(worker, is_thorough, reply).await,
+        Request::Begin { attempt } => serve_begin(worker, leases, attempt, reply).await,
+    }
+}
+
+async fn serve_check(worker: &Worker, is_thorough: bool, mut reply: Reply) {
+    let mut members = Members::new(worker);
+    let attempt = TakeOver::next_attempt(worker.context.replica.status.state().take_over);
+    let checking = Box::pin(check(&mut members, is_thorough));
+    let checked = unless_overtaken(worker, attempt, &mut reply, checking).await;
+    drop(reply.send(checked));
+}
+
+/// Begins the attempt with this number, replies to the operator, and then carries the attempt out.
+async fn serve_begin(worker: &Worker, leases: &Mutex<Leases>, attempt: u64, mut reply: Reply) {
     let context = &worker.context;
     let mut members = Members::new(worker);
-    let attempt = match request {
-        Request::Begin { attempt } => attempt,
-        Request::Check { is_thorough } => {
-            let attempt = TakeOver::next_attempt(context.replica.status.state().take_over);
-            let checking = Box::pin(check(&mut members, is_thorough));
-            let checked = unless_overtaken(worker, attempt, &mut reply, checking).await;
-            return drop(reply.send(checked));
-        }
-    };
     let _keeps_leadership = context.take_over.beginning.lock().await;
     let notes = Notes { worker, attempt };
     let beginning = async {
@@ -111,8 +124,8 @@ async fn unless_overtaken<T>(
     reply: &mut Reply,
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    let is_earlier_and_ended = |earlier: TakeOver| earlier.attempt < attempt && earlier.has_ended();
-    let overtaken = worker.context.until(|state| !state.take_over.is_none_or(is_earlier_and_ended));
+    let is_competing = |newest: TakeOver| newest.attempt >= attempt || !newest.has_ended();
+    let overtaken = worker.context.until(|state| state.take_over.is_some_and(is_competing));
     tokio::select! {
         biased;
         () = reply.closed() => Err("the command has ended".to_owned()),
@@ -144,22 +157,26 @@ async fn prepare<'w, 'l>(
     Ok((plan, survey, leases))
 }
 
-/// Performs the attempt until it ends or this member loses the leadership. `begun` is the source's
-/// state from the preceding checks, or `None` if this leader continues an interrupted attempt.
+/// Performs the attempt until it ends or this member loses the leadership. `first_survey` comes
+/// from the preceding checks. It is `None` if this leader continues an interrupted attempt.
 async fn carry_out<'w>(
     mut members: Members<'w>,
     notes: Notes<'w>,
     mut leases: MutexGuard<'_, Leases>,
     kind: SourceKind,
-    begun: Option<Survey<'w>>,
+    first_survey: Option<Survey<'w>>,
 ) {
     let context = &notes.worker.context;
     let steps = async {
         if kind == SourceKind::Metastore {
-            return Box::pin(asking::run(&mut members, notes, begun)).await;
+            return Box::pin(asking::run(&mut members, notes, first_survey)).await;
         }
-        let own = context.identity.cluster_id;
-        let attempt = if begun.is_some() { Attempt::begun(own) } else { Attempt::resumed(own) };
+        let own_cluster_id = context.identity.cluster_id;
+        let attempt = if first_survey.is_some() {
+            Attempt::begun(own_cluster_id)
+        } else {
+            Attempt::resumed(own_cluster_id)
+        };
         Box::pin(fence::run(&mut members, notes, &mut leases, attempt)).await;
         Box::pin(settle::run(&mut members, notes)).await;
     };

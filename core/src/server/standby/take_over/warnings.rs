@@ -15,7 +15,7 @@ use metastore_settings::harmless;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use super::checks::sentences;
+use super::checks::sanitized;
 use super::members::Survey;
 use crate::api::Context;
 use crate::api::forward::key_hash;
@@ -45,8 +45,13 @@ enum DirectWrites {
 /// Inspects the standby's members and the source, and adds the warnings to `plan`.
 pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     let Survey { session, source, .. } = survey;
-    let voters = source.members.iter().filter(|member| !member.is_learner && !plan.is_metastore);
-    let request = InspectRequest { source_voters: voters.map(|voter| voter.id).collect() };
+    // The members are told the source's voters only if the source is etcd.
+    let mut source_voters = Vec::new();
+    if !plan.is_metastore {
+        let voters = source.members.iter().filter(|member| !member.is_learner);
+        source_voters.extend(voters.map(|voter| voter.id));
+    }
+    let request = InspectRequest { source_voters };
     sleep(RESPONSES_TIME).await;
     let inspected = inspect_members(session.context, &request).await;
     let reports: Vec<_> = inspected.iter().filter_map(|(_, report)| report.as_ref().ok()).collect();
@@ -54,7 +59,9 @@ pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     // Direct writes matter only if the take-over would cut their clients off. A metastore source
     // without warnings will forward their requests to this cluster.
     let strands_clients = !plan.is_metastore || !plan.warnings.is_empty();
-    if strands_clients && reports.len() == inspected.len() {
+    // Without a member's report, the writes that it has forwarded would look like direct ones.
+    let have_all_reported = reports.len() == inspected.len();
+    if strands_clients && have_all_reported {
         match find_direct_writes(session, &reports, source.revision).await {
             Some(DirectWrites::None { seconds }) => plan.quiet_seconds = Some(seconds),
             Some(DirectWrites::Warning(warning)) => found.push(warning),
@@ -94,15 +101,15 @@ async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Ins
 fn member_warnings(inspected: &[Inspected]) -> Vec<String> {
     const FORWARD: &str = "METASTORE_FOLLOW_FORWARD is not set, although other members have it, so \
                            it refuses writes";
-    let some_forward =
+    let any_member_forwards =
         inspected.iter().any(|(_, report)| report.as_ref().is_ok_and(|report| report.forwards));
     let mut findings: Vec<(String, Vec<&str>)> = Vec::new();
     for (name, report) in inspected {
         let mut of_member = match report {
-            Ok(report) => sentences(&report.warnings),
+            Ok(report) => sanitized(&report.warnings),
             Err(why) => vec![(*why).to_owned()],
         };
-        if some_forward && report.as_ref().is_ok_and(|report| !report.forwards) {
+        if any_member_forwards && report.as_ref().is_ok_and(|report| !report.forwards) {
             of_member.push(FORWARD.to_owned());
         }
         for finding in of_member {
@@ -126,13 +133,14 @@ async fn find_direct_writes(
     reports: &[&Inspection],
     last: i64,
 ) -> Option<DirectWrites> {
-    let record = |report: &&Inspection| Record {
+    let record_of = |report: &&Inspection| Record {
         after: report.forwarded_after,
         age_ms: report.forwarded_age_ms,
         words: report.forwarded.iter().map(|(word, bits)| (*word, *bits)).collect(),
         unanswered: report.unanswered_keys.iter().copied().collect(),
     };
-    let record = reports.iter().map(record).reduce(Record::merge)?;
+    // The revisions that any member has forwarded.
+    let record = reports.iter().map(record_of).reduce(Record::merge)?;
     if timeout(COPY_TIMEOUT, session.reach(last)).await.is_err() {
         let lags = "the standby lags behind the source, so the writes that reach the source \
                     directly were not checked; run the command again later";
@@ -157,6 +165,7 @@ fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<Dir
             newest = Some((revision, key));
         }
     }
+    // How far back the record reaches.
     let seconds = u64::try_from(record.age_ms / 1000).unwrap_or(0);
     let Some((revision, key)) = newest else { return Ok(DirectWrites::None { seconds }) };
     Ok(DirectWrites::Warning(format!(
@@ -174,10 +183,10 @@ async fn limit_warnings(source: &SourceClient, reports: &[&Inspection]) -> Vec<S
     let lowest = |limit: fn(&Inspection) -> u64| {
         reports.iter().map(|report| limit(report)).min().unwrap_or(u64::MAX)
     };
-    let quota = lowest(|report| u64::try_from(report.quota_bytes).unwrap_or(u64::MAX));
+    let own_quota = lowest(|report| u64::try_from(report.quota_bytes).unwrap_or(u64::MAX));
     let bytes = usize::try_from(lowest(|report| report.max_request_bytes)).unwrap_or(usize::MAX);
     let operations = usize::try_from(lowest(|report| report.max_txn_ops)).unwrap_or(usize::MAX);
-    let (space, has_more_bytes, has_more_operations) = tokio::join!(
+    let (space, accepts_more_bytes, accepts_more_operations) = tokio::join!(
         source.space(),
         source.accepts_more_bytes(bytes.saturating_add(MESSAGE_OVERHEAD)),
         source.accepts_more_operations(operations)
@@ -191,24 +200,25 @@ async fn limit_warnings(source: &SourceClient, reports: &[&Inspection]) -> Vec<S
                 .to_owned(),
         );
     }
+    // A negative quota means that the source has no limit.
     let source_quota = space.quota_bytes.map(|limit| u64::try_from(limit).unwrap_or(u64::MAX));
     if let Some(limit) = source_quota
-        && limit > quota
+        && limit > own_quota
     {
         let shown = if limit == u64::MAX { "unlimited".to_owned() } else { words::bytes(limit) };
         findings.push(format!(
             "the source's quota is {shown}, and this cluster's is only {}; raise \
              METASTORE_QUOTA_BACKEND_BYTES, or expand the volumes",
-            words::bytes(quota)
+            words::bytes(own_quota)
         ));
     }
-    if has_more_bytes {
+    if accepts_more_bytes {
         findings.push(format!(
             "the source accepts larger requests than this cluster's {bytes} bytes; set \
              METASTORE_MAX_REQUEST_BYTES to the source's --max-request-bytes"
         ));
     }
-    if has_more_operations {
+    if accepts_more_operations {
         findings.push(format!(
             "the source accepts transactions with more than this cluster's {operations} \
              operations; set METASTORE_MAX_TXN_OPS to the source's --max-txn-ops"

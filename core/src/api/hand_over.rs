@@ -12,6 +12,7 @@ use metastore_domain::role::{AuthVersion, Claim, HandOver, Phase, Standing, Succ
 use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::source as pb;
+use metastore_settings::Settings;
 use tonic::Status;
 
 use super::error::RequestError;
@@ -44,7 +45,7 @@ pub(super) async fn hand_over(
 ) -> Result<EncodedResponse, Status> {
     let worker = &*call.worker;
     let replica = &call.worker.context.replica;
-    let claim = claim(&request, worker.context.identity.cluster_id)?;
+    let claim = parse_claim(&request, worker.context.identity.cluster_id)?;
     let obstacles = obstacles(worker).await;
     call.linearize().await?;
     if obstacles.is_empty() && !replica.status.is_standby() {
@@ -56,7 +57,7 @@ pub(super) async fn hand_over(
     let has_handed_over = standing(&description, claim.successor) == Standing::HandedOver;
     let mut response = pb::HandOverResponse { description: Some(description), ..<_>::default() };
     if has_handed_over {
-        end_renewals(worker).await?;
+        confirm_renewals_ended(worker).await?;
         response.revision = replica.status.visible_revision();
         response.compacted = replica.status.compacted();
         (response.lease_ids, response.lease_ttls) =
@@ -65,7 +66,7 @@ pub(super) async fn hand_over(
     Ok(EncodedResponse::of(&response))
 }
 
-fn claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Claim, Status> {
+fn parse_claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Claim, Status> {
     let pb::Successor { cluster_id, hand_overs } = request.successor.unwrap_or_default();
     if cluster_id == 0 || cluster_id == own_cluster_id {
         return Err(Status::invalid_argument("metastore: the successor must be another cluster"));
@@ -93,7 +94,7 @@ async fn propose(call: &Call, claim: Claim) -> Result<(), Status> {
 }
 
 /// Returns when the leader has applied the hand-over too, and so refuses calls about leases.
-async fn end_renewals(worker: &Worker) -> Result<(), Status> {
+async fn confirm_renewals_ended(worker: &Worker) -> Result<(), Status> {
     // Any lease call shows whether the leader refuses them, so read the lease 0, which cannot
     // exist.
     match leases::ask(worker, &Caller::Member, 0, Question::TimeToLive).await {
@@ -144,20 +145,8 @@ async fn obstacles(worker: &Worker) -> Vec<String> {
 /// Checks whether this member could follow `successor` and forward writes to it after a hand-over.
 /// Returns a warning for the operator if it could not.
 async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
-    let context = &worker.context;
     let settings = worker.context.settings().clone();
-    let mut not_following = match identify(&settings, context.identity.cluster_id).await {
-        Named::Standby(id) if id == successor => None,
-        Named::Standby(id) | Named::Primary(id) => {
-            Some(format!("METASTORE_FOLLOW names the cluster {id:x}"))
-        }
-        Named::Nothing(why) => Some(why),
-    };
-    let is_full = context.replica.status.has_alarm(AlarmKind::NoSpace);
-    if is_full && not_following.is_none() {
-        not_following = Some("it has the alarm NOSPACE".to_owned());
-    }
-    let warning = match not_following {
+    let warning = match reason_not_to_follow(worker, &settings, successor).await {
         Some(why) => {
             format!("It would not follow this cluster, and its clients would get errors: {why}.")
         }
@@ -168,4 +157,23 @@ async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
         }
     };
     vec![warning]
+}
+
+/// Returns why this member would not follow `successor` after a hand-over, or `None` if it would.
+async fn reason_not_to_follow(
+    worker: &Worker,
+    settings: &Settings,
+    successor: u64,
+) -> Option<String> {
+    let context = &worker.context;
+    match identify(settings, context.identity.cluster_id).await {
+        Named::Standby(id) if id == successor => {
+            let is_full = context.replica.status.has_alarm(AlarmKind::NoSpace);
+            is_full.then(|| "it has the alarm NOSPACE".to_owned())
+        }
+        Named::Standby(id) | Named::Primary(id) => {
+            Some(format!("METASTORE_FOLLOW names the cluster {id:x}"))
+        }
+        Named::Nothing(why) => Some(why),
+    }
 }

@@ -70,7 +70,7 @@ fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>)
             Ok(memory) if is_grpc => {
                 let mut body = RequestBody::new(&worker, &remote.connection, source);
                 if let Some(memory) = &memory {
-                    body.count_in(memory);
+                    body.set_call_memory(memory);
                 }
                 let text = format!("unknown method {}", head.uri.path());
                 (refuse(Status::unimplemented(text)), memory)
@@ -99,7 +99,7 @@ fn start(
         Ok(call) => call,
         Err(fault) => return Started { response: refuse(fault), call: None, memory: None },
     };
-    body.charge_to(&call.record.connection);
+    body.set_connection(&call.record.connection);
     let counted = Counted::start(&call);
     let gzip_requested = gzip::is_requested(&call.metadata.headers);
     let memory = match CallMemory::of_call(&mut call) {
@@ -113,7 +113,7 @@ fn start(
             return Started { response, call: Some(counted), memory: None };
         }
     };
-    body.count_in(&memory);
+    body.set_call_memory(&memory);
     let context = &call.worker.context;
     if matches!(gzip_requested, Ok(true)) {
         body.accept_gzip(context.max_message_bytes());

@@ -21,7 +21,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
     let peers = members.iter().filter_map(|member| context.peers.get(member.id));
     let shorten =
         |port: pb::TlsPort| pb::TlsPort { reload_failure: shortened(&port.reload_failure), ..port };
-    let facts = pb::MemberFacts {
+    let without_levels = pb::MemberFacts {
         unready: shortened(&unready_reason(context).unwrap_or_default()),
         tls_ports: tls_ports().into_iter().map(shorten).collect(),
         unix_ms: clock::unix_ms(),
@@ -39,6 +39,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         lacks_source: status.is_standby() && context.following.is_failing(Task::Lag),
         ..pb::MemberFacts::default()
     };
+    // The smoothed measurements are added last, so that their lock is held only to read them.
     let levels = context.measured.levels.lock();
     pb::MemberFacts {
         sync_us: levels.sync_us.level(now_ms),
@@ -46,7 +47,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         knows_throttling: levels.throttled_permille.known_level(now_ms).is_some(),
         timed_out_permille: levels.timed_out_permille.level(now_ms),
         lag_ms: levels.lag_ms.level(now_ms),
-        ..facts
+        ..without_levels
     }
 }
 
@@ -56,8 +57,8 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
 fn majority_round_trip(context: &Context) -> Option<Duration> {
     let voters = context.voter_ids();
     let linked = voters.iter().filter_map(|id| context.peers.get(*id)).filter(|it| it.is_linked());
-    let measured: Option<_> = linked.map(|peer| peer.distance()).collect();
-    leadership::majority_round_trip(voters.len(), measured?)
+    let round_trips = linked.map(|peer| peer.distance()).collect::<Option<_>>()?;
+    leadership::majority_round_trip(voters.len(), round_trips)
 }
 
 /// Returns the reason why this member serves no clients, or `None` if it serves them.
@@ -68,12 +69,16 @@ fn unready_reason(context: &Context) -> Option<String> {
         Phase::Draining | Phase::Faulted => return Some("it is stopping".to_owned()),
         _ => return Some("it is starting".to_owned()),
     }
-    let unfit = status.unfit().or(status.disk_hangs().then_some(Unfit::DiskHangs));
-    unfit
-        .map(|why| why.to_string())
-        .or_else(|| status.withholds_data().map(|why| why.to_string()))
-        .or_else(|| context.read_failure())
-        .or_else(|| context.readiness.accept_failure())
+    if let Some(why) = status.unfit() {
+        return Some(why.to_string());
+    }
+    if status.disk_hangs() {
+        return Some(Unfit::DiskHangs.to_string());
+    }
+    if let Some(why) = status.withholds_data() {
+        return Some(why.to_string());
+    }
+    context.read_failure().or_else(|| context.readiness.accept_failure())
 }
 
 /// What core knows about its sidecar, and about which of the two schedules compaction.

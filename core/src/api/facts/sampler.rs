@@ -37,7 +37,8 @@ struct Sampler {
     syncs: u64,
     sync_us: u64,
     calls: u64,
-    applied: u64,
+    /// The highest index that any member has applied.
+    cluster_applied: u64,
     throttling: Throttling,
     /// The highest applied index in the cluster at each sample, until this member has applied it.
     unapplied: VecDeque<Unapplied>,
@@ -49,14 +50,26 @@ struct Unapplied {
     first_seen_ms: i64,
 }
 
+/// The syncs of the log between two samples.
+struct Syncs {
+    count: u64,
+    total_us: u64,
+}
+
+/// The calls that have ended between two samples.
+struct EndedCalls {
+    all: u64,
+    timed_out: u64,
+}
+
 impl Sampler {
     fn sample(&mut self, context: &Context, now_ms: i64) {
         let status = &context.replica.status;
-        let applied = context.newest_applied_index();
-        let (sync_us, syncs) = self.sample_syncs(context, now_ms);
+        let cluster_applied = context.newest_applied_index();
+        let syncs = self.sample_syncs(context, now_ms);
         let Periods { throttled, all: periods } = self.throttling.sample();
-        let (timed_out, calls) = self.sample_calls(context);
-        let lag_ms = self.sample_lag_ms(status.applied_index(), applied, now_ms);
+        let calls = self.sample_calls(context);
+        let lag_ms = self.sample_lag_ms(status.applied_index(), cluster_applied, now_ms);
         let (_last_term, last_index) = status.log_end();
         let log_end = LogEnd { boot: context.replica.proposer.boot, index: last_index };
         status.sidecar.count_second();
@@ -64,16 +77,18 @@ impl Sampler {
         if context.reaches_leader() {
             context.measured.leader_seen_ms.store(now_ms, Ordering::Relaxed);
         }
-        if advance(&mut self.applied, applied) > 0 {
+        let newly_applied = advance(&mut self.cluster_applied, cluster_applied);
+        if newly_applied > 0 {
             context.measured.progress_seen_ms.store(now_ms, Ordering::Relaxed);
         }
 
+        // A level averages a sum over a count. The factor 1000 turns a fraction into thousandths.
         let mut levels = context.measured.levels.lock();
-        levels.sync_us.add(now_ms, sync_us, syncs);
+        levels.sync_us.add(now_ms, syncs.total_us, syncs.count);
         levels.throttled_permille.add(now_ms, 1000 * throttled, periods);
-        levels.timed_out_permille.add(now_ms, 1000 * timed_out, calls);
+        levels.timed_out_permille.add(now_ms, 1000 * calls.timed_out, calls.all);
         levels.lag_ms.add(now_ms, lag_ms, 1);
-        levels.stall.record(log_end, applied, now_ms);
+        levels.stall.record(log_end, cluster_applied, now_ms);
         let speed = Speed {
             sync_us: levels.sync_us.level(now_ms),
             newest_sync_us: status.last_sync_us(),
@@ -84,24 +99,26 @@ impl Sampler {
 
     /// Returns the total microseconds and the number of the syncs since the previous sample. If
     /// none has finished because the disk hangs, the time so far is reported as one sync.
-    fn sample_syncs(&mut self, context: &Context, now_ms: i64) -> (u64, u64) {
+    fn sample_syncs(&mut self, context: &Context, now_ms: i64) -> Syncs {
         let histogram = &context.telemetry.metrics.log_sync;
         let total = Duration::try_from_secs_f64(histogram.get_sample_sum()).unwrap_or_default();
-        let sync_us = advance(&mut self.sync_us, total.as_micros() as u64);
-        let syncs = advance(&mut self.syncs, histogram.get_sample_count());
+        let total_us = advance(&mut self.sync_us, total.as_micros() as u64);
+        let count = advance(&mut self.syncs, histogram.get_sample_count());
         let status = &context.replica.status;
-        if syncs == 0 && status.disk_hangs() {
-            return ((1000 * now_ms).abs_diff(status.disk_call().since_us), 1);
+        if count == 0 && status.disk_hangs() {
+            let hanging_us = (1000 * now_ms).abs_diff(status.disk_call().since_us);
+            return Syncs { count: 1, total_us: hanging_us };
         }
-        (sync_us, syncs)
+        Syncs { count, total_us }
     }
 
     /// Returns how many calls have timed out since the previous sample, and how many have ended in
     /// all. RPCs that may take minutes, such as a lock, are not counted.
-    fn sample_calls(&mut self, context: &Context) -> (u64, u64) {
+    fn sample_calls(&mut self, context: &Context) -> EndedCalls {
         let timed_out = context.measured.timed_out.swap(0, Ordering::Relaxed);
         let quick = context.telemetry.metrics.rpcs.iter().filter(|metrics| is_quick(metrics.rpc));
-        (timed_out, advance(&mut self.calls, quick.map(|metrics| metrics.ended()).sum()))
+        let all = advance(&mut self.calls, quick.map(|metrics| metrics.ended()).sum());
+        EndedCalls { all, timed_out }
     }
 
     /// Records the cluster's `newest` applied index, and returns for how long this member has
@@ -115,9 +132,9 @@ impl Sampler {
     }
 }
 
-/// Stores `now` in `before`, and returns by how much the counter has grown.
-fn advance(before: &mut u64, now: u64) -> u64 {
-    now.saturating_sub(std::mem::replace(before, now))
+/// Stores the current value of a counter in `previous`, and returns by how much it has grown.
+fn advance(previous: &mut u64, current: u64) -> u64 {
+    current.saturating_sub(std::mem::replace(previous, current))
 }
 
 #[cfg(test)]

@@ -59,12 +59,12 @@ pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), RequestE
     waiting.await.map_err(|_elapsed| Unavailable::TimedOut.into())
 }
 
-/// Repeats `call` at the source until it succeeds or the request times out. Returns `None` if this
-/// cluster does not forward, or no longer does, and has to respond itself.
+/// Calls `send` with a connection to the source until it succeeds or the request times out. Returns
+/// `None` if this cluster does not forward, or no longer does, and has to respond itself.
 pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
     worker: &Worker,
     kind: Kind,
-    call: impl Fn(SourceConnection) -> F,
+    send: impl Fn(SourceConnection) -> F,
 ) -> Result<Option<T>, RequestError> {
     if !route::forwards(&worker.context) {
         return Ok(None);
@@ -76,7 +76,7 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
             // also abandoned when its connection is given up, or when this cluster becomes a
             // primary.
             let outcome = tokio::select! {
-                outcome = call(SourceConnection::clone(&source)) => outcome,
+                outcome = send(SourceConnection::clone(&source)) => outcome,
                 () = link.until_given_up(&source, kind.traffic()) => continue,
                 () = worker.context.until(|state| state.standby.is_none()) => break,
             };

@@ -24,6 +24,7 @@ use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
+use crate::api::worker::context::Context;
 use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
 use crate::replica::Unavailable;
 use crate::source::{Incoming, SourceClient, Unanswered};
@@ -64,9 +65,10 @@ impl Written {
 /// Checks the caller's rights, and executes a command in this cluster or at its source. It is not
 /// `async`, and the rare case is boxed, so that the future of a write stays small.
 pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Written, RequestError>> {
-    let here = |command| call.propose(command).map_ok(|it| Written::Here(it.response, it.revision));
+    let execute_here =
+        |command| call.propose(command).map_ok(|it| Written::Here(it.response, it.revision));
     if !call.worker.context.settings().follow.forward {
-        return Either::Left(here(command));
+        return Either::Left(execute_here(command));
     }
     Either::Right(Box::pin(async move {
         loop {
@@ -75,7 +77,7 @@ pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Writt
             {
                 return Ok(written);
             }
-            match here(command.clone()).await {
+            match execute_here(command.clone()).await {
                 // This cluster became a standby before the command was applied, so the next
                 // iteration forwards the command.
                 Err(RequestError::Rejected(Rejection::Standby)) => {}
@@ -118,14 +120,14 @@ async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, Requ
     };
     Failpoint::AfterForwardedWrite.reach();
     call.record.pass(Stage::Committed);
-    let revision = incoming.revision;
+    let source_revision = incoming.revision;
     let response = messages::receive(call, incoming).await?;
-    reads::reach(worker, revision).await?;
+    reads::reach(worker, source_revision).await?;
     if let Command::Compact { revision } = *command {
-        compact(worker, revision).await;
+        compact_here(worker, revision).await;
     }
     call.record.pass(Stage::Applied);
-    Ok(Some(Written::AtSource(Box::new(response), revision)))
+    Ok(Some(Written::AtSource(Box::new(response), source_revision)))
 }
 
 /// Sends a command to the source, and retries while it has certainly not been executed. Returns
@@ -136,10 +138,9 @@ async fn send(
     command: &Command,
 ) -> Result<Option<Incoming>, RequestError> {
     let context = &worker.context;
-    let status = &worker.context.replica.status;
     let until = Instant::now() + context.request_timeout();
     let until = deadline.map_or(until, |deadline| deadline.min(until));
-    let mut was_refused = false;
+    let mut has_met_foreign_fence = false;
     while Instant::now() < until
         && let Ok(source) = timeout_at(until, route::source(worker, Kind::Write)).await
     {
@@ -153,14 +154,14 @@ async fn send(
             // take-over that has just been undone.
             Err(Unanswered::Fenced(error)) => {
                 worker.linearize().await?;
-                let state = status.state();
+                let state = context.replica.status.state();
                 let is_own_take_over =
                     state.take_over_is(Phase::Fencing) || state.standby.is_none();
                 if !is_own_take_over {
-                    if was_refused {
+                    if has_met_foreign_fence {
                         return Err(error.into());
                     }
-                    was_refused = true;
+                    has_met_foreign_fence = true;
                 }
             }
             Err(Unanswered::NoSpace) => return Err(Rejection::NoSpace.into()),
@@ -176,20 +177,27 @@ async fn send(
             }
         }
     }
-    if status.state().take_over_is(Phase::Fencing) {
-        Err(status::unfit_to_write(TAKE_OVER_UNFINISHED).into())
+    Err(unexecuted_error(context))
+}
+
+/// The error for a write that the source has certainly not executed when its time runs out.
+fn unexecuted_error(context: &Context) -> RequestError {
+    if context.replica.status.state().take_over_is(Phase::Fencing) {
+        status::unfit_to_write(TAKE_OVER_UNFINISHED).into()
     } else if context.reaches_leader() {
-        Err(status::unfit_to_write(UNREACHABLE).into())
+        status::unfit_to_write(UNREACHABLE).into()
     } else {
-        Err(Unavailable::NoLeader.into())
+        Unavailable::NoLeader.into()
     }
 }
 
 /// Applies the source's compaction here at once, so that the client cannot read the compacted
 /// history after the response. Errors are ignored, because the leader also detects the compaction
 /// by itself.
-async fn compact(worker: &Worker, revision: i64) {
+async fn compact_here(worker: &Worker, revision: i64) {
     let followed = worker.propose(Command::Follow(Follow::Compact { revision }), AS_MEMBER).await;
+    // This cluster may have taken over meanwhile. A primary rejects `Follow::Compact`, and needs
+    // the ordinary command.
     if followed.is_err() && !worker.context.replica.status.is_standby() {
         let _tried = worker.propose(Command::Compact { revision }, AS_MEMBER).await;
     }
@@ -245,6 +253,7 @@ async fn relay_and_record(
     let outcome = source.relay(path, framed).await;
     let is_unknown = |code| matches!(code, Code::Unavailable | Code::DeadlineExceeded);
     match &outcome {
+        // The source may have executed the write, so dropping `in_flight` records its keys.
         Err(Unanswered::Failed(error)) if is_unknown(error.code()) => return outcome,
         Ok(incoming) if has_written(command, incoming) => {
             following.forwarded.lock().note_write(incoming.revision);
@@ -258,10 +267,13 @@ async fn relay_and_record(
 /// Whether the command has created a revision at the source. If it has not, the revision in the
 /// response belongs to another write.
 fn has_written(command: &Command, response: &Incoming) -> bool {
-    let changes = |op: &Operation| matches!(op, Operation::Put(_) | Operation::DeleteRange(_));
-    let writes =
-        |op: &Operation| changes(op) || matches!(op, Operation::Txn(txn) if txn.any(&changes));
+    let is_put_or_delete =
+        |op: &Operation| matches!(op, Operation::Put(_) | Operation::DeleteRange(_));
+    let writes = |op: &Operation| {
+        is_put_or_delete(op) || matches!(op, Operation::Txn(txn) if txn.any(&is_put_or_delete))
+    };
     // The second field of a response is `deleted` for a delete, and `succeeded` for a transaction.
+    // Protobuf omits a field that is 0 or false.
     match command {
         Command::Put(_) => true,
         Command::DeleteRange(_) => response.has_second_field(),

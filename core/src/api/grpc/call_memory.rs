@@ -58,25 +58,13 @@ enum Account {
 impl CallMemory {
     /// Charges a new call, or returns the error with which it is refused.
     pub fn of_call(call: &mut Call) -> Result<Arc<Self>, StaticStatus> {
-        let rpc = call.record.rpc.rpc;
         if call.is_unauthenticated {
-            // A caller with a token is refused with `InvalidToken`, because that error makes a
-            // client log in again and repeat the call.
-            let has_token = match call.caller() {
-                Some(Caller::User { issued_at, .. }) => issued_at.is_some(),
-                Some(_) => false,
-                // The call's token is invalid.
-                None => true,
-            };
-            let refusal = if has_token && !matches!(rpc.right, Right::Open) {
-                status::auth(AuthError::InvalidToken)
-            } else {
-                status::TOO_MUCH_UNAUTHENTICATED
-            };
+            let refusal = unauthenticated_refusal(call);
             let connection = Arc::clone(&call.remote().memory);
             return Self::unauthenticated(&connection, &mut call.metadata, refusal);
         }
 
+        let rpc = call.record.rpc.rpc;
         let open_calls = call.record.connection.open_calls();
         if open_calls > OPEN_CALLS_MAX {
             return Err(status::TOO_MANY_STREAMS);
@@ -84,8 +72,8 @@ impl CallMemory {
         let is_unary = rpc.kind == Kind::Unary;
         let is_long_lived = !is_unary || matches!(rpc.method, "Lock" | "Campaign");
         let metadata_len = metadata_bytes(&call.metadata);
-        let is_ordinary = metadata_len <= ORDINARY_METADATA_MAX;
-        let refusal = if is_unary && is_ordinary {
+        let has_short_metadata = metadata_len <= ORDINARY_METADATA_MAX;
+        let refusal = if is_unary && has_short_metadata {
             status::TOO_MANY_REQUESTS
         } else {
             status::TOO_MANY_STREAMS
@@ -93,14 +81,14 @@ impl CallMemory {
 
         let mut share = call.memory(if is_long_lived { Held::Streams } else { Held::Calls });
         let bytes = CALL_BYTES + metadata_len;
-        let is_first = is_ordinary && open_calls <= FIRST_CALLS;
+        let is_among_first = has_short_metadata && open_calls <= FIRST_CALLS;
         // The class `Free` includes lease renewals, revocations and health checks.
-        let is_urgent = is_ordinary && rpc.class == Class::Free;
+        let is_urgent = has_short_metadata && rpc.class == Class::Free;
         // The first calls of a connection may exceed their client's share. If they are urgent or
         // short-lived, they may also exceed the cap on all calls or streams.
-        let fits = if is_first && (is_urgent || !is_long_lived) {
+        let fits = if is_among_first && (is_urgent || !is_long_lived) {
             share.grow_essential(bytes)
-        } else if is_first {
+        } else if is_among_first {
             share.grow_beyond_share(bytes)
         } else {
             share.grow(bytes)
@@ -108,8 +96,8 @@ impl CallMemory {
         if !fits {
             return Err(refusal);
         }
-        if is_long_lived || !is_ordinary {
-            detach(&mut call.metadata);
+        if is_long_lived || !has_short_metadata {
+            copy_out_of_read_buffer(&mut call.metadata);
         }
         Ok(Arc::new(Self { account: Account::Client { _share: share }, refusal }))
     }
@@ -144,7 +132,7 @@ impl CallMemory {
         if !charge.grow(UNAUTHENTICATED_CALL_BYTES + metadata_bytes(head)) {
             return Err(refusal);
         }
-        detach(head);
+        copy_out_of_read_buffer(head);
         Ok(Arc::new(Self { account: Account::Unauthenticated(charge), refusal }))
     }
 
@@ -182,8 +170,8 @@ impl CallMemory {
 
     /// Keeps the call charged until the connection has sent these bytes of its response.
     pub fn charge_until_sent(self: &Arc<Self>, bytes: Bytes) -> Bytes {
-        if let Some(call) = self.limited_charge() {
-            let charge = call.connection.charge();
+        if let Some(call_charge) = self.limited_charge() {
+            let charge = call_charge.connection.charge();
             charge.add(RESPONSE_BYTES + bytes.len());
             return guarded(bytes, charge);
         }
@@ -191,6 +179,23 @@ impl CallMemory {
         // charge.
         let is_uncharged = (INCLUDED_BYTES..CALL_BYTES).contains(&bytes.len());
         if is_uncharged { guarded(bytes, Arc::clone(self)) } else { bytes }
+    }
+}
+
+/// The error for a call without a valid user that exceeds its budget. A caller with a token gets
+/// `InvalidToken` if the RPC requires a login, because that error makes a client log in again and
+/// repeat the call.
+fn unauthenticated_refusal(call: &Call) -> StaticStatus {
+    let has_token = match call.caller() {
+        Some(Caller::User { issued_at, .. }) => issued_at.is_some(),
+        Some(_) => false,
+        // The call's token is invalid.
+        None => true,
+    };
+    if has_token && !matches!(call.record.rpc.rpc.right, Right::Open) {
+        status::auth(AuthError::InvalidToken)
+    } else {
+        status::TOO_MUCH_UNAUTHENTICATED
     }
 }
 
@@ -205,7 +210,7 @@ fn metadata_bytes(head: &Parts) -> usize {
 
 /// Replaces the headers and the URI with copies. They are slices of the connection's read buffer,
 /// and would keep that whole buffer in memory.
-fn detach(head: &mut Parts) {
+fn copy_out_of_read_buffer(head: &mut Parts) {
     for value in head.headers.values_mut() {
         if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {
             *value = copy;

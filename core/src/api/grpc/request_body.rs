@@ -7,7 +7,7 @@ use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context as Task, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,12 +51,12 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 pub struct RequestBody {
     codec: Codec,
     /// `None` at the end of the body.
-    rest: Option<Rest>,
+    unread: Option<Unread>,
     /// A message that has arrived completely, but has not been granted its memory yet.
-    complete: Option<Box<SentMessage>>,
+    awaiting_memory: Option<Box<SentMessage>>,
     /// The call cannot continue without another message, so the timeout applies even before the
     /// first byte.
-    is_due: bool,
+    needs_message: bool,
     /// The longest expanded message, if the client may compress its messages.
     gzip_limit: Option<u32>,
     /// A message was just decompressed, so other tasks run before the next message is read.
@@ -85,15 +85,16 @@ pub enum BodySource {
 }
 
 /// The part of the body that has not arrived yet.
-struct Rest {
+struct Unread {
     worker: Arc<Worker>,
     connection: Arc<Connection>,
     source: BodySource,
     /// The timer for [`SILENCE_MAX`]. It runs while the call waits for more bytes.
     silence: Option<Pin<Box<Sleep>>>,
     /// The memory of the next message, if the message is long.
-    request: Option<Box<RequestMemory>>,
-    memory: Option<Arc<CallMemory>>,
+    message_memory: Option<Box<RequestMemory>>,
+    /// The charge of the call as a whole.
+    call_memory: Option<Arc<CallMemory>>,
 }
 
 impl RequestBody {
@@ -119,30 +120,37 @@ impl RequestBody {
     ) -> Self {
         let connection = Arc::clone(connection);
         let worker = Arc::clone(worker);
-        let rest = Rest { worker, connection, source, silence: None, request: None, memory: None };
+        let unread = Unread {
+            worker,
+            connection,
+            source,
+            silence: None,
+            message_memory: None,
+            call_memory: None,
+        };
         Self {
             codec,
-            rest: Some(rest),
-            complete: None,
-            is_due: false,
+            unread: Some(unread),
+            awaiting_memory: None,
+            needs_message: false,
             gzip_limit: None,
             has_to_yield: false,
         }
     }
 
     /// Counts the bytes for the client of `connection`.
-    pub fn charge_to(&mut self, connection: &Arc<Connection>) {
-        if let Some(rest) = &mut self.rest
-            && !Arc::ptr_eq(&rest.connection, connection)
+    pub fn set_connection(&mut self, connection: &Arc<Connection>) {
+        if let Some(unread) = &mut self.unread
+            && !Arc::ptr_eq(&unread.connection, connection)
         {
-            rest.connection = Arc::clone(connection);
+            unread.connection = Arc::clone(connection);
         }
     }
 
     /// Charges the bytes that arrive from now on to `memory`.
-    pub fn count_in(&mut self, memory: &Arc<CallMemory>) {
-        if let Some(rest) = &mut self.rest {
-            rest.memory = Some(Arc::clone(memory));
+    pub fn set_call_memory(&mut self, memory: &Arc<CallMemory>) {
+        if let Some(unread) = &mut self.unread {
+            unread.call_memory = Some(Arc::clone(memory));
         }
     }
 
@@ -153,17 +161,17 @@ impl RequestBody {
 
     /// Drops the body without reading the rest, which would take memory.
     pub fn abandon(mut self) {
-        self.rest = None;
+        self.unread = None;
     }
 
     /// Reads the single request message of a unary or server-streaming call.
     pub async fn only_message(mut self) -> Result<Bytes, Status> {
-        self.is_due = true;
+        self.needs_message = true;
         let message = poll_fn(|cx| self.poll_message(cx)).await;
         message.unwrap_or_else(|| Err(Status::internal("Missing request message.")))
     }
 
-    fn poll_message(&mut self, cx: &mut Task<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         if std::mem::take(&mut self.has_to_yield) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -175,46 +183,49 @@ impl RequestBody {
             if let Some(message) = self.take_message()? {
                 return Poll::Ready(Some(Ok(message)));
             }
-            let Some(rest) = &mut self.rest else { return Poll::Ready(None) };
+            let Some(unread) = &mut self.unread else { return Poll::Ready(None) };
             let held = self.codec.held();
             // If the message has to wait for memory, `poll_memory` does that in the next iteration.
-            if self.complete.is_some()
-                || !rest.ensure_memory(held, |rest| self.codec.expected(rest))
-            {
+            if self.awaiting_memory.is_some() {
                 continue;
             }
-            let next = ready!(rest.poll(cx, self.is_due || held > 0));
-            match next.map(|bytes| rest.charge(bytes?)) {
-                Some(Ok(bytes)) => self.codec.push(&bytes),
-                Some(Err(refused)) => return Poll::Ready(Some(Err(self.refuse(refused)))),
-                None => {
-                    self.rest = None;
-                    return Poll::Ready(self.codec.finish().transpose());
-                }
+            let has_memory = unread.ensure_memory(held, |unread| self.codec.expected(unread));
+            if !has_memory {
+                continue;
+            }
+            let next = ready!(unread.poll(cx, self.needs_message || held > 0));
+            let Some(received) = next else {
+                self.unread = None;
+                return Poll::Ready(self.codec.finish().transpose());
+            };
+            match received.and_then(|bytes| unread.charge(bytes)) {
+                Ok(bytes) => self.codec.push(&bytes),
+                Err(refused) => return Poll::Ready(Some(Err(self.refuse(refused)))),
             }
         }
     }
 
     /// Waits until the next message has the memory that it has asked for.
-    fn poll_memory(&mut self, cx: &mut Task<'_>) -> Poll<Result<(), StaticStatus>> {
-        while let Some(rest) = &mut self.rest
-            && let Some(request) = &mut rest.request
+    fn poll_memory(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StaticStatus>> {
+        while let Some(unread) = &mut self.unread
+            && let Some(message_memory) = &mut unread.message_memory
         {
             // These bytes of the request are in memory, but not in the codec.
-            let outside_codec = match (&self.complete, &rest.source) {
-                (Some(complete), _) => complete.bytes.len(),
+            let outside_codec = match (&self.awaiting_memory, &unread.source) {
+                (Some(message), _) => message.bytes.len(),
                 (None, BodySource::Http2(_) | BodySource::ReadAhead(_)) => 0,
-                (None, _) => SOCKET_BYTES.min(request.len),
+                (None, _) => SOCKET_BYTES.min(message_memory.len),
             };
-            if request.poll_granted(cx, self.codec.held() + outside_codec)?.is_ready() {
+            if message_memory.poll_granted(cx, self.codec.held() + outside_codec)?.is_ready() {
                 break;
             }
-            rest.silence = None;
+            // The client is not to blame for this wait, so the timeout for its silence is stopped.
+            unread.silence = None;
             // While the request waits, read the bytes that its window still admits, so that they
             // are charged. The library would otherwise buffer them without a charge.
-            let BodySource::Http2(body) = &mut rest.source else { return Poll::Pending };
+            let BodySource::Http2(body) = &mut unread.source else { return Poll::Pending };
             let Some(bytes) = ready!(body.poll_withholding(cx)?) else { return Poll::Pending };
-            rest.record_received(bytes.len());
+            unread.record_received(bytes.len());
             self.codec.push(&bytes);
         }
         Poll::Ready(Ok(()))
@@ -222,30 +233,30 @@ impl RequestBody {
 
     /// Frees the memory of the request, logs the refusal, and returns the error for the client.
     fn refuse(&mut self, refusal: StaticStatus) -> Status {
-        let Some(rest) = &mut self.rest else { return refusal.into() };
-        rest.request = None;
+        let Some(unread) = &mut self.unread else { return refusal.into() };
+        unread.message_memory = None;
         if refusal != status::CANCELLED {
-            rest.worker.context.telemetry.abuse.log(rest.connection.address, refusal.text);
+            unread.worker.context.telemetry.abuse.log(unread.connection.address, refusal.text);
         }
-        let status = status::no_memory(&rest.connection.client, refusal);
+        let status = status::no_memory(&unread.connection.client, refusal);
         // The rest of an HTTP/1 body is not read here. The connection is closed instead, and its
         // lingering close drains the socket sooner than the HTTP library would.
-        if self.is_due && matches!(rest.source, BodySource::Http1(_)) {
-            self.rest = None;
+        if self.needs_message && matches!(unread.source, BodySource::Http1(_)) {
+            self.unread = None;
         }
         status
     }
 
     /// The next message, if it is complete and has its memory.
     fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
-        let taken = match self.complete.take() {
-            Some(complete) => Some(*complete),
+        let taken = match self.awaiting_memory.take() {
+            Some(message) => Some(*message),
             None => self.codec.take_message(self.gzip_limit.is_some())?,
         };
         let Some(sent) = taken else { return Ok(None) };
-        let Some(rest) = &mut self.rest else { return Ok(None) };
-        rest.silence = None;
-        let memory = rest.memory.as_deref();
+        let Some(unread) = &mut self.unread else { return Ok(None) };
+        unread.silence = None;
+        let memory = unread.call_memory.as_deref();
         if let Some(memory) = memory {
             memory.charge_queued_response()?;
         }
@@ -255,13 +266,13 @@ impl RequestBody {
             _ => None,
         };
         let len = expanded.as_ref().unwrap_or(&sent.bytes).len();
-        if !rest.ensure_memory(len, |_| len) {
+        if !unread.ensure_memory(len, |_| len) {
             // A compressed message waits as it was sent, and is expanded again.
-            self.complete = Some(Box::new(sent));
+            self.awaiting_memory = Some(Box::new(sent));
             return Ok(None);
         }
         self.has_to_yield = sent.is_compressed;
-        Ok(Some(rest.attach(expanded.unwrap_or(sent.bytes))))
+        Ok(Some(unread.attach(expanded.unwrap_or(sent.bytes))))
     }
 }
 
@@ -294,13 +305,14 @@ impl Codec {
     }
 
     /// The most memory that the incomplete message will take.
-    fn expected(&self, rest: &Rest) -> usize {
+    fn expected(&self, unread: &Unread) -> usize {
         if let Self::Grpc(framing) = self {
             return framing.expected();
         }
-        // base64 takes four bytes for three, and the buffer of JSON grows by doubling.
-        let most = 3 * rest.worker.context.max_message_bytes();
-        let left = match &rest.source {
+        // base64 takes four bytes for three, and the buffer of JSON grows by doubling. Together
+        // that is a factor of 8/3, which is rounded up.
+        let most = 3 * unread.worker.context.max_message_bytes();
+        let left = match &unread.source {
             BodySource::Http1(incoming) => incoming.size_hint().exact(),
             _ => None,
         };
@@ -340,7 +352,7 @@ impl Codec {
 }
 
 impl BodySource {
-    fn poll(&mut self, cx: &mut Task<'_>) -> Poll<Next> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         match self {
             Self::Http2(stream) => stream.poll_next(cx),
             Self::ReadAhead(stream) => stream.poll(cx),
@@ -367,20 +379,22 @@ impl BodySource {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        if let Some(rest) = self.rest.take().filter(|rest| rest.source.has_unread()) {
-            rest.discard();
+        if let Some(unread) = self.unread.take().filter(|unread| unread.source.has_unread()) {
+            unread.discard();
         }
     }
 }
 
-impl Rest {
-    /// The next bytes, or `None` at the end. `is_due` says that the call cannot continue without
-    /// them. It is then refused if it waits too long.
-    fn poll(&mut self, cx: &mut Task<'_>, is_due: bool) -> Poll<Next> {
+impl Unread {
+    /// The next bytes, or `None` at the end. `needs_bytes` says that the call cannot continue
+    /// without them. It is then refused if it waits too long.
+    fn poll(&mut self, cx: &mut Context<'_>, needs_bytes: bool) -> Poll<Next> {
         let polled = self.source.poll(cx);
         match &polled {
             Poll::Ready(Some(Ok(bytes))) => self.record_received(bytes.len()),
-            Poll::Pending if is_due => return self.poll_late(cx).map(|reason| Some(Err(reason))),
+            Poll::Pending if needs_bytes => {
+                return self.poll_overdue(cx).map(|reason| Some(Err(reason)));
+            }
             _ => {}
         }
         polled
@@ -388,14 +402,14 @@ impl Rest {
 
     /// Widens the HTTP/2 window so that the client can send the missing bytes. Becomes ready with
     /// an error if the request has stalled while others need its memory, or after [`SILENCE_MAX`].
-    fn poll_late(&mut self, cx: &mut Task<'_>) -> Poll<StaticStatus> {
-        if let Some(request) = &mut self.request {
-            if request.widened.is_none()
+    fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<StaticStatus> {
+        if let Some(message_memory) = &mut self.message_memory {
+            if message_memory.widened.is_none()
                 && let BodySource::Http2(body) = &self.source
             {
-                request.widened = Some(body.windows.widen(request.len));
+                message_memory.widened = Some(body.windows.widen(message_memory.len));
             }
-            if request.poll_stalled(cx).is_ready() {
+            if message_memory.poll_stalled(cx).is_ready() {
                 return Poll::Ready(status::REQUEST_STALLED);
             }
         }
@@ -410,8 +424,8 @@ impl Rest {
         if let Some(silence) = &mut self.silence {
             silence.as_mut().reset(Instant::now() + SILENCE_MAX);
         }
-        if let Some(request) = &mut self.request {
-            request.record_arrival(bytes);
+        if let Some(message_memory) = &mut self.message_memory {
+            message_memory.record_arrival(bytes);
         }
     }
 
@@ -423,22 +437,28 @@ impl Rest {
     /// requests the `expected` bytes of the whole message, and returns `false` if it has to wait
     /// for them.
     fn ensure_memory(&mut self, held: usize, expected: impl FnOnce(&Self) -> usize) -> bool {
-        let granted = self.request.as_ref().map_or(SHORT_BYTES, |request| request.len);
+        let granted =
+            self.message_memory.as_ref().map_or(SHORT_BYTES, |message_memory| message_memory.len);
         // Callers without a user have their own limits, and must not make users wait.
-        if held <= granted || self.memory.as_ref().is_some_and(|memory| memory.is_limited()) {
+        if held <= granted || self.call_memory.as_ref().is_some_and(|memory| memory.is_limited()) {
             return true;
         }
         // The earlier grant is freed before the larger one is requested.
-        self.request = None;
-        let request = RequestMemory::request(&self.share(Held::Requests), expected(self).max(held));
-        !self.request.insert(request).is_waiting()
+        self.message_memory = None;
+        let message_memory =
+            RequestMemory::request(&self.share(Held::Requests), expected(self).max(held));
+        let is_granted = !message_memory.is_waiting();
+        self.message_memory = Some(message_memory);
+        is_granted
     }
 
     /// Keeps a message charged for as long as a slice of it exists.
     fn attach(&mut self, message: Bytes) -> Bytes {
-        if let Some(request) = self.request.take() {
-            return request.attach(message);
+        if let Some(message_memory) = self.message_memory.take() {
+            return message_memory.attach(message);
         }
+        // A shorter message is covered by the call's fixed charge. A longer one has no grant only
+        // if its caller has no user, and was then charged as it arrived.
         if !(INCLUDED_BYTES..=SHORT_BYTES).contains(&message.len()) {
             return message;
         }
@@ -448,7 +468,7 @@ impl Rest {
     }
 
     fn charge(&self, bytes: Bytes) -> Result<Bytes, StaticStatus> {
-        if let Some(memory) = &self.memory {
+        if let Some(memory) = &self.call_memory {
             memory.charge_received(bytes.len())?;
         }
         Ok(bytes)
@@ -460,7 +480,7 @@ impl Rest {
         let source = match self.source {
             BodySource::Http2(stream) => BodySource::ReadAhead(Box::new(ReadAhead::start(
                 stream,
-                self.memory.clone(),
+                self.call_memory.clone(),
                 share,
             ))),
             other => other,
@@ -473,14 +493,14 @@ impl Rest {
         // There is no runtime when the member stops.
         let Ok(runtime) = Handle::try_current() else { return };
         self.silence = None;
-        self.request = None;
+        self.message_memory = None;
         let mut reading = poll_fn(move |cx| {
-            let is_due = true;
-            while let Some(Ok(_unwanted)) = ready!(self.poll(cx, is_due)) {}
+            let needs_bytes = true;
+            while let Some(Ok(_unwanted)) = ready!(self.poll(cx, needs_bytes)) {}
             Poll::Ready(())
         });
         // A task is spawned only if the rest has not arrived yet.
-        let mut now = Task::from_waker(Waker::noop());
+        let mut now = Context::from_waker(Waker::noop());
         if Pin::new(&mut reading).poll(&mut now).is_pending() {
             runtime.spawn(reading);
         }
@@ -496,7 +516,7 @@ pub struct Messages<M> {
 
 impl<M> Messages<M> {
     pub fn of(mut body: RequestBody, rpc: &'static RpcMetrics) -> Self {
-        body.rest = body.rest.take().map(Rest::start_read_ahead);
+        body.unread = body.unread.take().map(Unread::start_read_ahead);
         Self { body, rpc, kind: PhantomData }
     }
 }
@@ -504,7 +524,7 @@ impl<M> Messages<M> {
 impl<M: FromWire> Stream for Messages<M> {
     type Item = Result<M, Status>;
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Task<'_>) -> Poll<Option<Self::Item>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some(message) = ready!(self.body.poll_message(cx)) else { return Poll::Ready(None) };
         if message.is_ok() {
             self.rpc.received();

@@ -91,7 +91,7 @@ fn count_sent(record: &CallRecord, admission: &Admission, messages: usize, bytes
     record.rpc.sent(messages, bytes);
     record.connection.count_bytes(bytes);
     record.response_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    admission.charge(&record.connection.client, bytes);
+    admission.charge_response(&record.connection.client, bytes);
 }
 
 /// Builds a gRPC response around `body`.

@@ -26,7 +26,10 @@ pub const CONNECTION_WINDOW: u32 = 8 << 20;
 /// The narrow stream window: about what TCP sends in its first round trip after a pause.
 const NARROW: usize = 16 << 10;
 /// The wide stream window. A request of the default maximum size, 1.5 MiB, fits into it.
-const WIDE: usize = (3 << 19) + NARROW;
+const WIDE: usize = (1536 << 10) + NARROW;
+/// A stream that has received more than this may be owed a window update when its window shrinks.
+/// It is below the third of a narrow window at which the library sends an update.
+const UPDATE_THRESHOLD: usize = NARROW / 4;
 /// Requests that wait for memory do not release their part of the connection's window, up to this
 /// total. Further bytes are released, so that the other streams are not blocked.
 const WITHHELD_MAX: usize = CONNECTION_WINDOW as usize / 4;
@@ -51,14 +54,15 @@ struct State {
     /// The advance charge for the part of `size` above [`NARROW`]. It is adjusted only while
     /// `arriving` is 0.
     memory: Share,
-    check: Option<Pin<Box<Sleep>>>,
+    /// The timer for [`CHECK_INTERVAL`].
+    check_timer: Option<Pin<Box<Sleep>>>,
     /// The requests that have memory and have not fully arrived.
     arriving: usize,
     /// The sum of [`Http2Body::withheld`] over all streams.
     withheld: usize,
-    /// The open streams that may need [`Windows::send_due_updates`], because they have received a
-    /// considerable part of a narrow window.
-    used: HashMap<StreamId, FlowControl>,
+    /// The open streams that may need [`Windows::send_due_updates`], because they have received
+    /// more than [`UPDATE_THRESHOLD`].
+    streams_to_update: HashMap<StreamId, FlowControl>,
 }
 
 impl State {
@@ -78,8 +82,15 @@ impl State {
 impl Windows {
     /// `memory` is an empty share of the kind `Incoming`.
     pub fn new(memory: Share) -> Arc<Self> {
-        let used = HashMap::new();
-        let mut state = State { size: WIDE, memory, check: None, arriving: 0, withheld: 0, used };
+        let streams_to_update = HashMap::new();
+        let mut state = State {
+            size: WIDE,
+            memory,
+            check_timer: None,
+            arriving: 0,
+            withheld: 0,
+            streams_to_update,
+        };
         state.cover_or_narrow();
         Arc::new(Self { state: Mutex::new(state), connection: AtomicWaker::new() })
     }
@@ -99,11 +110,12 @@ impl Windows {
         self.connection.register(cx.waker());
         let mut state = self.state.lock();
         while state.size > NARROW {
-            let check = state.check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
-            if check.as_mut().poll(cx).is_pending() {
+            let check_timer =
+                state.check_timer.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+            if check_timer.as_mut().poll(cx).is_pending() {
                 break;
             }
-            state.check = None;
+            state.check_timer = None;
             state.cover_or_narrow();
         }
         state.size as u32
@@ -113,12 +125,15 @@ impl Windows {
     /// acknowledged a new size. The library delays an update until a third of the window is used,
     /// and does not check again when the window shrinks, so a stream could otherwise wait for ever.
     pub fn send_due_updates(&self) {
-        self.state.lock().used.values_mut().for_each(|stream| release(stream, 0));
+        for stream in self.state.lock().streams_to_update.values_mut() {
+            // Releasing nothing makes the library check again.
+            release(stream, 0);
+        }
     }
 
     /// Widens the windows for a request of `len` bytes that has got its memory.
     pub(super) fn widen(self: &Arc<Self>, len: usize) -> Widened {
-        self.change(|state| {
+        self.update_state(|state| {
             state.arriving += 1;
             // Wider windows also let the connection's waiting requests arrive. If there are any,
             // widen only while memory is ample.
@@ -129,10 +144,11 @@ impl Windows {
         Widened(Arc::clone(self))
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    /// Applies `update`, and wakes the task of the connection if the size has changed.
+    fn update_state(&self, update: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         let before = state.size;
-        change(&mut state);
+        update(&mut state);
         if state.size != before {
             self.connection.wake();
         }
@@ -144,7 +160,7 @@ pub(super) struct Widened(Arc<Windows>);
 
 impl Drop for Widened {
     fn drop(&mut self) {
-        self.0.change(|state| {
+        self.0.update_state(|state| {
             state.arriving -= 1;
             state.cover_or_narrow();
         });
@@ -156,8 +172,8 @@ pub struct Http2Body {
     pub(super) stream: RecvStream,
     pub(super) windows: Arc<Windows>,
     received: usize,
-    /// The stream is in [`State::used`].
-    is_in_used: bool,
+    /// The stream is in [`State::streams_to_update`].
+    is_registered: bool,
     /// The bytes of the last frame, which still occupy the window.
     unreleased: usize,
     /// Earlier bytes that occupy the window while the request waits for memory.
@@ -167,13 +183,13 @@ pub struct Http2Body {
 impl Http2Body {
     pub fn new(stream: RecvStream, windows: &Arc<Windows>) -> Self {
         let windows = Arc::clone(windows);
-        Self { stream, windows, received: 0, is_in_used: false, unreleased: 0, withheld: 0 }
+        Self { stream, windows, received: 0, is_registered: false, unreleased: 0, withheld: 0 }
     }
 
     /// The next frame. The window opens for a frame only when the one after it is requested,
     /// because the request may have to wait first.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
-        self.open_window();
+        self.release_all();
         self.poll_unreleased(cx)
     }
 
@@ -203,22 +219,24 @@ impl Http2Body {
     /// The next frame. The caller opens the window for it.
     pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         let polled = self.stream.poll_data(cx);
-        if polled.is_pending() && !self.is_in_used && self.received > NARROW / 4 {
-            self.is_in_used = true;
+        if polled.is_pending() && !self.is_registered && self.received > UPDATE_THRESHOLD {
+            self.is_registered = true;
             let window = self.stream.flow_control().clone();
-            self.windows.state.lock().used.insert(window.stream_id(), window);
+            self.windows.state.lock().streams_to_update.insert(window.stream_id(), window);
         }
         polled.map(|frame| match frame? {
             Ok(bytes) => {
                 self.received += bytes.len();
                 Some(Ok(bytes))
             }
+            // A reset without an error counts as the end of the body.
             Err(error) if error.reason() == Some(h2::Reason::NO_ERROR) => None,
             Err(_broken) => Some(Err(status::CANCELLED)),
         })
     }
 
-    fn open_window(&mut self) {
+    /// Releases all bytes of this stream that still occupy the window.
+    fn release_all(&mut self) {
         if self.withheld > 0 {
             self.windows.state.lock().withheld -= self.withheld;
         }
@@ -231,9 +249,9 @@ impl Http2Body {
 
 impl Drop for Http2Body {
     fn drop(&mut self) {
-        self.open_window();
-        if self.is_in_used {
-            self.windows.state.lock().used.remove(&self.stream.stream_id());
+        self.release_all();
+        if self.is_registered {
+            self.windows.state.lock().streams_to_update.remove(&self.stream.stream_id());
         }
     }
 }

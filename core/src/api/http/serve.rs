@@ -34,10 +34,10 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     // Only the gateway reads a body. On other paths it is dropped now, so that it does not stay in
     // memory while a probe waits.
     let body = is_gateway_path(head.uri.path()).then_some(body);
-    // This is `None` if the path is in its canonical form. Otherwise the client is redirected.
-    let clean = web::clean_path(head.uri.path());
+    // This is the canonical form of the path, or `None` if the path has that form already.
+    let redirect_to = web::clean_path(head.uri.path());
     let is_grpc = false;
-    if !remote.serves.allows(is_grpc, clean.as_deref().unwrap_or(head.uri.path())) {
+    if !remote.serves.allows(is_grpc, redirect_to.as_deref().unwrap_or(head.uri.path())) {
         return not_found();
     }
     // A connection beyond the limit of connections may request only metrics and health.
@@ -47,9 +47,9 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     // As in etcd, a metrics listener skips the host whitelist, because the kubelet sends the pod's
     // address as the host.
     if remote.serves == Serves::Metrics {
-        return match clean {
-            Some(clean) => redirect(&clean, head),
-            None => Box::pin(endpoint(worker, remote, head)).await,
+        return match redirect_to {
+            Some(redirect_to) => redirect(&redirect_to, head),
+            None => Box::pin(serve_endpoint(worker, remote, head)).await,
         };
     }
     let (access, has_gateway) = {
@@ -62,8 +62,8 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     };
     let mut response = if head.method == Method::OPTIONS {
         Response::new(Body::empty())
-    } else if let Some(clean) = clean {
-        redirect(&clean, head)
+    } else if let Some(redirect_to) = redirect_to {
+        redirect(&redirect_to, head)
     } else if has_gateway && head.uri.path() == "/v3" {
         redirect("/v3/", head)
     } else if has_gateway && let Some(body) = body {
@@ -71,7 +71,7 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     } else {
         // Without the gateway, no path reads the body.
         drop(body);
-        Box::pin(endpoint(worker, remote, head)).await
+        Box::pin(serve_endpoint(worker, remote, head)).await
     };
     if let Some(origin) = origin {
         access::allow_origin(response.headers_mut(), origin);
@@ -94,7 +94,7 @@ pub(in crate::api) fn refusal(refused: StaticStatus) -> Response<Body> {
 }
 
 /// Serves the paths that do not belong to the gateway.
-async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Body> {
+async fn serve_endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Body> {
     let path = head.uri.path();
     let context = &worker.context;
     let is_probe = probes::serves(path);
@@ -130,6 +130,7 @@ async fn endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Response<Bo
     match path {
         "/metrics" => metrics(context, remote, head),
         "/version" => json(StatusCode::OK, &versions()),
+        // Only `/debug/vars` is left.
         _ => {
             let mut response = json(StatusCode::OK, &variables(context));
             let kind = HeaderValue::from_static("application/json; charset=utf-8");
@@ -147,6 +148,7 @@ fn metrics(context: &Context, remote: &Remote, head: &Parts) -> Response<Body> {
         .memory
         .share(Held::Buffers, &remote.connection.client.memory)
         .for_message(0);
+    // The length is not known yet, so this only checks that any memory is left.
     if !memory.can_grow(0) {
         return too_many(TooMany { again_after: Duration::from_secs(1) });
     }

@@ -15,14 +15,14 @@ use crate::api::transport::{Peer, call_with_timeout};
 use crate::api::worker::context::Context;
 use crate::clock;
 
-/// Records another member's response to a ping that began at `sent`.
-pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, sent: Instant) {
-    peer.facts.lock().record_response(sent.elapsed());
+/// Records another member's response to a ping that began at `sent_at`.
+pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, sent_at: Instant) {
+    peer.facts.lock().record_response(sent_at.elapsed());
     // The address may belong to another member by now.
     if response.member_id != peer.id || response.cluster_id != context.identity.cluster_id {
         return;
     }
-    let sent_ms = clock::monotonic_ms_at(sent.into_std());
+    let sent_ms = clock::monotonic_ms_at(sent_at.into_std());
     context.peers.backoff.merge(response.backoff.unwrap_or_default(), sent_ms);
     let report = report(context, peer, response);
     context.replica.status.candidates.record_report(peer.id, report, clock::monotonic_ms());
@@ -45,9 +45,9 @@ pub(crate) async fn refresh(context: &Context) {
             backoff: Some(context.peers.backoff.to_wire(sent_ms)),
             ..Introduction::default()
         };
-        let sent = Instant::now();
+        let sent_at = Instant::now();
         match call_with_timeout(limit, client.meet(request)).await {
-            Ok(response) => record(context, &peer, &response, sent),
+            Ok(response) => record(context, &peer, &response, sent_at),
             Err(_) => context.replica.status.candidates.record_silence(id, sent_ms),
         }
     };
@@ -73,6 +73,7 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
     // A member of an earlier release reports no round trip, and neither does a member that has just
     // started. The round trip from this member to it is used instead.
     let reported_round_trip = facts.majority_round_trip_us.map(Duration::from_micros);
+    // These are the members to which the peer has no link. A boot id of 0 means no link.
     let unlinked = response.members.iter().filter(|it| it.id != peer.id && it.linked_boot == 0);
     let is_lagging =
         Duration::from_millis(facts.lag_ms) >= context.settings().raft.election_timeout;

@@ -42,7 +42,8 @@ pub enum Question {
     TimeToLive,
 }
 
-/// Whether the leader has rejected the caller's credentials or rights, so that a retry is useless.
+/// Whether the leader has rejected the caller's credentials or rights, so that a retry with the
+/// same identity is useless.
 pub fn is_refusal(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
 }
@@ -66,23 +67,26 @@ pub async fn ask(
                 return result;
             }
         }
-        if let Some(mut leader) = context.peers.client(renewing_member(context)) {
+        if let Some(mut leader) = context.peers.client(member_to_ask(context)) {
             // A leader that is gone does not answer, and a new one is elected soon.
-            let limit = until.min(Instant::now() + context.settings().raft.election_timeout);
+            let attempt_until =
+                until.min(Instant::now() + context.settings().raft.election_timeout);
             let renew = question == Question::Renew;
             let request = LeaseRequest { id, renew, client: client::to_wire(caller) };
-            match timeout_at(limit, leader.lease(request)).await {
+            match timeout_at(attempt_until, leader.lease(request)).await {
                 Ok(Ok(response)) => {
                     let response = response.into_inner();
                     let time = TimeToLive { granted: response.granted, remaining: response.left };
+                    // The leader reports a missing lease with a granted time of 0.
                     let exists = time.granted > 0;
                     return Ok(exists.then_some(time));
                 }
-                Ok(Err(refused)) => match peer_errors::decode(refused) {
+                Ok(Err(error)) => match peer_errors::decode(error) {
                     standby @ RequestError::Rejected(Rejection::Standby) => return Err(standby),
                     RequestError::Other(status) if is_refusal(&status) => {
                         return Err(status.into());
                     }
+                    // Any other error is retried.
                     _ => {}
                 },
                 Err(_late) => {}
@@ -106,8 +110,11 @@ pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
         if leases.may_renew(now_ms) || confirmed_at > arrived_ms {
             return true;
         }
-        let has_successor = ![0, context.identity.member_id].contains(&newest_leader(context));
-        if confirmed_at == 0 || now_ms - confirmed_at > CONFIRMATION_GAP_MS || has_successor {
+        let leader = newest_leader(context);
+        let has_successor = leader != 0 && leader != context.identity.member_id;
+        let is_recently_confirmed =
+            confirmed_at != 0 && now_ms - confirmed_at <= CONFIRMATION_GAP_MS;
+        if !is_recently_confirmed || has_successor {
             return false;
         }
         sleep(CONFIRMATION_POLL).await;
@@ -119,6 +126,8 @@ pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
 /// the disk or misses heartbeats.
 fn newest_leader(context: &Context) -> u64 {
     let state = context.replica.status.state();
+    // A term has at most one leader. If this member knows the leader of its own term, only a report
+    // from a later term adds anything.
     let least_term = if state.leader == 0 { state.term } else { state.term + 1 };
     let reported = state.members.iter().filter_map(|member| {
         let report = context.peers.get(member.id)?.disk_report()?;
@@ -142,7 +151,7 @@ pub fn is_renewing_leader(context: &Context, report: Report) -> bool {
 }
 
 /// The member to ask: the current leader, or the last leader if none is known.
-fn renewing_member(context: &Context) -> u64 {
+fn member_to_ask(context: &Context) -> u64 {
     match newest_leader(context) {
         0 => context.peers.last_leader(),
         leader => leader,
@@ -162,6 +171,7 @@ pub async fn answer(
     let need = if renew { Need::Lease(Access::Write, id) } else { Need::User };
     let check = || context.replica.reader.check_rights(&caller, &need);
     if check().is_err() {
+        // This member may not have applied the grant of the rights yet.
         worker.linearize().await?;
         check().map_err(|error| match error {
             Unreadable::Rejected(Rejection::Auth(error)) => {
@@ -183,10 +193,9 @@ async fn ask_here(
     // The role is checked after the renewal. If another cluster has taken over meanwhile, it does
     // not know of the renewal, so the renewal must not be acknowledged.
     let is_primary = || !worker.context.replica.status.is_standby();
-    if let Some(found) = renew_or_read(worker, id, question).await?
-        && is_primary()
-    {
-        return Ok(Some(found));
+    let found = renew_or_read(worker, id, question).await?;
+    if found.is_some() && is_primary() {
+        return Ok(found);
     }
     // The grant or a take-over may be applied at another member, and not here yet.
     worker.linearize().await?;

@@ -63,11 +63,7 @@ pub async fn change(
         }
     }
     let until = Instant::now() + context.request_timeout();
-    // A join that another member has forwarded keeps that member's deadline.
-    let forwarded = request.expiry.map(|expiry| deadline_of(context, expiry)).transpose()?;
-    let latest = until - context.settings().raft.election_timeout / 2;
-    let expires = latest.min(deadline.unwrap_or(latest)).min(forwarded.unwrap_or(latest));
-    let expires_ms = clock::monotonic_ms_at(expires.into_std());
+    let expires_ms = proposal_expiry_ms(context, &request, until, deadline)?;
     // Whether an earlier attempt may have made the change although it returned an error.
     let mut may_be_done = false;
     loop {
@@ -76,36 +72,18 @@ pub async fn change(
         {
             return Ok(MembersResponse { is_needed: true, ..members_response(context, id) });
         }
-        let result = if context.replica.status.role() == Role::Leader {
-            request.expiry = Some(Expiry { term: context.replica.status.term(), at: expires_ms });
-            change_as_leader(worker, request.clone()).await
-        } else if let Some(mut leader) = context.peers.client(context.replica.status.leader()) {
-            let clock = context.replica.status.leader_clock();
-            request.expiry =
-                clock.map(|clock| Expiry { term: clock.term, at: clock.at(expires_ms) });
-            let result = timeout_at(until, leader.members(request.clone())).await;
-            match result {
-                Ok(Ok(response)) => Ok(response.into_inner()),
-                Ok(Err(error)) if was_never_sent(&error) => Err(Unavailable::NoLeader.into()),
-                Ok(Err(error)) if is_of_transport(&error) => {
-                    Err(Unavailable::ConnectionLost.into())
-                }
-                Ok(Err(error)) => Err(peer_errors::decode(error)),
-                Err(_late) => Err(Unavailable::TimedOut.into()),
-            }
-        } else {
-            Err(Unavailable::NoLeader.into())
-        };
+        let result = attempt_change(worker, &mut request, expires_ms, until).await;
         match result {
             // An earlier attempt made the change, but its response was lost.
             Err(refused) if may_be_done && means_already_done(&refused, request.kind()) => {
                 return Ok(members_response(context, request.id));
             }
             Err(refused) if Instant::now() < until && is_retryable(&refused) => {
-                may_be_done |= !matches!(
+                let had_no_effect = matches!(
                     refused,
                     RequestError::NotLeader | RequestError::Unavailable(Unavailable::NoLeader)
                 );
+                may_be_done |= !had_no_effect;
                 // An update is not repeated, because it could undo a later update. The other kinds
                 // of change take effect only once.
                 if may_be_done && request.kind() == Kind::Update {
@@ -126,6 +104,54 @@ pub async fn change(
     }
 }
 
+/// Returns the time on this member's monotonic clock after which the change must not enter the log.
+/// It is the earliest of these:
+///
+/// * half an election timeout before `until`, when this member stops waiting for the result;
+/// * the deadline of the client;
+/// * the expiry in the request, which a join has if another member has forwarded it.
+fn proposal_expiry_ms(
+    context: &Context,
+    request: &MembersRequest,
+    until: Instant,
+    client_deadline: Option<Instant>,
+) -> Result<i64, RequestError> {
+    let mut expires = until - context.settings().raft.election_timeout / 2;
+    if let Some(client_deadline) = client_deadline {
+        expires = expires.min(client_deadline);
+    }
+    if let Some(forwarded) = request.expiry {
+        expires = expires.min(deadline_of(context, forwarded)?);
+    }
+    Ok(clock::monotonic_ms_at(expires.into_std()))
+}
+
+/// Asks the current leader once, which may be this member. Stores `expires_ms` in the request as a
+/// time on that leader's clock. Another member's response is awaited until `until`.
+async fn attempt_change(
+    worker: &Worker,
+    request: &mut MembersRequest,
+    expires_ms: i64,
+    until: Instant,
+) -> Result<MembersResponse, RequestError> {
+    let context = &worker.context;
+    let status = &context.replica.status;
+    if status.role() == Role::Leader {
+        request.expiry = Some(Expiry { term: status.term(), at: expires_ms });
+        return change_as_leader(worker, request.clone()).await;
+    }
+    let mut leader = context.peers.client(status.leader()).ok_or(Unavailable::NoLeader)?;
+    request.expiry =
+        status.leader_clock().map(|clock| Expiry { term: clock.term, at: clock.at(expires_ms) });
+    let answered = timeout_at(until, leader.members(request.clone())).await;
+    match answered.map_err(|_late| Unavailable::TimedOut)? {
+        Ok(response) => Ok(response.into_inner()),
+        Err(error) if was_never_sent(&error) => Err(Unavailable::NoLeader.into()),
+        Err(error) if is_of_transport(&error) => Err(Unavailable::ConnectionLost.into()),
+        Err(error) => Err(peer_errors::decode(error)),
+    }
+}
+
 /// Finds the member that is listed at one of `urls` under another spelling, such as a host name
 /// instead of an IP address, and returns its peer URLs. Returns `None` if there is no such member,
 /// or if a member is listed at one of `urls` exactly.
@@ -139,9 +165,10 @@ async fn listed_alias(members: &[Member], urls: &[String]) -> Option<Vec<String>
             for url in urls.iter().take(URLS_MAX) {
                 let listed = listed.clone();
                 let url = url.clone();
-                let all = member.peer_urls.clone();
-                comparisons
-                    .spawn(async move { have_same_address(&listed, &url).await.then_some(all) });
+                let member_urls = member.peer_urls.clone();
+                comparisons.spawn(async move {
+                    have_same_address(&listed, &url).await.then_some(member_urls)
+                });
             }
         }
     }
@@ -200,10 +227,13 @@ pub async fn change_as_leader(
     }
     // An applicant that replaces a member must first answer at its URLs. That can take seconds, so
     // it is checked before the lock is taken.
-    let was_presence_checked =
-        request.kind() == Kind::Join && admit(context, &request).await?.replaces;
-    if was_presence_checked {
-        check_present(&request).await?;
+    let mut was_presence_checked = false;
+    if request.kind() == Kind::Join {
+        let admitted = admit(context, &request).await?;
+        if admitted.replaces {
+            check_present(&request).await?;
+            was_presence_checked = true;
+        }
     }
     // Changes run one at a time, because each must be checked against the result of the previous
     // one.
@@ -212,7 +242,7 @@ pub async fn change_as_leader(
     let Admitted { id, changes, replaces } = admit(context, &request).await?;
     if replaces {
         if !was_presence_checked {
-            // The list has changed meanwhile. The caller asks again.
+            // The list has changed meanwhile. `NotLeader` makes the caller ask again.
             return Err(RequestError::NotLeader);
         }
         if context.replica.status.members().iter().any(|member| member.is_at(&request.peer_urls)) {
@@ -223,8 +253,8 @@ pub async fn change_as_leader(
         }
     }
     // Only a join is audited here. Other changes are audited by the member that the client called.
-    let is_join = request.kind() == Kind::Join && !changes.is_empty();
-    let audit_line = is_join.then(|| Actor::local("Join").begin_change(subject(&request)));
+    let is_audited = request.kind() == Kind::Join && !changes.is_empty();
+    let audit_line = is_audited.then(|| Actor::local("Join").begin_change(subject(&request)));
     let proposed = propose(worker, &request, changes, deadline).await;
     match audit_line {
         Some(audit_line) => audit_line.finish(proposed)?,
@@ -351,8 +381,10 @@ async fn fill_vacancy(context: &Context, applicant: &Applicant) -> Option<u64> {
     }
     let mut log_ends = BTreeMap::from([(context.identity.member_id, status.log_end())]);
     while !vacancy.is_confirmed(&log_ends) {
-        // Earlier releases report neither their id nor the end of their log.
-        if let Ok(Ok(response)) = calls.join_next().await? {
+        // The vacancy stays unconfirmed if all calls have ended.
+        let joined = calls.join_next().await?;
+        if let Ok(Ok(response)) = joined {
+            // Earlier releases report neither their id nor the end of their log.
             log_ends.insert(response.member_id, (response.last_term, response.last_index));
         }
     }

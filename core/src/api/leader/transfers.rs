@@ -36,12 +36,13 @@ pub async fn transfer_to_best(context: &Context) -> Result<(), RequestError> {
     if context.replica.status.role() != Role::Leader {
         return Ok(());
     }
+    let successor = best.ok_or(RequestError::Unhealthy)?;
     // Any new leader counts as success, because an earlier transfer to another voter may still
     // complete.
     let own_id = context.identity.member_id;
     tokio::select! {
-        transferred = transfer(context, best.ok_or(RequestError::Unhealthy)?) => transferred,
-        () = context.until(|state| ![0, own_id].contains(&state.leader)) => Ok(()),
+        transferred = transfer(context, successor) => transferred,
+        () = context.until(|state| state.leader != 0 && state.leader != own_id) => Ok(()),
     }
 }
 
@@ -71,10 +72,12 @@ pub async fn transfer(context: &Context, to: u64) -> Result<(), RequestError> {
     const REPEATS_MAX: u32 = 8;
     let election_timeout = context.settings().raft.election_timeout;
     let successor_sync_us = context.peers.get(to).map_or(0, |peer| peer.sync_us());
-    let sync = Duration::from_micros(successor_sync_us.max(context.replica.status.last_sync_us()));
-    let timeouts_needed = (SYNCS * sync).as_micros() / election_timeout.as_micros();
+    let slowest_sync =
+        Duration::from_micros(successor_sync_us.max(context.replica.status.last_sync_us()));
+    // The division rounds down, because the first attempt is not a repeat.
+    let repeats_needed = (SYNCS * slowest_sync).as_micros() / election_timeout.as_micros();
     let repeats_max = if context.is_connected(to) { REPEATS_MAX } else { 0 };
-    let repeats = timeouts_needed.min(repeats_max.into()) as u32;
+    let repeats = repeats_needed.min(repeats_max.into()) as u32;
     context.replica.inbox.put(Input::Transfer { to, repeats })?;
     let limit = (1 + repeats) * election_timeout;
     let transferred = timeout(limit, context.until(|state| state.leader == to)).await;

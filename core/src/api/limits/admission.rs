@@ -35,11 +35,11 @@ impl Admission {
     }
 
     /// Charges bytes of the response.
-    pub fn charge(&self, client: &Client, bytes: usize) {
+    pub fn charge_response(&self, client: &Client, bytes: usize) {
         for rates in [&self.enforced, &self.trial] {
             let Some(rates) = rates else { continue };
             let now = limiter::now();
-            rates.iter().for_each(|rate| rate.charge(client.slot_index, bytes, now));
+            rates.iter().for_each(|rate| rate.charge_response(client.slot_index, bytes, now));
         }
     }
 }

@@ -55,6 +55,7 @@ pub struct Busiest {
 
 #[derive(Debug, Default)]
 struct History {
+    /// The number of samples so far.
     seconds: u64,
     /// When the use of the rules was measured last.
     measured_at: Duration,
@@ -64,8 +65,7 @@ struct History {
 /// The recent counts of one client.
 #[derive(Debug)]
 struct ClientHistory {
-    /// The second in which it was seen last.
-    seen: u64,
+    last_seen_second: u64,
     /// A ring buffer of the client's totals at the last samples. The newest is at `second % SPAN`.
     sums: [Used; SPAN],
     /// All calls that were refused so far.
@@ -75,7 +75,7 @@ struct ClientHistory {
     /// The value of `refused` at the last line in the log.
     refused_in_log: u64,
     /// The earliest second in which the client may be logged again.
-    next_line: u64,
+    next_log_second: u64,
     lagged: Option<Lag>,
     listed: Option<Listed>,
 }
@@ -102,7 +102,7 @@ impl Busiest {
         let second = past.seconds;
         let clients = rates.clients.all();
         let uses = clients.iter().map(|client| past.record_sample(client, second)).collect();
-        past.clients.retain(|_, known| known.seen == second);
+        past.clients.retain(|_, history| history.last_seen_second == second);
         for (client, calls) in past.take_refusals_to_log(second) {
             let client = client.to_string();
             tracing::warn!(client, calls, "calls of a client were refused: too many requests");
@@ -125,48 +125,26 @@ impl History {
     fn record_sample(&mut self, client: &Client, second: u64) -> ClientUse {
         let used = client.used();
         let refused = client.refused.load(Ordering::Relaxed);
-        let known =
+        let history =
             self.clients.entry(client.name.clone()).or_insert_with(|| ClientHistory::new(used));
+        history.last_seen_second = second;
+        let span_ago = history.replace_oldest_totals(used, second);
+        history.record_refusals(refused, second);
+        history.record_lag(client, second);
+        history.record_listed(client, second);
 
-        let at = usize::try_from(second).unwrap_or_default() % SPAN;
-        let before = known.sums.get_mut(at).map_or(used, |sum| std::mem::replace(sum, used));
         let per_second = |now: u64, before: u64| now.saturating_sub(before) / SPAN as u64;
-
-        if second.is_multiple_of(REFUSAL_PERIOD_SECONDS) {
-            known.refused_before.rotate_left(1);
-            let [.., newest] = &mut known.refused_before;
-            *newest = known.refused;
-        }
-        known.seen = second;
-        known.refused = refused;
-
-        // Forget a lag that has not been reported for more than two samples. The workers report
-        // once a second, so a single sample may miss a report.
-        known.lagged.take_if(|lag| second - lag.last_second > 2);
-        if client.has_lagged.swap(false, Ordering::Relaxed) {
-            let first_second = known.lagged.map_or(second, |lag| lag.first_second);
-            known.lagged = Some(Lag { first_second, last_second: second });
-        }
-        let has_lagging_watchers =
-            known.lagged.is_some_and(|lag| lag.last_second - lag.first_second >= LAGGING_SECONDS);
-
-        // Forget a range that was read too long ago.
-        known.listed.take_if(|listed| second - listed.second >= SPAN as u64);
-        if let Some(key) = client.listed.lock().take() {
-            known.listed = Some(Listed { first_key: key.into(), second });
-        }
-
-        let [refused_before, ..] = known.refused_before;
+        let [refused_before, ..] = history.refused_before;
         ClientUse {
             name: client.name.clone(),
-            calls_per_second: per_second(used.calls, before.calls),
-            bytes_per_second: per_second(used.bytes, before.bytes),
+            calls_per_second: per_second(used.calls, span_ago.calls),
+            bytes_per_second: per_second(used.bytes, span_ago.bytes),
             under_way: used.under_way,
             waiting: client.waiting.load(Ordering::Relaxed) as u64,
             refused: refused.saturating_sub(refused_before),
             watchers: client.watchers.load(Ordering::Relaxed),
-            has_lagging_watchers,
-            listed: known.listed.as_ref().map(|listed| Arc::clone(&listed.first_key)),
+            has_lagging_watchers: history.lagged.is_some_and(Lag::is_lasting),
+            listed: history.listed.as_ref().map(|listed| Arc::clone(&listed.first_key)),
         }
     }
 
@@ -175,32 +153,74 @@ impl History {
     /// most once a minute. If more than [`LINES_MAX`] are due, the others follow in the next
     /// seconds.
     fn take_refusals_to_log(&mut self, second: u64) -> Vec<(ClientName, u64)> {
-        let is_due = |known: &ClientHistory| {
-            known.refused > known.refused_in_log && second >= known.next_line
+        let is_due = |history: &ClientHistory| {
+            history.refused > history.refused_in_log && second >= history.next_log_second
         };
-        let due = self.clients.iter_mut().filter(|(_, known)| is_due(known)).take(LINES_MAX);
-        let named = due.map(|(name, known)| {
-            let calls = known.refused - known.refused_in_log;
-            known.refused_in_log = known.refused;
-            known.next_line = second + REMEMBERED_SECONDS;
-            (name.clone(), calls)
-        });
-        named.collect()
+        let due = self.clients.iter_mut().filter(|(_, history)| is_due(history)).take(LINES_MAX);
+        let mut to_log = Vec::new();
+        for (name, history) in due {
+            to_log.push((name.clone(), history.refused - history.refused_in_log));
+            history.refused_in_log = history.refused;
+            history.next_log_second = second + REMEMBERED_SECONDS;
+        }
+        to_log
     }
 }
 
 impl ClientHistory {
     fn new(used: Used) -> Self {
         Self {
-            seen: 0,
+            last_seen_second: 0,
             sums: [used; SPAN],
             refused: 0,
             refused_before: [0; REFUSAL_PERIODS],
             refused_in_log: 0,
-            next_line: 0,
+            next_log_second: 0,
             lagged: None,
             listed: None,
         }
+    }
+
+    /// Stores the client's totals, and returns those of [`SPAN`] samples ago.
+    fn replace_oldest_totals(&mut self, used: Used, second: u64) -> Used {
+        let at = usize::try_from(second).unwrap_or_default() % SPAN;
+        self.sums.get_mut(at).map_or(used, |oldest| std::mem::replace(oldest, used))
+    }
+
+    /// Stores the client's total of refused calls, and begins a new period if one is due.
+    fn record_refusals(&mut self, refused: u64, second: u64) {
+        if second.is_multiple_of(REFUSAL_PERIOD_SECONDS) {
+            self.refused_before.rotate_left(1);
+            let [.., newest] = &mut self.refused_before;
+            *newest = self.refused;
+        }
+        self.refused = refused;
+    }
+
+    /// Takes the client's report of a lagging watcher, which begins or extends a [`Lag`].
+    fn record_lag(&mut self, client: &Client, second: u64) {
+        // Forget a lag that has not been reported for more than two samples. The workers report
+        // once a second, so a single sample may miss a report.
+        self.lagged.take_if(|lag| second - lag.last_second > 2);
+        let has_lagged = client.has_lagged.swap(false, Ordering::Relaxed);
+        if has_lagged {
+            let first_second = self.lagged.map_or(second, |lag| lag.first_second);
+            self.lagged = Some(Lag { first_second, last_second: second });
+        }
+    }
+
+    /// Takes the range that the client has read since the last sample, and forgets an old one.
+    fn record_listed(&mut self, client: &Client, second: u64) {
+        self.listed.take_if(|listed| second - listed.second >= SPAN as u64);
+        if let Some(key) = client.listed.lock().take() {
+            self.listed = Some(Listed { first_key: key.into(), second });
+        }
+    }
+}
+
+impl Lag {
+    fn is_lasting(self) -> bool {
+        self.last_second - self.first_second >= LAGGING_SECONDS
     }
 }
 

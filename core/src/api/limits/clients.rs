@@ -55,7 +55,7 @@ pub struct Client {
     /// open and close one for each call.
     connections: Mutex<HashMap<u64, Arc<OpenConnection>>>,
     /// The sum of the connections that have ended.
-    past: Usage,
+    closed_usage: Usage,
 }
 
 /// The state of an open connection, which its [`Connection`] and its [`Client`] share.
@@ -100,7 +100,7 @@ impl Client {
             waiting_for_permit: ByLane::default(),
             memory: Arc::default(),
             connections: Mutex::default(),
-            past: Usage::default(),
+            closed_usage: Usage::default(),
         }
     }
 
@@ -115,7 +115,7 @@ impl Client {
 
     pub fn used(&self) -> Used {
         let connections = self.connections.lock();
-        let all = connections.values().map(|open| &open.usage).chain([&self.past]);
+        let all = connections.values().map(|open| &open.usage).chain([&self.closed_usage]);
         all.fold(Used::default(), |sum, usage| {
             let ended = usage.ended.load(Ordering::Relaxed);
             let started = usage.started.load(Ordering::Relaxed);
@@ -183,12 +183,12 @@ impl Drop for Connection {
         let add = |sum: &AtomicU64, part: &AtomicU64| {
             sum.fetch_add(part.load(Ordering::Relaxed), Ordering::Relaxed);
         };
-        let past = &self.client.past;
-        add(&past.started, &self.open.usage.started);
+        let closed_usage = &self.client.closed_usage;
+        add(&closed_usage.started, &self.open.usage.started);
         // All started calls count as ended, so that a call that outlives its connection does not
         // stay under way for ever.
-        add(&past.ended, &self.open.usage.started);
-        add(&past.bytes, &self.open.usage.bytes);
+        add(&closed_usage.ended, &self.open.usage.started);
+        add(&closed_usage.bytes, &self.open.usage.bytes);
     }
 }
 
@@ -203,38 +203,29 @@ struct Table {
     /// The id of the newest connection.
     last_id: u64,
     /// The lowest slot index that no client has had yet.
-    next: usize,
+    next_slot: usize,
     /// The slot indexes of clients that were forgotten.
-    free: Vec<usize>,
+    free_slots: Vec<usize>,
 }
 
 impl Clients {
     /// Like [`Self::connect_as`], for a client that has only its address as its name.
-    pub fn connect(&self, address: SocketAddr, forget: impl FnOnce(usize)) -> Connection {
-        self.connect_as(ClientName::Address(address.ip().into()), address, forget)
+    pub fn connect(&self, address: SocketAddr, reset_slot: impl FnOnce(usize)) -> Connection {
+        self.connect_as(ClientName::Address(address.ip().into()), address, reset_slot)
     }
 
     /// Registers a new connection of the client `name`. A known client keeps the state of its rate
-    /// limits, so a new connection gets no new burst. For a new client, `forget` is called with its
-    /// slot index to reset that slot.
+    /// limits, so a new connection gets no new burst. For a new client, `reset_slot` is called with
+    /// its slot index.
     pub fn connect_as(
         &self,
         name: ClientName,
         address: SocketAddr,
-        forget: impl FnOnce(usize),
+        reset_slot: impl FnOnce(usize),
     ) -> Connection {
         // Held to the end, so that a new list of exempt clients cannot miss this connection.
         let mut table = self.0.lock();
-        let known = table.by_name.get(&name).cloned();
-        let client = known.unwrap_or_else(|| {
-            let slot_index = table.take_slot_index();
-            if slot_index != SHARED_SLOT {
-                forget(slot_index);
-            }
-            let client = Arc::new(Client::new(name.clone(), slot_index));
-            table.by_name.insert(name, Arc::clone(&client));
-            client
-        });
+        let client = table.find_or_add(name, reset_slot);
         client.gone_seconds.store(0, Ordering::Relaxed);
         table.last_id += 1;
         let from = Address::from(address.ip());
@@ -268,7 +259,7 @@ impl Clients {
     /// Forgets clients that disconnected a minute ago, if they have their full burst again under
     /// every rate limit. To be called each second.
     pub fn tidy(&self, has_recovered: impl Fn(usize) -> bool) {
-        self.0.lock().retain(|client| {
+        self.0.lock().retain_disconnected(|client| {
             let gone_seconds = client.gone_seconds.fetch_add(1, Ordering::Relaxed);
             gone_seconds < REMEMBERED_SECONDS || !has_recovered(client.slot_index)
         });
@@ -276,27 +267,43 @@ impl Clients {
 }
 
 impl Table {
+    /// Returns the client `name`. A new client gets a slot, which `reset_slot` resets unless other
+    /// clients share it.
+    fn find_or_add(&mut self, name: ClientName, reset_slot: impl FnOnce(usize)) -> Arc<Client> {
+        if let Some(known) = self.by_name.get(&name) {
+            return Arc::clone(known);
+        }
+        let slot_index = self.take_slot_index();
+        if slot_index != SHARED_SLOT {
+            reset_slot(slot_index);
+        }
+        let client = Arc::new(Client::new(name.clone(), slot_index));
+        self.by_name.insert(name, Arc::clone(&client));
+        client
+    }
+
     fn take_slot_index(&mut self) -> usize {
-        if self.free.is_empty() && self.next == SHARED_SLOT {
+        if self.free_slots.is_empty() && self.next_slot == SHARED_SLOT {
             // No slot is free, so all disconnected clients are forgotten. That opens no loophole: a
             // caller with thousands of addresses has a separate rate for each of them anyway.
-            self.retain(|_gone| false);
+            self.retain_disconnected(|_gone| false);
         }
-        self.free.pop().unwrap_or_else(|| {
-            let slot_index = self.next;
-            self.next = (slot_index + 1).min(SHARED_SLOT);
-            slot_index
-        })
+        if let Some(slot_index) = self.free_slots.pop() {
+            return slot_index;
+        }
+        let slot_index = self.next_slot;
+        self.next_slot = (slot_index + 1).min(SHARED_SLOT);
+        slot_index
     }
 
     /// Forgets each disconnected client for which `stays` returns `false`, and frees its slot.
-    fn retain(&mut self, stays: impl Fn(&Client) -> bool) {
-        let Self { by_name, free, .. } = self;
+    fn retain_disconnected(&mut self, stays: impl Fn(&Client) -> bool) {
+        let Self { by_name, free_slots, .. } = self;
         by_name.retain(|_, client| {
             // Any reference besides the table's belongs to a call or a connection.
             let is_kept = Arc::strong_count(client) > 1 || stays(client);
             if !is_kept && client.slot_index != SHARED_SLOT {
-                free.push(client.slot_index);
+                free_slots.push(client.slot_index);
             }
             is_kept
         });

@@ -95,7 +95,7 @@ pub(super) struct Rate {
     /// The cost of one call, or of one byte for a rule about bytes.
     unit_nanos: f64,
     /// The cost of one cell, which [`Self::take`] charges for each call.
-    call_nanos: u64,
+    cell_nanos: u64,
     /// The highest number of admitted calls that [`Self::counts`] has returned.
     admitted_reported: AtomicU64,
     /// The use at the last measurement, in thousandths of the rate.
@@ -113,6 +113,7 @@ impl Rate {
         let unit_nanos = 1e9 / rule.rate as f64;
 
         let slots = Slots::new(if rule.per_client { CLIENT_SLOTS } else { 1 });
+        // Only a rule for all clients needs to tell the waiting calls of each client apart.
         let waiters = Waiters::new(if rule.per_client { 0 } else { CLIENT_SLOTS });
 
         // The limiter takes the present time of its clock as its origin. That origin must be 0.
@@ -123,7 +124,7 @@ impl Rate {
             slots,
             waiters,
             unit_nanos,
-            call_nanos: (units_per_cell as f64 * unit_nanos) as u64,
+            cell_nanos: (units_per_cell as f64 * unit_nanos) as u64,
             admitted_reported: AtomicU64::new(0),
             used_thousandths: AtomicU64::new(0),
             rule,
@@ -158,7 +159,7 @@ impl Rate {
 
         self.waiters.note_over_limit(slot_index, now);
         let own_calls = self.waiters.own_calls_if_shared(slot_index, now);
-        let own_cost = Duration::from_nanos(self.call_nanos.saturating_mul(own_calls));
+        let own_cost = Duration::from_nanos(self.cell_nanos.saturating_mul(own_calls));
         if !may_wait(wait.saturating_add(own_cost)) {
             slot.refused.fetch_add(1, Relaxed);
             return Verdict::Refused { again_after: wait };
@@ -166,7 +167,7 @@ impl Rate {
 
         // `governor` charges only calls within the limit, but the next call must wait behind this
         // one.
-        slot.charge(self.call_nanos, now);
+        slot.charge(self.cell_nanos, now);
         slot.delayed.fetch_add(1, Relaxed);
         Verdict::Accepted { wait }
     }
@@ -175,7 +176,7 @@ impl Rate {
     /// call that this rule had accepted.
     pub(super) fn undo_take(&self, slot_index: usize, was_delayed: bool) {
         let slot = self.slots.get(slot_index);
-        slot.refund(self.call_nanos);
+        slot.refund(self.cell_nanos);
         if was_delayed {
             slot.delayed.fetch_sub(1, Relaxed);
         }
@@ -185,7 +186,7 @@ impl Rate {
     /// Refunds a call that was abandoned while it waited. `bytes` is the length of its request.
     pub(super) fn refund(&self, slot_index: usize, bytes: usize) {
         let slot = self.slots.get(slot_index);
-        let cost = if self.is_about_bytes() { self.cost_nanos(bytes) } else { self.call_nanos };
+        let cost = if self.is_about_bytes() { self.cost_of_bytes(bytes) } else { self.cell_nanos };
         slot.refund(cost);
         slot.refunded.fetch_add(1, Relaxed);
     }
@@ -207,21 +208,23 @@ impl Rate {
     /// Call it only for rules about bytes.
     pub(super) fn charge_request(&self, slot_index: usize, bytes: usize) {
         let slot = self.slots.get(slot_index);
-        let cost = self.cost_nanos(bytes);
-        slot.update_due(|due| due.saturating_add(cost).saturating_sub(self.call_nanos));
+        let cost = self.cost_of_bytes(bytes);
+        slot.update_paid_off(|paid_off| {
+            paid_off.saturating_add(cost).saturating_sub(self.cell_nanos)
+        });
         slot.bytes_cost_nanos.fetch_add(cost, Relaxed);
     }
 
     /// Charges bytes of a response. Later calls wait until the rate has covered these bytes. Call
     /// it only for rules about bytes.
-    pub(super) fn charge(&self, slot_index: usize, bytes: usize, now: Duration) {
+    pub(super) fn charge_response(&self, slot_index: usize, bytes: usize, now: Duration) {
         let slot = self.slots.get(slot_index);
-        let cost = self.cost_nanos(bytes);
+        let cost = self.cost_of_bytes(bytes);
         slot.charge(cost, now);
         slot.bytes_cost_nanos.fetch_add(cost, Relaxed);
     }
 
-    fn cost_nanos(&self, bytes: usize) -> u64 {
+    fn cost_of_bytes(&self, bytes: usize) -> u64 {
         (bytes as f64 * self.unit_nanos) as u64
     }
 
@@ -230,13 +233,13 @@ impl Rate {
         if !self.rule.per_client {
             return true;
         }
-        self.slots.get(slot_index).due_nanos.load(Relaxed) <= saturating_nanos(now)
+        self.slots.get(slot_index).paid_off_nanos.load(Relaxed) <= saturating_nanos(now)
     }
 
     /// Restores the full burst of a slot, because a new client gets that slot.
     pub(super) fn forget(&self, slot_index: usize) {
         if self.rule.per_client {
-            self.slots.get(slot_index).due_nanos.store(0, Relaxed);
+            self.slots.get(slot_index).paid_off_nanos.store(0, Relaxed);
         }
     }
 
@@ -261,8 +264,8 @@ impl Rate {
     /// was `elapsed` ago.
     pub(super) fn measure(&self, elapsed: Duration) {
         // The use of a rule about bytes counts only the bytes, and not the calls.
-        let call_nanos = if self.is_about_bytes() { 0 } else { self.call_nanos };
-        let costs = self.slots.iter().map(|slot| slot.measure_new_cost(call_nanos));
+        let cell_nanos = if self.is_about_bytes() { 0 } else { self.cell_nanos };
+        let costs = self.slots.iter().map(|slot| slot.measure_new_cost(cell_nanos));
         let highest_cost = costs.max().unwrap_or(0);
         let thousandths = u128::from(highest_cost) * 1000 / elapsed.as_nanos().max(1);
         self.used_thousandths.store(u64::try_from(thousandths).unwrap_or(u64::MAX), Relaxed);
@@ -325,7 +328,7 @@ impl Waiters {
 struct Slot {
     /// `governor`'s state: the time at which all charges are paid off, and the full burst is
     /// available again.
-    due_nanos: AtomicU64,
+    paid_off_nanos: AtomicU64,
     /// All calls. The calls admitted at once are `calls - delayed - refused`: another counter would
     /// slow down every call.
     calls: AtomicU64,
@@ -342,24 +345,25 @@ struct Slot {
 impl Slot {
     fn charge(&self, cost_nanos: u64, now: Duration) {
         let now = saturating_nanos(now);
-        self.update_due(|due| due.max(now).saturating_add(cost_nanos));
+        self.update_paid_off(|paid_off| paid_off.max(now).saturating_add(cost_nanos));
     }
 
     fn refund(&self, cost_nanos: u64) {
-        self.update_due(|due| due.saturating_sub(cost_nanos));
+        self.update_paid_off(|paid_off| paid_off.saturating_sub(cost_nanos));
     }
 
-    fn update_due(&self, change: impl Fn(u64) -> u64) {
+    fn update_paid_off(&self, change: impl Fn(u64) -> u64) {
         // The update cannot fail, because the closure always returns `Some`.
-        let _previous = self.due_nanos.fetch_update(Relaxed, Relaxed, |due| Some(change(due)));
+        let _previous =
+            self.paid_off_nanos.fetch_update(Relaxed, Relaxed, |paid_off| Some(change(paid_off)));
     }
 
     /// Returns the nanoseconds that were charged since the last measurement, if each call costs
-    /// `call_nanos`.
-    fn measure_new_cost(&self, call_nanos: u64) -> u64 {
+    /// `cell_nanos`.
+    fn measure_new_cost(&self, cell_nanos: u64) -> u64 {
         let calls = self.calls.load(Relaxed);
         let uncharged_calls = self.refused.load(Relaxed) + self.refunded.load(Relaxed);
-        let calls_cost = calls.saturating_sub(uncharged_calls).saturating_mul(call_nanos);
+        let calls_cost = calls.saturating_sub(uncharged_calls).saturating_mul(cell_nanos);
         let total = calls_cost.saturating_add(self.bytes_cost_nanos.load(Relaxed));
         let previous_total = self.measured_cost_nanos.swap(total, Relaxed);
         total.saturating_sub(previous_total)
@@ -394,11 +398,11 @@ impl StateStore for Slots {
     where
         F: Fn(Option<Nanos>) -> Result<(T, Nanos), E>,
     {
-        let due = &self.get(*slot_index).due_nanos;
-        let mut before = due.load(Relaxed);
+        let paid_off = &self.get(*slot_index).paid_off_nanos;
+        let mut before = paid_off.load(Relaxed);
         loop {
             let (decision, after) = decide(Some(before.into()))?;
-            match due.compare_exchange_weak(before, after.as_u64(), Relaxed, Relaxed) {
+            match paid_off.compare_exchange_weak(before, after.as_u64(), Relaxed, Relaxed) {
                 Ok(_) => return Ok(decision),
                 Err(current) => before = current,
             }
@@ -449,7 +453,7 @@ mod tests {
     fn bytes_are_charged_afterwards() {
         let rate = rate("read=1MiB/2MiB");
         assert_eq!(take(&rate, 0, START, SECOND), Some(Duration::ZERO));
-        rate.charge(0, 4 << 20, START);
+        rate.charge_response(0, 4 << 20, START);
         let wait = take(&rate, 0, START, 5 * SECOND).unwrap();
         assert!(wait.abs_diff(2 * SECOND) < Duration::from_millis(10), "{wait:?}");
         assert_eq!(take(&rate, 0, START, SECOND), None);
@@ -459,12 +463,10 @@ mod tests {
     #[test]
     fn small_requests_take_their_bytes_and_no_more() {
         let rate = rate("read=1MiB/1MiB");
-        let small = |call: usize| {
-            let is_admitted = take(&rate, 0, START, Duration::ZERO).is_some();
+        for call in 1..10_000 {
+            assert!(take(&rate, 0, START, Duration::ZERO).is_some(), "{call}");
             rate.charge_request(0, 100);
-            is_admitted && call > 0
-        };
-        assert_eq!((1..10_000).filter(|call| small(*call)).count(), 9_999);
+        }
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub struct Permits {
     /// further memory, because the total still applies.
     large_beside_small: AtomicUsize,
     /// The estimate of the part of a sync's duration that does not depend on its bytes.
-    sync: Mutex<Duration>,
+    sync_estimate: Mutex<Duration>,
     lanes: ByLane<Counts>,
     /// While this is set, freed permits are reserved for the first waiting call. Otherwise small
     /// commands, which need a single permit each, would starve a large command.
@@ -101,6 +101,14 @@ pub enum Priority {
 
 type Calls = VecDeque<WaitingCall>;
 
+/// Who may have the permits that become free next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NextPermits {
+    Unreserved,
+    /// They are kept for the first waiting call of a lane.
+    Reserved,
+}
+
 impl WaitList {
     fn new(client: &Arc<Client>) -> Self {
         Self { client: Arc::clone(client), urgent: Calls::new(), others: Calls::new() }
@@ -146,7 +154,7 @@ impl Default for Permits {
         Self {
             scale: AtomicUsize::new(1),
             large_beside_small: AtomicUsize::new(LARGE_BESIDE_SMALL),
-            sync: Mutex::default(),
+            sync_estimate: Mutex::default(),
             lanes: ByLane::default(),
             is_reserved: AtomicBool::new(false),
             lists: Mutex::default(),
@@ -191,10 +199,11 @@ impl Permits {
             client.refused.fetch_add(1, Relaxed);
             return Err(TooMany { again_after: expected - max_wait });
         }
-        self.acquire(client, bytes, Priority::Normal, max_wait).await.ok_or_else(|| {
+        let Some(permit) = self.acquire(client, bytes, Priority::Normal, max_wait).await else {
             client.refused.fetch_add(1, Relaxed);
-            TooMany { again_after: max_wait }
-        })
+            return Err(TooMany { again_after: max_wait });
+        };
+        Ok(permit)
     }
 
     /// Joins the client's wait list, however long it is. Returns `None` if the call gets no permit
@@ -207,12 +216,12 @@ impl Permits {
         max_wait: Duration,
     ) -> Option<Permit> {
         let lane = Lane::of(bytes);
-        let (sender, permit) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let _waiting = Waiting::for_permit(client, lane);
         self.enqueue(client, lane, priority, WaitingCall { count: permits_for(bytes), sender });
         // A permit may have become free before the call was queued.
         self.grant_to_waiting();
-        timeout(max_wait, permit).await.ok().and_then(Result::ok)
+        timeout(max_wait, receiver).await.ok().and_then(Result::ok)
     }
 
     /// Sets the number of permits for other members that are up to `round_trip` away, and for
@@ -226,10 +235,11 @@ impl Permits {
         scale_max: usize,
     ) {
         self.scale.store(scale(round_trip, is_leader, scale_max), Relaxed);
+        // This factor is not capped at `scale_max`, because it takes no further memory.
         let distance_scale = scale(round_trip, is_leader, PERMITS);
-        let mut known = self.sync.lock();
-        *known = sync_without_bytes(*known, sync, self.taken(Lane::Large) * PERMIT_BYTES);
-        self.large_beside_small.store(large_beside_small(distance_scale, *known), Relaxed);
+        let mut estimate = self.sync_estimate.lock();
+        *estimate = sync_without_bytes(*estimate, sync, self.taken(Lane::Large) * PERMIT_BYTES);
+        self.large_beside_small.store(large_beside_small(distance_scale, *estimate), Relaxed);
     }
 
     /// Measures how many calls the store serves per second. After a second with spare capacity, the
@@ -238,7 +248,8 @@ impl Permits {
         for counts in Lane::ALL.map(|lane| self.lanes.of(lane)) {
             let served = counts.served.swap(0, Relaxed);
             let had_space = counts.had_space.swap(false, Relaxed);
-            // One second with a slow sync says little about the next.
+            // One second with a slow sync says little about the next, so the estimate falls by at
+            // most a quarter in each second.
             let peak = served.max(counts.throughput.load(Relaxed) / 4 * 3);
             counts.throughput.store(if had_space { 0 } else { peak }, Relaxed);
         }
@@ -319,10 +330,10 @@ impl Permits {
         let waiting = &self.lanes.of(lane).waiting;
         waiting.fetch_add(1, Relaxed);
         let known = lists.iter().position(|list| Arc::ptr_eq(&list.client, client));
-        let at = known.unwrap_or_else(|| {
+        let at = known.unwrap_or(lists.len());
+        if known.is_none() {
             lists.push_back(WaitList::new(client));
-            lists.len() - 1
-        });
+        }
         if let Some(list) = lists.get_mut(at) {
             waiting.fetch_sub(list.remove_abandoned(lane), Relaxed);
             match priority {
@@ -346,9 +357,14 @@ impl Permits {
         if self.taken(Lane::Large) < LANE_MIN {
             order.reverse();
         }
-        let grant = |lane| self.grant_in(lane, lists.of_mut(lane), &mut unwanted);
-        // `any` skips the second lane if the first lane reserves the free permits.
-        let is_reserved = order.into_iter().any(grant);
+        let mut is_reserved = false;
+        for lane in order {
+            let next_permits = self.grant_in(lane, lists.of_mut(lane), &mut unwanted);
+            if next_permits == NextPermits::Reserved {
+                is_reserved = true;
+                break;
+            }
+        }
         self.is_reserved.store(is_reserved, Relaxed);
         drop(lists);
         // After the unlock: dropping a permit calls `grant_to_waiting`, which locks `lists`.
@@ -356,14 +372,13 @@ impl Permits {
     }
 
     /// Gives permits to the calls of a lane, one client after the other. Permits whose call has
-    /// given up are added to `unwanted`. Returns whether the next free permits must be reserved for
-    /// the lane's first call.
+    /// given up are added to `unwanted`.
     fn grant_in(
         self: &Arc<Self>,
         lane: Lane,
         lists: &mut VecDeque<WaitList>,
         unwanted: &mut Vec<Permit>,
-    ) -> bool {
+    ) -> NextPermits {
         let waiting = &self.lanes.of(lane).waiting;
         for _ in 0..LISTS_CHECKED_MAX {
             // No client could get a permit, so none loses its turn.
@@ -385,8 +400,9 @@ impl Permits {
                 // The client holds no permits, or the lane is below its minimum. The call therefore
                 // keeps its turn, and smaller commands must not take the permits first.
                 lists.push_front(list);
-                return true;
+                return NextPermits::Reserved;
             } else if lists.is_empty() {
+                // No other client waits, so another round would only repeat this check.
                 lists.push_back(list);
                 break;
             }
@@ -394,7 +410,7 @@ impl Permits {
                 lists.push_back(list);
             }
         }
-        false
+        NextPermits::Unreserved
     }
 }
 

@@ -38,6 +38,13 @@ pub struct AdmissionRequest<'c> {
     pub received_us: i64,
 }
 
+/// Why the wait for a reservation has ended.
+enum WaitEnd {
+    Due,
+    /// The call needs a new decision.
+    RulesChanged,
+}
+
 impl Rates {
     pub fn new(settings: &RateSettings) -> Self {
         let rates = Self { clients: Clients::default(), rules: ArcSwap::default() };
@@ -92,34 +99,37 @@ impl Rates {
                 })?
             };
             let Some(reservation) = reservation else {
+                // `now` advances only after a wait that a change of the rules has ended.
                 if now > received {
                     on_delayed();
                 }
                 return Ok(admission);
             };
-            if self.wait_until_due(connection, &call_type, &reservation).await {
-                on_delayed();
-                return Ok(admission);
+            match self.wait_until_due(connection, &call_type, &reservation).await {
+                WaitEnd::Due => {
+                    on_delayed();
+                    return Ok(admission);
+                }
+                // The reservation is dropped, which refunds its charge.
+                WaitEnd::RulesChanged => now = limiter::now(),
             }
-            now = limiter::now();
         }
     }
 
-    /// Waits until the reservation is due, and returns `true`. Returns `false` early if the rules
-    /// have changed, so that the call needs a new decision.
+    /// Waits until the reservation is due, or until its rules no longer apply.
     async fn wait_until_due(
         &self,
         connection: &Connection,
         call_type: impl Fn() -> usize,
         reservation: &Reservation,
-    ) -> bool {
+    ) -> WaitEnd {
         loop {
             sleep_until(reservation.at.min(Instant::now() + POLL_INTERVAL)).await;
             if Instant::now() >= reservation.at {
-                return true;
+                return WaitEnd::Due;
             }
             if !self.still_apply(connection, call_type(), reservation) {
-                return false;
+                return WaitEnd::RulesChanged;
             }
         }
     }
@@ -246,7 +256,7 @@ mod tests {
         for name in [REAL, TRIAL] {
             let setup = rates(name, "client:read=1MiB/1MiB", "0");
             let admission = admit(&setup, "Range", 10).await.unwrap();
-            admission.charge(&setup.1.client, 100 << 20);
+            admission.charge_response(&setup.1.client, 100 << 20);
             assert_eq!(admit(&setup, "Range", 10).await.is_err(), name == REAL);
             assert_eq!(refused(&setup.0), [1], "{name}");
         }

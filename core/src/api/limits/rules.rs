@@ -24,20 +24,20 @@ pub(super) const PLAIN_HTTP: usize = READING_TXN + 1;
 /// The effective rules.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
-    limits: Vec<Arc<Rate>>,
+    enforced: Vec<Arc<Rate>>,
     trial: Vec<Arc<Rate>>,
     /// The longest time for which a call may be delayed.
     wait: Duration,
     /// The index is the call type. Without any rule this is empty.
-    groups: Vec<Groups>,
+    by_call_type: Vec<CallTypeRules>,
 }
 
 /// All rules that apply to a call type.
 #[derive(Debug)]
-struct Groups {
-    limits: Group,
+struct CallTypeRules {
+    enforced: RuleSet,
     /// Trial rules only count.
-    trial: Group,
+    trial: RuleSet,
 }
 
 /// What a rule has counted, for metrics and the status page.
@@ -53,7 +53,7 @@ pub struct RuleUse {
 
 /// The enforced rules or the trial rules that apply to a call type.
 #[derive(Debug)]
-struct Group {
+struct RuleSet {
     /// Per-client rules come first, so that a call they refuse takes nothing from shared rules.
     rates: Arc<[Arc<Rate>]>,
     /// The subset of `rates` that limits bytes. It is `None` instead of an empty list, because
@@ -72,7 +72,16 @@ fn applies(rule: &RateRule, call_type: usize) -> bool {
     }
 }
 
-impl Group {
+/// Returns the state of each rule: the one in `before` if it has the same rule, or else a new one.
+fn reuse_or_create(rules: &[RateRule], before: &[Arc<Rate>]) -> Vec<Arc<Rate>> {
+    let rate_of = |rule: &RateRule| match before.iter().find(|rate| rate.rule == *rule) {
+        Some(same) => Arc::clone(same),
+        None => Arc::new(Rate::new(rule.clone())),
+    };
+    rules.iter().map(rate_of).collect()
+}
+
+impl RuleSet {
     fn new(rates: &[Arc<Rate>], call_type: usize) -> Self {
         let applying = rates.iter().filter(|rate| applies(&rate.rule, call_type)).cloned();
         let (mut rates, shared_rates): (Vec<_>, Vec<_>) =
@@ -118,32 +127,25 @@ impl Group {
 impl Rules {
     /// Builds the rules from the settings. A rule that is also in `before` keeps its state.
     pub(super) fn new(settings: &RateSettings, before: &Self) -> Self {
-        let keep = |rules: &[RateRule], before: &[Arc<Rate>]| -> Vec<Arc<Rate>> {
-            let rate = |rule: &RateRule| match before.iter().find(|rate| rate.rule == *rule) {
-                Some(same) => Arc::clone(same),
-                None => Arc::new(Rate::new(rule.clone())),
-            };
-            rules.iter().map(rate).collect()
-        };
-        let limits = keep(&settings.limits, &before.limits);
-        let trial = keep(&settings.trial, &before.trial);
-        let call_types = if limits.is_empty() && trial.is_empty() { 0 } else { PLAIN_HTTP + 1 };
-        let groups = (0..call_types).map(|call_type| Groups {
-            limits: Group::new(&limits, call_type),
-            trial: Group::new(&trial, call_type),
+        let enforced = reuse_or_create(&settings.limits, &before.enforced);
+        let trial = reuse_or_create(&settings.trial, &before.trial);
+        let call_types = if enforced.is_empty() && trial.is_empty() { 0 } else { PLAIN_HTTP + 1 };
+        let by_call_type = (0..call_types).map(|call_type| CallTypeRules {
+            enforced: RuleSet::new(&enforced, call_type),
+            trial: RuleSet::new(&trial, call_type),
         });
-        Self { groups: groups.collect(), limits, trial, wait: settings.wait }
+        Self { by_call_type: by_call_type.collect(), enforced, trial, wait: settings.wait }
     }
 
     pub(super) fn every(&self) -> impl Iterator<Item = &Arc<Rate>> {
-        self.limits.iter().chain(&self.trial)
+        self.enforced.iter().chain(&self.trial)
     }
 
     /// Whether the rules that made `reservation` still apply to this call type.
     pub(super) fn still_apply(&self, call_type: usize, reservation: &Reservation) -> bool {
-        self.groups
+        self.by_call_type
             .get(call_type)
-            .is_some_and(|groups| Arc::ptr_eq(&groups.limits.rates, &reservation.rates))
+            .is_some_and(|rules| Arc::ptr_eq(&rules.enforced.rates, &reservation.rates))
     }
 
     /// Reports the counts and the use of each rule. The trial rules come last.
@@ -155,7 +157,7 @@ impl Rules {
             used: rate.used(),
         };
         let trial = self.trial.iter().map(|rate| RuleUse { is_trial: true, ..use_of(rate) });
-        self.limits.iter().map(use_of).chain(trial).collect()
+        self.enforced.iter().map(use_of).chain(trial).collect()
     }
 
     /// How much longer a call may wait: the configured wait minus `has_waited`, and not beyond the
@@ -179,15 +181,16 @@ impl Rules {
         now: Duration,
         mut may_wait: impl FnMut(Duration) -> bool,
     ) -> Result<(Admission, Option<Reservation>), TooMany> {
-        if self.groups.is_empty() || connection.is_exempt() {
+        if self.by_call_type.is_empty() || connection.is_exempt() {
             return Ok((Admission::default(), None));
         }
-        let Some(Groups { limits, trial }) = self.groups.get(call_type()) else {
+        let Some(CallTypeRules { enforced, trial }) = self.by_call_type.get(call_type()) else {
             return Ok((Admission::default(), None));
         };
         let client = &connection.client;
+        // The trial rules come first, so they also count the calls that an enforced rule refuses.
         let trial_verdict = trial.take(client.slot_index, now, &mut may_wait);
-        let wait = match limits.take(client.slot_index, now, &mut may_wait) {
+        let wait = match enforced.take(client.slot_index, now, &mut may_wait) {
             Verdict::Accepted { wait } => wait,
             Verdict::Refused { again_after } => {
                 client.refused.fetch_add(1, Ordering::Relaxed);
@@ -201,11 +204,12 @@ impl Rules {
             Verdict::Accepted { .. } => trial.byte_rates.clone(),
             Verdict::Refused { .. } => None,
         };
-        let admission = Admission { enforced: limits.byte_rates.clone(), trial: trial_byte_rates };
+        let admission =
+            Admission { enforced: enforced.byte_rates.clone(), trial: trial_byte_rates };
         admission.charge_request(client, bytes);
         if wait.is_zero() {
             return Ok((admission, None));
         }
-        Ok((admission, Some(Reservation::new(client, &limits.rates, bytes, wait))))
+        Ok((admission, Some(Reservation::new(client, &enforced.rates, bytes, wait))))
     }
 }

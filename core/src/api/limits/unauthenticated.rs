@@ -87,14 +87,15 @@ impl UnauthenticatedBudget {
             address,
             number: self.connected.fetch_add(1, Ordering::Relaxed),
             idle_bytes: if has_tls { TLS_BYTES } else { PLAIN_BYTES },
-            calls: AtomicUsize::new(0),
-            buffers: AtomicUsize::new(0),
+            call_bytes: AtomicUsize::new(0),
+            buffer_bytes: AtomicUsize::new(0),
             peak: AtomicUsize::new(0),
             has_user: AtomicBool::new(false),
             eviction: Arc::default(),
         };
         if connection.is_limited() {
-            connection.record(0);
+            // It holds nothing yet beyond its idle charge.
+            connection.update_ledger(0);
         }
         Arc::new(connection)
     }
@@ -108,10 +109,10 @@ pub struct ConnectionMemory {
     number: u64,
     idle_bytes: usize,
     /// The sum of its [`Charge`]s.
-    calls: AtomicUsize,
+    call_bytes: AtomicUsize,
     /// The most that the HTTP library has buffered.
-    buffers: AtomicUsize,
-    /// The highest sum of `calls` and `buffers`. Changes only while the ledger is locked.
+    buffer_bytes: AtomicUsize,
+    /// The highest sum of the two fields above. It changes only while the ledger is locked.
     peak: AtomicUsize,
     has_user: AtomicBool,
     eviction: Arc<Eviction>,
@@ -135,8 +136,8 @@ impl ConnectionMemory {
 
     /// Records that the HTTP library may hold this many bytes for the connection.
     pub fn note_buffers(&self, bytes: usize) {
-        if bytes > self.buffers.load(Ordering::Relaxed) && self.is_limited() {
-            self.buffers.store(bytes, Ordering::Relaxed);
+        if bytes > self.buffer_bytes.load(Ordering::Relaxed) && self.is_limited() {
+            self.buffer_bytes.store(bytes, Ordering::Relaxed);
             self.raise_peak();
         }
     }
@@ -161,18 +162,21 @@ impl ConnectionMemory {
     }
 
     fn raise_peak(&self) {
-        let held = self.calls.load(Ordering::Relaxed) + self.buffers.load(Ordering::Relaxed);
+        let held =
+            self.call_bytes.load(Ordering::Relaxed) + self.buffer_bytes.load(Ordering::Relaxed);
         if held > self.peak.load(Ordering::Relaxed) && self.is_limited() {
-            self.record(held);
+            self.update_ledger(held);
         }
     }
 
     /// Raises the charge of this connection to `held`, and evicts until all limits hold again.
-    fn record(&self, held: usize) {
+    fn update_ledger(&self, held: usize) {
         let mut ledger = self.budget.ledger.lock();
         if self.is_evicted() || self.has_user.load(Ordering::Relaxed) {
             return;
         }
+        // The rank is the key of the entry and depends on the peak. The entry is therefore removed
+        // under its old rank, and inserted under its new one.
         ledger.remove(self.address, self.rank());
         let peak = self.peak.fetch_max(held, Ordering::Relaxed).max(held);
         let entry = Entry { bytes: self.idle_bytes + peak, eviction: Arc::clone(&self.eviction) };
@@ -204,7 +208,7 @@ impl Charge {
     /// Adds bytes if they fit into [`CALL_BYTES_MAX`]. Returns `false` if the call has to be
     /// refused, because they do not fit or the connection has been evicted.
     pub fn grow(&self, bytes: usize) -> bool {
-        let fits = self.connection.calls.load(Ordering::Relaxed) + bytes <= CALL_BYTES_MAX;
+        let fits = self.connection.call_bytes.load(Ordering::Relaxed) + bytes <= CALL_BYTES_MAX;
         if fits {
             self.add(bytes);
         }
@@ -214,14 +218,14 @@ impl Charge {
     /// Adds bytes that are in memory already.
     pub fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.connection.calls.fetch_add(bytes, Ordering::Relaxed);
+        self.connection.call_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.connection.raise_peak();
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.connection.calls.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
+        self.connection.call_bytes.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
     }
 }
 
@@ -233,6 +237,14 @@ struct Rank {
     age: Reverse<u64>,
 }
 
+/// Clients are compared by their bytes, and then by the highest rank among their connections.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ClientRank {
+    bytes: usize,
+    highest_connection: Option<Rank>,
+}
+
+/// The charges of all connections that count against the budget.
 struct Ledger {
     memory: Share,
     bytes: usize,
@@ -260,12 +272,12 @@ impl Ledger {
         self.bytes += entry.bytes;
         self.connections += 1;
         client.connections.insert(rank, entry);
-        self.charge();
+        self.charge_member_budget();
     }
 
     /// Charges the ledger's total to the member's budget, less the connections themselves, which
     /// the listener has already charged.
-    fn charge(&mut self) {
+    fn charge_member_budget(&mut self) {
         let has_tls = false;
         let already_charged = self.connections * connection_bytes(has_tls);
         self.memory.resize(self.bytes.saturating_sub(already_charged));
@@ -280,7 +292,7 @@ impl Ledger {
         if client.connections.is_empty() {
             self.clients.remove(&address);
         }
-        self.charge();
+        self.charge_member_budget();
         Some(entry)
     }
 
@@ -304,9 +316,9 @@ impl ClientAccount {
     /// The client with the highest rank loses a connection first. The bytes are rounded up so that
     /// all clients with one small connection tie, and the oldest connection decides. A login in
     /// progress is therefore not the first to be evicted.
-    fn rank(&self) -> (usize, Option<Rank>) {
-        let highest = self.connections.last_key_value().map(|(rank, _)| *rank);
-        (self.bytes.max(TLS_BYTES + SMALL_BYTES), highest)
+    fn rank(&self) -> ClientRank {
+        let highest_connection = self.connections.last_key_value().map(|(rank, _)| *rank);
+        ClientRank { bytes: self.bytes.max(TLS_BYTES + SMALL_BYTES), highest_connection }
     }
 }
 

@@ -31,31 +31,35 @@ pub(super) async fn verify<'c>(
     source: IpAddr,
 ) -> Result<OpenCall<'c>, Status> {
     check_not_duplicate(context, hello).await?;
-    let call = record_claim(context, hello).ok_or_else(|| {
-        Status::permission_denied(format!(
+    let Some(call) = record_claim(context, hello) else {
+        return Err(Status::permission_denied(format!(
             "{:x} is no other member of this cluster, as far as this one knows",
             hello.from
-        ))
-    })?;
-    let address = hello.listen_address.parse().unwrap_or(source);
-    let reached = async {
-        let mut is_announced = false;
-        loop {
-            if let Some(peer) = context.peers.get(hello.from) {
-                if !is_announced {
-                    is_announced = true;
-                    peer.called_from(address, &hello.peer_urls);
-                    peer.arrived.notify_one();
-                }
-                if is_reached(&peer, hello) {
-                    return;
-                }
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+        )));
     };
-    timeout(RESPONSE_TIMEOUT, reached).await.map_err(|_late| unreached_error(context, hello))?;
+    let address = hello.listen_address.parse().unwrap_or(source);
+    let reached = timeout(RESPONSE_TIMEOUT, until_reached(context, hello, address)).await;
+    reached.map_err(|_late| unreached_error(context, hello))?;
     Ok(call)
+}
+
+/// Tells the link once that its member has called from `address`, and waits until the link reaches
+/// the caller. The link may not exist yet, so it is looked up at each check.
+async fn until_reached(context: &Context, hello: &Hello, address: IpAddr) {
+    let mut is_announced = false;
+    loop {
+        if let Some(peer) = context.peers.get(hello.from) {
+            if !is_announced {
+                is_announced = true;
+                peer.called_from(address, &hello.peer_urls);
+                peer.arrived.notify_one();
+            }
+            if is_reached(&peer, hello) {
+                return;
+            }
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Whether the link has reached the caller. The earliest releases send no boot id.
@@ -76,7 +80,7 @@ fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<OpenCall<'c>>
     if is_plausible { context.peers.claim(hello.from, claim, is_of_member) } else { None }
 }
 
-/// Builds the error for a caller that the link has not reached. The caller logs it.
+/// Builds the error for a caller that the link has not reached. That member logs it.
 fn unreached_error(context: &Context, hello: &Hello) -> Status {
     let peer = context.peers.get(hello.from);
     let urls = peer.as_ref().map(|it| it.urls.clone()).unwrap_or_default();

@@ -31,6 +31,8 @@ const TURN_BYTES: usize = 32 << 10;
 const JOINED_MAX: usize = 16 << 20;
 /// JSON takes up to five times the bytes of protobuf, for the events of deleted short keys.
 const GROWTH_MAX: usize = 5;
+/// The capacity that is reserved for the JSON around a message.
+const ENVELOPE_BYTES: usize = 128;
 /// A message waits this long for the memory to be joined. After that, it is sent in pieces.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
 
@@ -44,6 +46,15 @@ pub(super) struct Piece {
     pub is_last: bool,
 }
 
+/// The result of [`Answers::feed`].
+#[derive(PartialEq, Eq)]
+enum Fed {
+    Bytes,
+    /// The call has ended successfully, and has no more bytes.
+    End,
+}
+
+/// The responses of one call.
 pub(super) struct Answers {
     pub is_stream: bool,
     /// A message has gone out in part, so no error can be written as JSON.
@@ -56,7 +67,7 @@ pub(super) struct Answers {
     /// An empty share of the memory budget, from which the charges for this client are derived.
     memory: Option<Share>,
     /// Each message should be one piece.
-    joins: bool,
+    joins_messages: bool,
     /// The bytes of JSON since the task last yielded.
     bytes_since_yield: usize,
 }
@@ -67,7 +78,7 @@ impl Answers {
         body: CountedBody,
         interruption: Option<Interruption>,
         memory: Option<Share>,
-        joins: bool,
+        joins_messages: bool,
     ) -> Self {
         let is_stream = route.is_stream();
         let responses = JsonResponses::new(route.method.response);
@@ -79,7 +90,7 @@ impl Answers {
             responses,
             interruption,
             memory,
-            joins,
+            joins_messages,
             bytes_since_yield: 0,
         }
     }
@@ -92,30 +103,35 @@ impl Answers {
             yield_now().await;
         }
         let mut json = Vec::new();
-        let mut joined = None;
-        let mut has_begun = self.is_inside_message;
+        // The memory that was granted for sending the message as one piece.
+        let mut join_memory = None;
+        // A stream is interrupted only between two messages.
+        let mut may_interrupt = !self.is_inside_message;
         let is_last = loop {
             match self.responses.write(&mut json)? {
                 Progress::Begins(len) => {
-                    has_begun = true;
-                    json.reserve(2 * len.min(SCARCE_PIECE_BYTES) + 128);
+                    may_interrupt = false;
+                    // This is only an estimate of the first piece. The buffer grows if necessary.
+                    json.reserve(2 * len.min(SCARCE_PIECE_BYTES) + ENVELOPE_BYTES);
                     if self.is_stream {
                         json.extend_from_slice(br#"{"result":"#);
                     }
-                    if self.joins
+                    if self.joins_messages
                         && len > SHORT_MAX
                         && let Some(memory) = &self.memory
                     {
-                        joined = Box::pin(memory_to_join(memory.another(), len)).await;
+                        join_memory = Box::pin(memory_to_join(memory.another(), len)).await;
                     }
                 }
                 Progress::Ended => break true,
                 Progress::NeedsBytes => {
-                    let piece_max = if joined.is_some() { JOINED_MAX } else { self.piece_bytes() };
+                    let piece_max =
+                        if join_memory.is_some() { JOINED_MAX } else { self.piece_bytes() };
                     if json.len() >= piece_max {
                         break false;
                     }
-                    if !self.read(has_begun).await? {
+                    let fed = self.feed(may_interrupt).await?;
+                    if fed == Fed::End {
                         return Ok(None);
                     }
                 }
@@ -126,20 +142,20 @@ impl Answers {
         } else if is_last {
             // The status of a unary call follows its message at once. Read it now, because that
             // counts the call as handled.
-            let is_inside_message = false;
-            self.read(is_inside_message).await?;
+            let may_interrupt = true;
+            self.feed(may_interrupt).await?;
         }
         self.is_inside_message = !is_last;
         self.bytes_since_yield += json.len();
-        Ok(Some(Piece { json: self.charge_piece(json, joined), is_last }))
+        Ok(Some(Piece { json: self.charge_piece(json, join_memory), is_last }))
     }
 
     /// Charges `json` to the budget until it is sent. The frames from which it was made have freed
     /// their memory, so the charge does not wait even if it exceeds the limit. The client's next
     /// responses wait instead.
-    fn charge_piece(&self, mut json: Vec<u8>, joined: Option<Share>) -> Bytes {
-        let mut memory = match (joined, &self.memory) {
-            (Some(joined), _) => joined,
+    fn charge_piece(&self, mut json: Vec<u8>, join_memory: Option<Share>) -> Bytes {
+        let mut memory = match (join_memory, &self.memory) {
+            (Some(join_memory), _) => join_memory,
             (None, Some(client)) if json.len() > UNCOUNTED_BYTES => self.share_for_piece(client),
             (None, _) => return json.into(),
         };
@@ -148,14 +164,19 @@ impl Answers {
         memory.attach(json)
     }
 
-    /// Returns the share to which a piece is charged.
+    /// Returns the share to which a piece is charged. `is_inside_message` must already describe the
+    /// state after that piece.
     fn share_for_piece(&self, client: &Share) -> Share {
         // Before the last piece, the call's remaining frames are still charged as responses, and
         // make other responses wait. The last piece has no such frames behind it, so it is charged
         // as a small response itself. Otherwise the reserve for small messages would admit one
         // response after another.
-        let has_ended = !self.is_stream && !self.is_inside_message;
-        if has_ended { client.of_kind(Held::Responses).for_message(0) } else { client.another() }
+        let is_last_of_unary = !self.is_stream && !self.is_inside_message;
+        if is_last_of_unary {
+            client.of_kind(Held::Responses).for_message(0)
+        } else {
+            client.another()
+        }
     }
 
     fn piece_bytes(&self) -> usize {
@@ -167,37 +188,41 @@ impl Answers {
     }
 
     /// Passes the next part of the frame to `responses`, at most enough for one piece.
-    fn convert(&mut self) {
-        let len =
-            if self.frame.len() > SCARCE_PIECE_BYTES { self.piece_bytes() } else { usize::MAX };
-        self.responses.push(&self.frame.split_to(len.min(self.frame.len())));
+    fn feed_from_frame(&mut self) {
+        // A short frame fits into any piece, so the supply of memory need not be checked.
+        let len = if self.frame.len() <= SCARCE_PIECE_BYTES {
+            self.frame.len()
+        } else {
+            self.frame.len().min(self.piece_bytes())
+        };
+        self.responses.push(&self.frame.split_to(len));
     }
 
-    /// Passes more bytes to `responses`, from the current frame or the next one. Returns `false` at
-    /// the end of the call.
-    async fn read(&mut self, is_inside_message: bool) -> Result<bool, Status> {
+    /// Passes more bytes to `responses`, from the current frame or the next one. With
+    /// `may_interrupt`, the wait for the next frame fails if the stream has to end.
+    async fn feed(&mut self, may_interrupt: bool) -> Result<Fed, Status> {
         if !self.frame.is_empty() {
-            self.convert();
-            return Ok(true);
+            self.feed_from_frame();
+            return Ok(Fed::Bytes);
         }
         let frame = match &mut self.interruption {
-            Some(interruption) if !is_inside_message => tokio::select! {
+            Some(interruption) if may_interrupt => tokio::select! {
                 biased;
                 status = interruption => return Err(status),
                 frame = self.body.frame() => frame,
             },
             _ => self.body.frame().await,
         };
-        let Some(frame) = frame.transpose()? else { return Ok(false) };
+        let Some(frame) = frame.transpose()? else { return Ok(Fed::End) };
         match frame.into_data() {
             Ok(bytes) => {
                 self.frame = bytes;
-                self.convert();
-                Ok(true)
+                self.feed_from_frame();
+                Ok(Fed::Bytes)
             }
             Err(frame) => match frame.trailers_ref().and_then(Status::from_header_map) {
                 Some(status) if status.code() != Code::Ok => Err(status),
-                _ => Ok(false),
+                _ => Ok(Fed::End),
             },
         }
     }

@@ -50,12 +50,14 @@ impl Frames {
         loop {
             let Some(open) = &mut self.open else {
                 let mut cursor = Cursor::new(&*self.bytes);
-                // An incomplete header returns `None` here.
-                let parsed = FrameHeader::parse(&mut cursor).transpose()?;
-                self.open = parsed.ok().and_then(|(header, len)| OpenFrame::of(&header, len));
-                if self.open.is_none() {
-                    return Some(Received::Invalid);
-                }
+                let opened = match FrameHeader::parse(&mut cursor) {
+                    Ok(Some((header, len))) => OpenFrame::of(&header, len),
+                    // The header is incomplete.
+                    Ok(None) => return None,
+                    Err(_malformed) => None,
+                };
+                let Some(opened) = opened else { return Some(Received::Invalid) };
+                self.open = Some(opened);
                 self.bytes.advance(cursor.position() as usize);
                 continue;
             };
@@ -63,15 +65,12 @@ impl Frames {
             let len = open.left.min(self.bytes.len() as u64);
             // Data is passed on in parts, but a control frame only as a whole.
             let is_control = matches!(opcode, OpCode::Control(_));
-            if len < open.left && (len == 0 || is_control) {
+            let is_complete = len == open.left;
+            if !is_complete && (len == 0 || is_control) {
                 return None;
             }
             let mut payload = self.bytes.split_to(len as usize);
-            for (byte, mask) in payload.iter_mut().zip(open.mask.iter().cycle()) {
-                *byte ^= mask;
-            }
-            open.mask.rotate_left(payload.len() % 4);
-            open.left -= len;
+            open.consume(&mut payload);
             if open.left == 0 {
                 self.open = None;
             }
@@ -96,6 +95,15 @@ impl OpenFrame {
         let has_extension = header.rsv1 || header.rsv2 || header.rsv3;
         let open = Self { opcode: header.opcode, mask: header.mask?, left: len };
         (is_valid && !has_extension).then_some(open)
+    }
+
+    /// Unmasks the next bytes of the payload in place, and counts them as read.
+    fn consume(&mut self, payload: &mut [u8]) {
+        for (byte, mask) in payload.iter_mut().zip(self.mask.iter().cycle()) {
+            *byte ^= mask;
+        }
+        self.mask.rotate_left(payload.len() % 4);
+        self.left -= payload.len() as u64;
     }
 }
 

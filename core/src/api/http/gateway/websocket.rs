@@ -61,12 +61,13 @@ pub(super) fn accept(mut exchange: Exchange) -> Response<Body> {
     };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let accepted = response.headers_mut();
-    accepted.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-    accepted.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    accepted.insert(header::SEC_WEBSOCKET_ACCEPT, key);
+    let response_headers = response.headers_mut();
+    response_headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    response_headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    response_headers.insert(header::SEC_WEBSOCKET_ACCEPT, key);
     if let Some(token) = bearer(headers) {
-        accepted.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        response_headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        // The call reads the token from the headers of the request.
         headers.insert(header::AUTHORIZATION, token);
     }
     let memory = Arc::clone(&exchange.remote.memory);
@@ -94,8 +95,8 @@ fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
 async fn run_call(socket: Socket, exchange: Exchange) {
     let (reading, writing) = tokio::io::split(socket);
     let writer = Writer(Mutex::new(Some(writing)));
-    let (requests, body) = mpsc::channel(1);
-    let receiving = receive(reading, requests, &writer);
+    let (body_sender, body) = mpsc::channel(1);
+    let receiving = receive(reading, body_sender, &writer);
     tokio::pin!(receiving);
     tokio::select! {
         _closed = &mut receiving => {}
@@ -109,11 +110,11 @@ async fn run_call(socket: Socket, exchange: Exchange) {
     }
 }
 
-/// Passes the client's data to `requests`, and answers pings. Returns when the client has closed
-/// the socket or violated the protocol.
+/// Passes the client's data to `body_sender`, and answers pings. Returns when the client has
+/// closed the socket or violated the protocol.
 async fn receive(
     mut socket: ReadHalf<Socket>,
-    requests: mpsc::Sender<Bytes>,
+    body_sender: mpsc::Sender<Bytes>,
     writer: &Writer,
 ) -> io::Result<()> {
     let mut frames = Frames::default();
@@ -122,7 +123,7 @@ async fn receive(
         match frames.take() {
             // The data is discarded if the call takes no further requests and has dropped the
             // receiver.
-            Some(Received::Data(bytes)) => drop(requests.send(bytes).await),
+            Some(Received::Data(bytes)) => drop(body_sender.send(bytes).await),
             Some(Received::Ping(bytes)) => {
                 writer.send_whole(OpCode::Control(Control::Pong), &bytes).await?;
             }
@@ -150,6 +151,7 @@ async fn answer(
     let Some(route) = Route::find(exchange.head.uri.path()) else {
         return refuse(not_found(), ErrorForm::Body).await;
     };
+    // A websocket has its own framing of messages, so their pieces need not be joined.
     let joins = false;
     let mut answers = match exchange.call(route, BodySource::Websocket(body), joins).await {
         Ok(answers) => answers,

@@ -41,13 +41,13 @@ pub struct Budget {
     used: ByKind<AtomicUsize>,
     /// The part of `used` that small messages hold.
     small: ByKind<AtomicUsize>,
-    waiting: ByKind<Waiting>,
+    waiting: ByKind<WaitQueue>,
 }
 
 /// The calls that wait for memory of one kind. Each is already charged as an open call, which
 /// bounds their number.
 #[derive(Debug, Default)]
-struct Waiting {
+struct WaitQueue {
     count: AtomicUsize,
     queue: Mutex<Queue<Waiter>>,
     last_arrival: Mutex<Option<Instant>>,
@@ -58,12 +58,12 @@ struct Waiter {
     /// It is empty until it is granted.
     share: Share,
     bytes: usize,
-    granted: oneshot::Sender<Share>,
+    sender: oneshot::Sender<Share>,
 }
 
 /// A call's place in the queue. Dropping the ticket removes the call from the queue.
 struct Ticket<'w> {
-    waiting: &'w Waiting,
+    waiting: &'w WaitQueue,
     number: u64,
 }
 
@@ -133,7 +133,12 @@ impl Budget {
     }
 
     /// Whether others need memory that a stalled stream of this client may hold, so that the stream
-    /// should be reset.
+    /// should be reset. That is so in each of these cases:
+    ///
+    /// * The buffers are exhausted.
+    /// * Calls wait for memory for events, and the client has a watch.
+    /// * Calls wait for memory for buffers or responses, and that memory is scarce.
+    /// * Calls wait for memory for requests, that memory is scarce, and the client holds some.
     pub fn needs_memory_of(&self, client: &Holdings, has_watch: bool) -> bool {
         let usage = self.usage();
         // Waiting calls alone are not enough: a call may wait only because its own client holds too
@@ -151,7 +156,7 @@ impl Budget {
     /// Serves the calls whose limit has grown because other kinds have freed memory. To be called
     /// each second.
     pub fn tick(&self) {
-        Held::ALL.into_iter().for_each(|kind| self.grant(kind));
+        Held::ALL.into_iter().for_each(|kind| self.grant_to_waiting(kind));
     }
 
     /// Whether a call waits for memory of this kind, or has recently begun to wait.
@@ -165,7 +170,7 @@ impl Budget {
     }
 
     /// Gives memory to the waiting calls of a kind, for as long as one of them fits.
-    fn grant(&self, kind: Held) {
+    fn grant_to_waiting(&self, kind: Held) {
         if self.waiting(kind) == 0 {
             return;
         }
@@ -178,11 +183,11 @@ impl Budget {
             let fits = |Waiter { share, .. }: &Waiter| {
                 (share.is_small && has_reserve) || (free > 0 && share.held_by_client(kind) < free)
             };
-            let Some(Waiter { mut share, bytes, granted }) = queue.pop(fits) else { return };
+            let Some(Waiter { mut share, bytes, sender }) = queue.pop(fits) else { return };
             share.add(bytes);
-            if let Err(mut unwanted) = granted.send(share) {
+            if let Err(mut unwanted) = sender.send(share) {
                 // The call has given up. Its share is emptied before the drop, which would
-                // otherwise call `grant` and lock the queue again.
+                // otherwise call `grant_to_waiting` and lock the queue again.
                 unwanted.subtract(bytes);
             }
         }
@@ -300,7 +305,7 @@ impl Share {
             self.add(bytes - self.bytes);
         } else if bytes < self.bytes {
             self.subtract(self.bytes - bytes);
-            self.budget.grant(self.kind);
+            self.budget.grant_to_waiting(self.kind);
         }
     }
 
@@ -311,19 +316,20 @@ impl Share {
             return Some(self);
         }
         let waiting = &self.budget.waiting[self.kind];
-        let (granted, grant) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         *waiting.last_arrival.lock() = Some(Instant::now());
         waiting.count.fetch_add(1, SeqCst);
-        let waiter = Waiter { share: self.another(), bytes, granted };
-        let _ticket = Ticket { waiting, number: waiting.queue.lock().push(turn, waiter) };
+        let waiter = Waiter { share: self.another(), bytes, sender };
+        let number = waiting.queue.lock().push(turn, waiter);
+        let _ticket = Ticket { waiting, number };
         // Memory may have become free before the call was queued.
         if self.can_grow(bytes) {
-            self.budget.grant(self.kind);
+            self.budget.grant_to_waiting(self.kind);
         }
         if self.is_for_watch {
-            return grant.await.ok();
+            return receiver.await.ok();
         }
-        timeout(WAIT_MAX, grant).await.ok()?.ok()
+        timeout(WAIT_MAX, receiver).await.ok()?.ok()
     }
 
     /// Keeps this share until the last slice of `bytes` is dropped, so shared bytes count once.

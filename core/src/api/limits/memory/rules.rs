@@ -156,21 +156,23 @@ impl Usage {
     }
 
     /// Checks the process's free memory once connections take more than a quarter of the budget.
-    /// `free` measures how far the process is below its memory limit.
+    /// `measure_free` measures how far the process is below its memory limit.
     ///
     /// New connections are refused when at most 2/5 of the budget's size is free, and connections
     /// are closed below 3/8. The margin is large because the kernel needs memory for the sockets
     /// and the program's pages, and because the use keeps growing until the connections are closed.
-    pub(super) fn overcommit(&self, free: impl FnOnce() -> usize) -> Overcommit {
-        let beyond = self.used[Held::Connections].saturating_sub(self.total / 4);
-        if beyond == 0 {
+    pub(super) fn overcommit(&self, measure_free: impl FnOnce() -> usize) -> Overcommit {
+        let beyond_quarter = self.used[Held::Connections].saturating_sub(self.total / 4);
+        if beyond_quarter == 0 {
             return Overcommit::None;
         }
-        let free = free();
+        let free = measure_free();
         let missing = (self.total / 8 * 3).saturating_sub(free);
         if missing > 0 {
-            let most = beyond.div_ceil(connection_bytes(true));
-            Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES).min(most))
+            // The connections within the first quarter of the budget are never closed.
+            let has_tls = true;
+            let closable = beyond_quarter.div_ceil(connection_bytes(has_tls));
+            Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES).min(closable))
         } else if free > self.total / 5 * 2 {
             Overcommit::Fits
         } else {
@@ -192,31 +194,35 @@ impl Usage {
 
     /// The most that a kind may hold now.
     pub(super) fn limit(&self, kind: Held) -> usize {
+        // Connections, streams and calls must leave a sixteenth of the budget to messages.
         let least_for_messages = self.total / 16;
-        let left = self.total.saturating_sub(self.besides_messages());
-        let below_cap = left.saturating_sub(least_for_messages);
+        let unclaimed = self.total.saturating_sub(self.besides_messages());
+        // Connections, streams and calls may grow by this much together.
+        let room_to_grow = unclaimed.saturating_sub(least_for_messages);
         // Connections are subtracted a second time, because a connection that carries long messages
         // takes twice as much as an idle one.
-        let for_messages = left.saturating_sub(self.used[Held::Connections]);
+        let for_messages = unclaimed.saturating_sub(self.used[Held::Connections]);
         // Buffers can exceed their limit, because a socket is charged when it is already full.
-        let rest = for_messages.saturating_sub(self.used[Held::Buffers]).max(least_for_messages);
+        let after_buffers =
+            for_messages.saturating_sub(self.used[Held::Buffers]).max(least_for_messages);
         let enough = ENOUGH_BYTES.max(self.total / ENOUGH_DIVISOR);
         match kind {
             Held::Connections | Held::Streams | Held::Unauthenticated => {
                 let free = self.long_lived_max().saturating_sub(self.long_lived());
-                self.used[kind] + free.min(below_cap)
+                self.used[kind] + free.min(room_to_grow)
             }
-            Held::Calls => self.used[kind] + below_cap,
+            Held::Calls => self.used[kind] + room_to_grow,
+            // The kinds of message get fixed fractions, most of them up to a cap.
             Held::Buffers => for_messages.max(least_for_messages) / 5,
-            Held::Incoming => (rest / 3).min(2 * enough),
-            Held::Sockets => (rest / 8).min(2 * enough),
+            Held::Incoming => (after_buffers / 3).min(2 * enough),
+            Held::Sockets => (after_buffers / 8).min(2 * enough),
             // Requests get a small percentage, because the Raft log and the store each make a copy
             // of a write.
-            Held::Requests => (rest / 100 * 8).min(2 * enough),
-            Held::Responses => (rest / 100 * 15).min(enough),
+            Held::Requests => (after_buffers / 100 * 8).min(2 * enough),
+            Held::Responses => (after_buffers / 100 * 15).min(enough),
             // The cap grows with the streams, because each has its own queue, and thousands of them
             // would lag at a fixed cap.
-            Held::Events => (rest / 100 * 15).min(enough + 2 * self.used[Held::Streams]),
+            Held::Events => (after_buffers / 100 * 15).min(enough + 2 * self.used[Held::Streams]),
         }
     }
 

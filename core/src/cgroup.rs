@@ -21,59 +21,64 @@ pub(crate) struct Limits {
 }
 
 pub(crate) fn limits() -> Limits {
-    let limits = read_limits(&own_groups(), Path::new(ROOT));
-    // A test can simulate a memory limit.
+    let limits = read_limits(&read_memberships(), Path::new(ROOT));
+    // A test can simulate a memory limit. Otherwise the value is `usize::MAX`, which is no limit.
     let in_test = Some(Limit::MemoryBytes.or(usize::MAX) as u64).filter(|bytes| *bytes < NO_LIMIT);
     Limits { memory_bytes: least(limits.memory_bytes, in_test), ..limits }
 }
 
 /// The content of `/proc/self/cgroup`. It is empty if the file cannot be read, so no limit is
 /// found.
-fn own_groups() -> String {
+fn read_memberships() -> String {
     std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
 /// Parses lines such as `3:cpu,cpuacct:/pod/core` into the controllers of a hierarchy and the path
 /// of the group. The list of controllers is empty for cgroup v2.
-fn hierarchies(groups: &str) -> impl Iterator<Item = (&str, &str)> {
-    groups.lines().filter_map(|line| {
+fn hierarchies(memberships: &str) -> impl Iterator<Item = (&str, &str)> {
+    memberships.lines().filter_map(|line| {
         let (_hierarchy_id, rest) = line.split_once(':')?;
         rest.split_once(':')
     })
 }
 
-/// `groups` is the content of `/proc/self/cgroup`, and `root` is the directory where cgroups are
-/// mounted.
-fn read_limits(groups: &str, root: &Path) -> Limits {
+/// `memberships` is the content of `/proc/self/cgroup`, and `root` is the directory where cgroups
+/// are mounted.
+fn read_limits(memberships: &str, root: &Path) -> Limits {
     let mut limits = Limits::default();
-    for (controllers, path) in hierarchies(groups) {
-        let has = |name| controllers.split(',').any(|controller| controller == name);
+    for (controllers, path) in hierarchies(memberships) {
         let is_version_two = controllers.is_empty();
         if is_version_two {
-            limits.add_memory(&group_and_ancestors(root, path), "memory.max");
-            let quotas = group_and_ancestors(root, path).into_iter().filter_map(|group| {
-                let text = read(&group.join("cpu.max"))?;
-                let (quota, period) = text.split_once(' ')?;
-                thousandths(quota, period)
-            });
-            limits.add_cpu(quotas.min());
+            let groups = group_and_ancestors(root, path);
+            limits.add_memory(&groups, "memory.max");
+            limits.add_cpu(groups.iter().filter_map(|group| cpu_limit_v2(group)).min());
         }
-        if has("memory") {
-            limits.add_memory(
-                &group_and_ancestors(&root.join("memory"), path),
-                "memory.limit_in_bytes",
-            );
+        if has_controller(controllers, "memory") {
+            let groups = group_and_ancestors(&root.join("memory"), path);
+            limits.add_memory(&groups, "memory.limit_in_bytes");
         }
-        if has("cpu") {
-            let quotas =
-                group_and_ancestors(&root.join("cpu"), path).into_iter().filter_map(|group| {
-                    let quota = read(&group.join("cpu.cfs_quota_us"))?;
-                    thousandths(&quota, &read(&group.join("cpu.cfs_period_us"))?)
-                });
-            limits.add_cpu(quotas.min());
+        if has_controller(controllers, "cpu") {
+            let groups = group_and_ancestors(&root.join("cpu"), path);
+            limits.add_cpu(groups.iter().filter_map(|group| cpu_limit_v1(group)).min());
         }
     }
     limits
+}
+
+fn has_controller(controllers: &str, name: &str) -> bool {
+    controllers.split(',').any(|controller| controller == name)
+}
+
+fn cpu_limit_v1(group: &Path) -> Option<u64> {
+    let quota = read(&group.join("cpu.cfs_quota_us"))?;
+    let period = read(&group.join("cpu.cfs_period_us"))?;
+    thousandths(&quota, &period)
+}
+
+fn cpu_limit_v2(group: &Path) -> Option<u64> {
+    let text = read(&group.join("cpu.max"))?;
+    let (quota, period) = text.split_once(' ')?;
+    thousandths(quota, period)
 }
 
 impl Limits {
@@ -105,19 +110,18 @@ pub(crate) struct Throttling(HashMap<PathBuf, Periods>);
 impl Throttling {
     /// Returns the periods since the last call, for the group that was throttled most often.
     pub(crate) fn sample(&mut self) -> Periods {
-        self.sample_of(&own_groups(), Path::new(ROOT))
+        self.sample_of(&read_memberships(), Path::new(ROOT))
     }
 
-    fn sample_of(&mut self, groups: &str, root: &Path) -> Periods {
-        let groups = hierarchies(groups).flat_map(|(controllers, path)| match controllers {
+    fn sample_of(&mut self, memberships: &str, root: &Path) -> Periods {
+        let groups = hierarchies(memberships).flat_map(|(controllers, path)| match controllers {
             "" => group_and_ancestors(root, path),
-            _ if controllers.split(',').any(|name| name == "cpu") => {
-                group_and_ancestors(&root.join("cpu"), path)
-            }
+            _ if has_controller(controllers, "cpu") => group_and_ancestors(&root.join("cpu"), path),
             _ => Vec::new(),
         });
         let totals = groups.filter_map(|group| Some((group.clone(), periods(&group)?)));
         let before = std::mem::replace(&mut self.0, totals.collect());
+        // A group is skipped if it is new, or if its counters have gone back.
         let increases = self.0.iter().filter_map(|(group, now)| {
             let earlier = before.get(group)?;
             Some(Periods {

@@ -111,7 +111,7 @@ pub(crate) struct Invocation {
     pub(crate) command: Option<Command>,
 }
 
-fn command() -> clap::Command {
+fn clap_command() -> clap::Command {
     static VERSION: LazyLock<String> = LazyLock::new(metastore_settings::version);
     let after_help = format!("{EXAMPLES}\n{}", metastore_settings::help(Process::Core));
     Arguments::command()
@@ -121,6 +121,18 @@ fn command() -> clap::Command {
         .after_long_help(after_help)
 }
 
+/// Whether the flag `name`, which follows `subcommand`, is one of etcd's flags, and not an option
+/// of that subcommand.
+fn is_etcd_flag(subcommand: &str, name: &str) -> bool {
+    match subcommand {
+        "validate" => !["explain", "json", "help", "h"].contains(&name),
+        "probe" | "prestop" | "root-password" | "take-over" | "undo" => {
+            metastore_settings::is_flag(name)
+        }
+        _ => false,
+    }
+}
+
 /// Parses `words`, which begin with the program's name.
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
     let mut words = words.into_iter().peekable();
@@ -128,16 +140,9 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
     // The program stands in for etcd if it is run through a link named `etcd`, or if its first
     // argument is `etcd`, as in a container whose command was written for etcd's image.
     let is_etcd = |word: &OsString| Path::new(word).file_name().is_some_and(|it| it == "etcd");
-    let stands_for_etcd = words.next_if(is_etcd).is_some() || is_etcd(&program);
-    // The closure says whether a flag that follows a subcommand is one of etcd's flags.
-    let (mut flags, mut words) =
-        metastore_settings::divide(words.collect(), |command, name| match command {
-            "validate" => !["explain", "json", "help", "h"].contains(&name),
-            "probe" | "prestop" | "root-password" | "take-over" | "undo" => {
-                metastore_settings::is_flag(name)
-            }
-            _ => false,
-        });
+    let removed_etcd_word = words.next_if(is_etcd);
+    let stands_for_etcd = removed_etcd_word.is_some() || is_etcd(&program);
+    let (mut flags, mut words) = metastore_settings::divide(words.collect(), is_etcd_flag);
     if stands_for_etcd && flags.is_empty() {
         // etcd's defaults apply only if there is a flag, so `--` serves as a flag that sets
         // nothing.
@@ -150,18 +155,18 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
         let wants_help = words.iter().any(|it| it == "--help" || it == "-h");
         words.insert(1, if wants_help { "--help" } else { "--" }.into());
     }
-    let matches = command().try_get_matches_from([program].into_iter().chain(words))?;
+    let matches = clap_command().try_get_matches_from([program].into_iter().chain(words))?;
     Ok(Invocation { flags, command: Arguments::from_arg_matches(&matches)?.command })
 }
 
 pub(crate) fn version() -> ExitCode {
-    print_line(command().render_version().trim_end());
+    print_line(clap_command().render_version().trim_end());
     ExitCode::SUCCESS
 }
 
 /// The script that completes the commands, and etcd's flags, in a shell.
 pub(crate) fn completions(shell: Shell) -> ExitCode {
-    print_line(metastore_settings::completions(shell, command(), PROGRAM).trim_end());
+    print_line(metastore_settings::completions(shell, clap_command(), PROGRAM).trim_end());
     ExitCode::SUCCESS
 }
 
@@ -170,10 +175,12 @@ pub(crate) fn report(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     // The error may quote a private key that was given as an argument, and is then printed without
     // the key. A closed stream does not change the exit code.
-    drop(match metastore_backups::without_private_keys(&text) {
-        redacted if redacted == text => error.print(),
-        redacted => std::io::Write::write_all(&mut std::io::stderr(), redacted.as_bytes()),
-    });
+    let redacted = metastore_backups::without_private_keys(&text);
+    if redacted == text {
+        drop(error.print());
+    } else {
+        drop(std::io::Write::write_all(&mut std::io::stderr(), redacted.as_bytes()));
+    }
     if error.use_stderr() { ExitCode::from(EX_USAGE) } else { ExitCode::SUCCESS }
 }
 

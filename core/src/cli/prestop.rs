@@ -32,14 +32,15 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -> ExitCode {
     let begun = Instant::now();
     let argument = seconds.map(OsStr::to_string_lossy);
-    let pause = parse_pause(argument.as_deref()).unwrap_or_else(|| {
+    let parsed_pause = parse_pause(argument.as_deref());
+    if parsed_pause.is_none() {
         let given = argument.as_deref().unwrap_or_default();
         print_line(&format!(
             "{given} is not a number of seconds up to {SECONDS_MAX}: waiting {} seconds",
             DEFAULT_PAUSE.as_secs()
         ));
-        DEFAULT_PAUSE
-    });
+    }
+    let pause = parsed_pause.unwrap_or(DEFAULT_PAUSE);
     let wait_seconds = quorum_seconds.and_then(|it| it.to_str()?.parse().ok()).unwrap_or(0);
     let settings = settings();
     let request = DrainRequest { wait_seconds };
@@ -52,7 +53,8 @@ pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -
     });
     sleep(pause.saturating_sub(begun.elapsed()));
     if let Some(settings) = settings {
-        wait_for_quorum(&settings, request, begun, drained.is_some_and(|it| it.is_ok()));
+        let has_responded = matches!(drained, Some(Ok(_)));
+        wait_for_quorum(&settings, request, begun, has_responded);
     }
     ExitCode::SUCCESS
 }
@@ -80,9 +82,13 @@ fn wait_for_quorum(
                 responded_at = Some(Instant::now());
                 printed = waits_for;
             }
-            Err(NoResponse::Unknown(_))
-                if responded_at.is_some_and(|at| at.elapsed() < SILENCE_MAX) => {}
-            Err(_) => return,
+            Err(NoResponse::Unknown(_)) => {
+                let may_be_busy = responded_at.is_some_and(|at| at.elapsed() < SILENCE_MAX);
+                if !may_be_busy {
+                    return;
+                }
+            }
+            Err(NoResponse::NotRunning) => return,
         }
         if !probe::is_live(settings) {
             return;

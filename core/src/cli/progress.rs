@@ -19,8 +19,13 @@ const WITHOUT_TOTAL: &str = "{prefix:11} {msg}, {elapsed}";
 
 struct Display {
     bar: Option<ProgressBar>,
-    /// The last report, and when a line was last printed.
-    last: Option<(Progress, Instant)>,
+    last: Option<LastReport>,
+}
+
+struct LastReport {
+    progress: Progress,
+    /// When the current [`LINE_INTERVAL`] began. At most one line is printed in an interval.
+    interval_start: Instant,
 }
 
 /// Runs `command`, and passes it the function with which it reports its progress. A background
@@ -45,51 +50,62 @@ pub(crate) fn with_progress<T>(command: impl FnOnce(&dyn Fn(Progress)) -> T) -> 
 
 impl Display {
     fn repeat(&mut self) {
-        if let Some((progress, _)) = self.last.clone() {
-            self.show(progress);
+        if let Some(last) = &self.last {
+            self.show(last.progress.clone());
         }
     }
 
     fn show(&mut self, progress: Progress) {
-        let Progress { ref stage, done, total } = progress;
-        // When a line was last printed for this stage. It is `None` if a new stage begins.
-        let printed_at = match self.last.take() {
-            Some((last, at)) if last.stage.name() == stage.name() => Some(at),
-            Some(_) | None => None,
-        };
-        let recently_printed_at = printed_at.filter(|at| at.elapsed() < LINE_INTERVAL);
+        let stage = &progress.stage;
+        let last_of_stage = self.last.take().filter(|it| it.progress.stage.name() == stage.name());
+        let is_new_stage = last_of_stage.is_none();
+        let interval_start = last_of_stage.map(|last| last.interval_start);
+        let running_interval = interval_start.filter(|start| start.elapsed() < LINE_INTERVAL);
+        let is_line_due = running_interval.is_none();
 
-        let line = match (stage, total) {
-            (Stage::Waiting(why), _) => harmless(why),
-            (Stage::Listing, _) => "the backups and the log".to_owned(),
-            (Stage::Confirming(wait), _) => {
-                format!("waiting {} s to see whether keys are deleted again", wait.as_secs())
-            }
-            (_, 0) => bytes(done),
-            _ => format!("{} of {}", bytes(done), bytes(total)),
-        };
+        let line = describe(&progress);
         // A closed stream does not stop the command.
         let print = || drop(writeln!(stderr(), "{}: {line}", stage.name()));
+        // The reason for a wait is printed as a line, even if there is a bar.
+        let is_waiting = matches!(stage, Stage::Waiting(_));
         match &self.bar {
-            Some(bar) if !matches!(stage, Stage::Waiting(_)) => {
-                if bar.length() != Some(total) || printed_at.is_none() {
-                    let template = if total == 0 { WITHOUT_TOTAL } else { BAR };
-                    let style = ProgressStyle::with_template(template);
-                    let style = style.unwrap_or_else(|_template| ProgressStyle::default_bar());
-                    bar.set_style(style.progress_chars("=> "));
-                    bar.set_length(total);
-                    bar.set_prefix(stage.name());
-                    bar.reset();
-                }
-                bar.set_message(line.clone());
-                bar.set_position(done);
-                bar.tick();
-            }
-            // Without a bar, and for the reason of a wait, a line is printed once per interval.
-            _ if recently_printed_at.is_some() => {}
-            Some(bar) => bar.suspend(print),
-            None => print(),
+            Some(bar) if !is_waiting => update_bar(bar, &progress, line.clone(), is_new_stage),
+            Some(bar) if is_line_due => bar.suspend(print),
+            None if is_line_due => print(),
+            Some(_) | None => {}
         }
-        self.last = Some((progress, recently_printed_at.unwrap_or_else(Instant::now)));
+        let interval_start = running_interval.unwrap_or_else(Instant::now);
+        self.last = Some(LastReport { progress, interval_start });
     }
+}
+
+/// The text that follows the name of the stage. A `total` of 0 means that the total is not known.
+fn describe(progress: &Progress) -> String {
+    let Progress { ref stage, done, total } = *progress;
+    match (stage, total) {
+        (Stage::Waiting(why), _) => harmless(why),
+        (Stage::Listing, _) => "the backups and the log".to_owned(),
+        (Stage::Confirming(wait), _) => {
+            format!("waiting {} s to see whether keys are deleted again", wait.as_secs())
+        }
+        (_, 0) => bytes(done),
+        _ => format!("{} of {}", bytes(done), bytes(total)),
+    }
+}
+
+/// Shows `progress` in the bar. The bar starts again if the stage or its total has changed.
+fn update_bar(bar: &ProgressBar, progress: &Progress, message: String, is_new_stage: bool) {
+    let Progress { ref stage, done, total } = *progress;
+    if bar.length() != Some(total) || is_new_stage {
+        let template = if total == 0 { WITHOUT_TOTAL } else { BAR };
+        let style = ProgressStyle::with_template(template);
+        let style = style.unwrap_or_else(|_template| ProgressStyle::default_bar());
+        bar.set_style(style.progress_chars("=> "));
+        bar.set_length(total);
+        bar.set_prefix(stage.name());
+        bar.reset();
+    }
+    bar.set_message(message);
+    bar.set_position(done);
+    bar.tick();
 }

@@ -105,13 +105,17 @@ impl SourceArguments {
         }
         let until = self.to_time.map(Until::Time).or(self.to_revision.map(Until::Revision));
         let is_running = RestoreSource::is_running(&self.source);
+        // Only a running source uses the credentials in these variables, so only then do errors in
+        // them matter.
         let settings =
             if is_running { checked_settings("METASTORE_FOLLOW_")? } else { review().settings };
+        let access = Access::of(&settings);
+        let identity_file = identity_file(self.identity)?;
         Ok(RestoreSource {
-            access: Access::of(&settings),
+            access,
             location: self.source,
             until: until.unwrap_or_default(),
-            identity_file: identity_file(self.identity)?,
+            identity_file,
             skip_hash_check: self.skip_hash_check,
             wal_dir: None,
             command: Command::Line { before, rest },
@@ -181,7 +185,9 @@ fn summary(request: &Request, restored: &Restored, data_dir: &Path) -> String {
         data_dir.display()
     )];
     if let Some(Standby { source_cluster_id: id, .. }) = restored.promoted {
-        lines.push(if restored.unix_ms.is_some() {
+        // Only backups record a time.
+        let is_from_backups = restored.unix_ms.is_some();
+        lines.push(if is_from_backups {
             format!(
                 "The backups are of a standby of the cluster {id:x}. The new cluster is not a \
                  standby, and accepts writes."
@@ -254,7 +260,8 @@ impl Verify {
             };
             let missing = || Fault::setting("name the backups, or set METASTORE_BACKUP_URL");
             let location = location.ok_or_else(missing)?;
-            let source = BackupSource { location, identity_file: identity_file(self.identity)? };
+            let identity_file = identity_file(self.identity)?;
+            let source = BackupSource { location, identity_file };
             let scratch = self.scratch.unwrap_or_else(std::env::temp_dir);
             let Verified { proofs, warnings } = backup::verify(&source, &scratch, &|progress| {
                 if let Stage::Waiting(why) = progress.stage {

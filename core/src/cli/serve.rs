@@ -28,14 +28,15 @@ pub(crate) fn execute() -> ExitCode {
     let Review { mut settings, mut errors, warnings } = environment::review(None);
     log::init(&settings);
     errors.extend(metastore_settings::data_dir_errors(&settings));
+    // A start that is refused anyway does not wait for a name to resolve.
     let resolve_timeout = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
     errors.extend(metastore_settings::peer_address_mismatch(&settings, resolve_timeout));
     let secrets = Secrets::load(&settings);
-    if errors.is_empty()
-        && secrets.is_ok()
-        && let Err(error) = log::outputs::open(&settings)
-    {
-        errors.push(error);
+    // The outputs are opened only if everything else is valid. Until then the log goes to standard
+    // error, where an operator sees why the settings are refused.
+    if errors.is_empty() && secrets.is_ok() {
+        let opened = log::outputs::open(&settings);
+        errors.extend(opened.err());
     }
     // A member that has data keeps the peer URLs that it advertised last. An error is ignored here,
     // because the server reports an unreadable file when it starts.
@@ -75,7 +76,7 @@ fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         // This thread aborts the process even if `report` blocks because standard error is not
-        // read.
+        // read. It allows one timeout for the flush below, and another for `report`.
         drop(std::thread::Builder::new().spawn(|| {
             std::thread::sleep(2 * log::outputs::FLUSH_TIMEOUT);
             std::process::abort();
@@ -116,6 +117,7 @@ fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
     exit_at_once(code)
 }
 
+/// Releases the lines that are held back for the first line of the log, and waits for the outputs.
 fn flush_log() {
     log::start::announce(None);
     log::outputs::flush();

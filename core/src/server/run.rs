@@ -166,7 +166,7 @@ fn spawn_tasks(worker: &Arc<Worker>, directory: &Arc<Directory>, hangups: Hangup
     tokio::spawn(quota::follow(Arc::clone(worker), Arc::clone(directory)));
     tokio::spawn(Arc::clone(worker).keep_tokens());
     tokio::spawn(Arc::clone(context).watch_readiness());
-    tokio::spawn(Arc::clone(context).count_seconds());
+    tokio::spawn(Arc::clone(context).run_housekeeping());
     tokio::spawn(facts::sample(Arc::clone(context)));
     tokio::spawn(leadership::transfer_voluntarily(Arc::clone(context)));
     let aside = Aside::of(directory.path());

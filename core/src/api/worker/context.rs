@@ -64,10 +64,12 @@ pub struct Context {
     /// outcome.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
     pub readiness: Readiness,
-    /// These three signals wake the streams and connections that must end when this member sends
-    /// its clients to other members (`dismissal.rs`).
-    pub(super) is_leaderless: Notify,
-    pub(super) is_shedding: Notify,
+    /// Wakes the streams that require a leader, when this member must end them (`dismissal.rs`).
+    pub(super) leaderless_signal: Notify,
+    /// Wakes all other streams and the connections, when this member sends all its clients to other
+    /// members.
+    pub(super) shedding_signal: Notify,
+    /// The value that [`Self::is_stale`] returns. Calls that wait for events subscribe to it.
     pub(super) is_stale: watch::Sender<bool>,
     pub hooks: Hooks,
     /// The configuration variables that the sidecar sent last. Locked while settings change.
@@ -156,11 +158,15 @@ impl Context {
         usage::quotas::apply(&settings.quotas, &replica.status);
         let status = Arc::clone(&replica.status);
         let memory_limit = usize::try_from(status.state().memory_limit).unwrap_or(0);
-        let without_user = memory.common_share(Held::Unauthenticated);
+        let unauthenticated_share = memory.common_share(Held::Unauthenticated);
         let has_auth = move || status.auth().is_enabled();
         let admission = AdmissionControl {
             read_pools: Arc::default(),
-            unauthenticated: UnauthenticatedBudget::new(memory_limit, without_user, has_auth),
+            unauthenticated: UnauthenticatedBudget::new(
+                memory_limit,
+                unauthenticated_share,
+                has_auth,
+            ),
             memory,
             rates: Rates::new(&settings.rates),
             permits: Arc::default(),
@@ -186,8 +192,8 @@ impl Context {
             peers: Peers::default(),
             queues: Arc::default(),
             changing_members: tokio::sync::Mutex::default(),
-            is_leaderless: Notify::new(),
-            is_shedding: Notify::new(),
+            leaderless_signal: Notify::new(),
+            shedding_signal: Notify::new(),
             is_stale: watch::Sender::default(),
             readiness: Readiness::new(settings.raft.election_timeout),
             hooks,
@@ -211,9 +217,12 @@ impl Context {
     /// Whether this member is connected to `member`, and got a packet from it within two election
     /// timeouts.
     pub fn is_connected(&self, member: u64) -> bool {
-        let timeout = 2 * self.settings().raft.election_timeout.as_millis();
-        let since = clock::monotonic_ms() - i64::try_from(timeout).unwrap_or(i64::MAX);
-        let is_active = |peer: Arc<Peer>| peer.is_linked() && peer.heard_at() > since.max(0);
+        let timeout_ms = 2 * self.settings().raft.election_timeout.as_millis();
+        let since_ms = clock::monotonic_ms() - i64::try_from(timeout_ms).unwrap_or(i64::MAX);
+        // The clock starts with the process, so `since_ms` is negative at first. A peer that has
+        // never sent a packet has the time 0, and must not count as recent.
+        let since_ms = since_ms.max(0);
+        let is_active = |peer: Arc<Peer>| peer.is_linked() && peer.heard_at() > since_ms;
         self.peers.get(member).is_some_and(is_active)
     }
 
@@ -261,10 +270,13 @@ impl Context {
     /// consensus thread is busy. Never returns.
     pub async fn run_lease_clock(self: Arc<Self>) {
         let timeout = self.settings().raft.election_timeout;
+        // Each call lets the clock run for about three times the interval between calls. So a late
+        // call does not stop the clock, but a long pause of the whole process does.
+        let interval = timeout / 10;
         let span_ms = i64::try_from((timeout / 3).as_millis()).unwrap_or(i64::MAX);
         loop {
             self.replica.leases.keep_running(clock::monotonic_ms(), span_ms);
-            sleep(timeout / 10).await;
+            sleep(interval).await;
         }
     }
 
@@ -287,12 +299,13 @@ impl Context {
     pub fn peer_port_warning(&self) -> Option<&'static str> {
         let status = &self.replica.status;
         let settings = self.settings();
-        let listens = settings.expects_peers() || status.members().len() > 1;
+        let listens_for_peers = settings.expects_peers() || status.members().len() > 1;
         let client = &settings.tls.client;
         let peer = &settings.tls.peer;
-        let ca = |port: &PortTlsSettings| port.trusted_ca_file.as_ref().map(|it| it.path.clone());
+        let ca_path =
+            |port: &PortTlsSettings| port.trusted_ca_file.as_ref().map(|it| it.path.clone());
         let takes_any_name = peer.allowed_cn.is_empty() && peer.allowed_hostname.is_empty();
-        let is_relevant = status.auth().is_enabled() && listens;
+        let is_relevant = status.auth().is_enabled() && listens_for_peers;
         if !is_relevant {
             None
         } else if !settings.peers_are_authenticated() {
@@ -301,7 +314,7 @@ impl Context {
                  reaches it can read and change all keys; use only https:// in \
                  METASTORE_LISTEN_PEER_URLS, with METASTORE_PEER_TRUSTED_CA_FILE",
             )
-        } else if takes_any_name && ca(client) == ca(peer) {
+        } else if takes_any_name && ca_path(client) == ca_path(peer) {
             Some(
                 "auth is on, but both ports trust the same CA, so a client's certificate is good as \
                  a member's; set METASTORE_PEER_CERT_ALLOWED_CN, or give the members their own CA",
@@ -331,6 +344,7 @@ impl Context {
     /// The median duration of the voters' newest log syncs, within which a majority has synced.
     fn quorum_sync(&self) -> Duration {
         let status = &self.replica.status;
+        // The voter that is not among the peers is this member.
         let sync_us = |id| self.peers.get(id).map_or(status.last_sync_us(), |peer| peer.sync_us());
         let mut syncs: Vec<_> = self.voter_ids().into_iter().map(sync_us).collect();
         syncs.sort_unstable();
@@ -340,19 +354,19 @@ impl Context {
     /// Runs the housekeeping that is due once per second: it updates the admission limits and the
     /// statistics of clients, summarizes refusals, and warns when the peer port becomes
     /// unprotected. Never returns.
-    pub async fn count_seconds(self: Arc<Self>) {
+    pub async fn run_housekeeping(self: Arc<Self>) {
         let AdmissionControl { rates, permits, busiest, memory, .. } = &self.admission;
-        let mut was_open = false;
+        let mut peer_port_was_open = false;
         for second in 1_u64.. {
             sleep(Duration::from_secs(1)).await;
             if second.is_multiple_of(audit::SUMMARY_SECONDS) {
                 self.telemetry.refusals.summarize();
             }
             let warning = self.peer_port_warning();
-            if !was_open && let Some(warning) = warning {
+            if !peer_port_was_open && let Some(warning) = warning {
                 tracing::warn!("{warning}");
             }
-            was_open = warning.is_some();
+            peer_port_was_open = warning.is_some();
             rates.tidy();
             memory.tick();
             permits.count_second();
@@ -374,7 +388,7 @@ impl Context {
         self.settings.load()
     }
 
-    pub(crate) fn set(&self, settings: Settings) {
+    pub(crate) fn replace_settings(&self, settings: Settings) {
         self.telemetry.metrics.durations.set_slow(settings.warnings.apply_duration);
         self.settings.store(Arc::new(settings));
     }
@@ -471,7 +485,8 @@ impl Context {
 #[derive(Debug)]
 pub struct Reclaim {
     /// The highest revision for which a physical compaction is waiting. Core starts to free the
-    /// space up to this revision at once, even if the gain is small.
+    /// space up to this revision at once, even if the gain is small. It is -1 until the first
+    /// physical compaction.
     pub wanted: AtomicI64,
     /// The number of defragmentations that clients have asked for.
     pub defragmentations: AtomicU64,

@@ -91,12 +91,12 @@ impl Context {
     /// ends the stream.
     pub async fn dismissal(&self, needs_leader: bool) -> Status {
         if needs_leader {
-            self.is_leaderless.notified().await;
+            self.leaderless_signal.notified().await;
             // Kubernetes knows this error, and opens its watches again.
             return status::NO_LEADER.into();
         }
         loop {
-            self.is_shedding.notified().await;
+            self.shedding_signal.notified().await;
             if let Some(why) = self.reason_to_shed() {
                 return status::unfit(why);
             }
@@ -129,16 +129,16 @@ impl Context {
             return std::future::pending().await;
         }
         sleep(SHED_AFTER).await;
-        self.is_shedding.notified().await;
+        self.shedding_signal.notified().await;
     }
 
     /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
     pub async fn watch_readiness(self: Arc<Self>) {
         let mut leaderless_since = None;
-        let mut logged = Logged::default();
-        let mut missing_since = None;
+        let mut missing_revisions_since = None;
+        let mut logged = LoggedFailures::default();
         loop {
-            let revision = self.replica.status.visible_revision();
+            let revision_before = self.replica.status.visible_revision();
             for _ in 0..TICKS_PER_DISMISSAL {
                 sleep(TICK).await;
                 self.readiness.tick();
@@ -151,50 +151,63 @@ impl Context {
 
             let sheds = self.reason_to_shed().is_some();
             if sheds {
-                self.is_shedding.notify_waiters();
+                self.shedding_signal.notify_waiters();
             }
-            let limit = self.leaderless_timeout();
-            let is_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= limit);
-            let has_waited_too_long = is_leaderless || self.readiness.is_stalled();
-            let refuses = sheds || (has_waited_too_long && self.lacks_leader());
-            if refuses {
-                self.is_leaderless.notify_waiters();
-            }
-            self.readiness.set_refuses_keep_alives(refuses);
 
-            let status = &self.replica.status;
-            let has_advanced = status.visible_revision() > revision;
-            let misses =
-                self.following.misses_revisions(status, &self.settings().follow, has_advanced);
-            if misses {
-                missing_since.get_or_insert_with(Instant::now);
-            } else {
-                missing_since = None;
+            let timeout = self.leaderless_timeout();
+            let is_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= timeout);
+            let has_waited_too_long = is_leaderless || self.readiness.is_stalled();
+            let ends_leader_streams = sheds || (has_waited_too_long && self.lacks_leader());
+            if ends_leader_streams {
+                self.leaderless_signal.notify_waiters();
             }
-            let is_stale = missing_since.is_some_and(|since| since.elapsed() >= limit);
-            self.is_stale.send_if_modified(|was| replace(was, is_stale) != is_stale);
+            self.readiness.set_refuses_keep_alives(ends_leader_streams);
+
+            if self.misses_source_revisions(revision_before) {
+                missing_revisions_since.get_or_insert_with(Instant::now);
+            } else {
+                missing_revisions_since = None;
+            }
+            self.set_stale(missing_revisions_since.is_some_and(|since| since.elapsed() >= timeout));
+
             logged.update(&self);
         }
+    }
+
+    /// Whether this member belongs to a standby, and does not receive the source's revisions.
+    /// `revision_before` is the member's revision at the previous check.
+    fn misses_source_revisions(&self, revision_before: i64) -> bool {
+        let status = &self.replica.status;
+        let has_advanced = status.visible_revision() > revision_before;
+        self.following.misses_revisions(status, &self.settings().follow, has_advanced)
+    }
+
+    /// Stores the value of [`Self::is_stale`], and wakes its subscribers if it has changed.
+    fn set_stale(&self, is_stale: bool) {
+        self.is_stale.send_if_modified(|stored| {
+            let was_stale = replace(stored, is_stale);
+            was_stale != is_stale
+        });
     }
 }
 
 /// The failures that existed at the last check. A failure is logged only when it begins or ends.
 #[derive(Default)]
-struct Logged {
-    disk: bool,
-    refuses: bool,
-    reads: bool,
-    accepts: bool,
+struct LoggedFailures {
+    disk_hangs: bool,
+    refuses_clients: bool,
+    reads_fail: bool,
+    accepts_fail: bool,
     is_stale: bool,
 }
 
-impl Logged {
+impl LoggedFailures {
     fn update(&mut self, context: &Context) {
         let status = &context.replica.status;
         // The consensus thread logs the other reasons for which a member is unfit. It cannot log a
         // hanging disk, which may block that thread.
         let hangs = status.disk_hangs();
-        let has_hung = replace(&mut self.disk, hangs);
+        let has_hung = replace(&mut self.disk_hangs, hangs);
         match (has_hung, hangs) {
             (false, true) => tracing::error!(
                 operation = status.disk_call().operation.name(),
@@ -205,7 +218,7 @@ impl Logged {
         }
 
         let refuses = status.unfit() == Some(Unfit::DiskHangs);
-        let has_refused = replace(&mut self.refuses, refuses);
+        let has_refused = replace(&mut self.refuses_clients, refuses);
         if refuses && !has_refused {
             tracing::warn!(
                 "other members can serve, so this one refuses clients until its disk responds"
@@ -223,21 +236,19 @@ impl Logged {
             _ => {}
         }
 
-        let failures = [
-            (&mut self.reads, context.read_failure(), "linearizable reads complete again"),
-            (
-                &mut self.accepts,
-                context.readiness.accept_failure(),
-                "new clients are accepted again",
-            ),
-        ];
-        for (is_logged, failure, recovery) in failures {
-            let was_logged = replace(is_logged, failure.is_some());
-            match (was_logged, failure) {
-                (false, Some(reason)) => tracing::warn!(reason, "this member is not ready"),
-                (true, None) => tracing::info!("{recovery}"),
-                _ => {}
-            }
-        }
+        let read_failure = context.read_failure();
+        let accept_failure = context.readiness.accept_failure();
+        log_readiness(&mut self.reads_fail, read_failure, "linearizable reads complete again");
+        log_readiness(&mut self.accepts_fail, accept_failure, "new clients are accepted again");
+    }
+}
+
+/// Logs a `failure` that has just begun, or the message `recovery` if it has just ended.
+fn log_readiness(is_logged: &mut bool, failure: Option<String>, recovery: &str) {
+    let was_logged = replace(is_logged, failure.is_some());
+    match (was_logged, failure) {
+        (false, Some(reason)) => tracing::warn!(reason, "this member is not ready"),
+        (true, None) => tracing::info!("{recovery}"),
+        _ => {}
     }
 }

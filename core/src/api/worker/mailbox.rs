@@ -32,9 +32,9 @@ pub(super) struct Mailbox {
 struct Inner {
     mail: Mail,
     /// The revision of the newest events that were added.
-    revision: i64,
+    newest_revision: i64,
     /// The worker is woken for all events up to this revision, even if no watcher wants them.
-    awaited: i64,
+    awaited_revision: i64,
 }
 
 #[derive(Debug, Default)]
@@ -78,10 +78,12 @@ impl Mailbox {
         round: Option<u64>,
         events: NewEvents<'_>,
     ) -> bool {
-        let Inner { mail, revision, awaited } = &mut *self.inner.lock();
-        let is_awaited = *revision < *awaited;
+        let Inner { mail, newest_revision, awaited_revision } = &mut *self.inner.lock();
+        // This uses the revision before the new events, so that the events which reach the awaited
+        // revision still wake the worker.
+        let is_awaited = *newest_revision < *awaited_revision;
         if let Some(newest) = events.batches.last() {
-            *revision = newest.revision;
+            *newest_revision = newest.revision;
         }
         mail.outcomes.extend(outcomes);
         if let Some(round) = round {
@@ -91,21 +93,20 @@ impl Mailbox {
         mail.event_bytes += events.bytes;
         let bytes_max = event_bytes_max();
         if mail.event_bytes > bytes_max {
-            mail.gap = *revision;
+            mail.gap = *newest_revision;
             mail.batches.clear();
             mail.event_bytes = 0;
         }
-        is_awaited
-            || !mail.outcomes.is_empty()
-            || !mail.rounds.is_empty()
-            || mail.gap > 0
-            || mail.event_bytes > bytes_max / WAKING_DIVISOR
+        let has_results = !mail.outcomes.is_empty() || !mail.rounds.is_empty();
+        let has_dropped_events = mail.gap > 0;
+        let holds_much_memory = mail.event_bytes > bytes_max / WAKING_DIVISOR;
+        is_awaited || has_results || has_dropped_events || holds_much_memory
     }
 
     /// Makes sure that the worker gets the events up to `revision` without delay.
     pub(super) fn expedite_until(&self, revision: i64) {
         let mut inner = self.inner.lock();
-        inner.awaited = inner.awaited.max(revision);
+        inner.awaited_revision = inner.awaited_revision.max(revision);
         drop(inner);
         self.wake_for_events();
     }

@@ -38,7 +38,7 @@ const MIRROR_BYTES_ALWAYS: usize = 512;
 /// A clean-up deletes the key of a cancelled call. At most this many clean-ups are proposed at the
 /// same time, and the others wait.
 const CLEANUPS_MAX: usize = 256;
-/// The key of a [`Group`] of observers. No key in the store is empty.
+/// The key under which observers are registered as [`KeyWaiters`]. No key in the store is empty.
 const OBSERVERS: Bytes = Bytes::new();
 
 #[derive(Debug)]
@@ -55,34 +55,36 @@ struct Inner {
     /// that watchers use, so each name has a `WatcherId`.
     registry: Registry,
     ids: HashMap<KeyRange, WatcherId>,
-    names: HashMap<WatcherId, Name>,
+    by_id: HashMap<WatcherId, NamedQueue>,
     last_id: u64,
     /// The memory that all mirrors use.
-    bytes: usize,
+    mirror_bytes: usize,
     /// The number of changes of users and roles so far. When it changes, all calls are woken to
     /// check their rights again.
-    checked_changes: u64,
+    seen_auth_changes: u64,
 }
 
+/// The state of one lock or election: the mirror of its queue, and the calls that wait on it.
 #[derive(Debug)]
-struct Name {
+struct NamedQueue {
     range: KeyRange,
-    registered: GroupId,
+    /// The entry in [`Inner::registry`].
+    registry_entry: GroupId,
     mirror: Mirror,
     /// Lets only one call at a time load the mirror from the store.
-    loading: Arc<SingleFlight>,
-    groups: HashMap<Bytes, Group>,
+    load_flight: Arc<SingleFlight>,
+    waiters_by_key: HashMap<Bytes, KeyWaiters>,
 }
 
 /// The calls that wait with the same key, because they use the same lease.
 #[derive(Debug, Default)]
-struct Group {
+struct KeyWaiters {
     wake: watch::Sender<()>,
     registrations: usize,
     /// The number of calls that were cancelled, and are deleting the key.
-    leaving: usize,
+    leaving_calls: usize,
     /// The create revision with which a call was told that it holds the lock.
-    granted: i64,
+    granted_revision: i64,
 }
 
 impl Default for Queues {
@@ -105,27 +107,27 @@ impl Queues {
         memory: Share,
     ) -> Registration {
         let key = key.unwrap_or(OBSERVERS);
-        let Inner { registry, ids, names, last_id, .. } = &mut *self.inner.lock();
+        let Inner { registry, ids, by_id, last_id, .. } = &mut *self.inner.lock();
         let id = *ids.entry(range.clone()).or_insert_with(|| {
             *last_id += 1;
             WatcherId(*last_id)
         });
-        let name = names.entry(id).or_insert_with(|| Name {
+        let queue = by_id.entry(id).or_insert_with(|| NamedQueue {
             range: range.clone(),
-            registered: registry.add(&spec(range), id),
+            registry_entry: registry.add(&spec(range), id),
             mirror: Mirror::default(),
-            loading: Arc::default(),
-            groups: HashMap::new(),
+            load_flight: Arc::default(),
+            waiters_by_key: HashMap::new(),
         });
-        let group = name.groups.entry(key.clone()).or_default();
-        group.registrations += 1;
+        let waiters = queue.waiters_by_key.entry(key.clone()).or_default();
+        waiters.registrations += 1;
         Registration {
             queues: Arc::clone(self),
             id,
-            range: name.range.clone(),
+            range: queue.range.clone(),
             key,
-            loading: Arc::clone(&name.loading),
-            woken: group.wake.subscribe(),
+            load_flight: Arc::clone(&queue.load_flight),
+            woken: waiters.wake.subscribe(),
             is_leaving: false,
             _memory: memory,
         }
@@ -136,9 +138,9 @@ impl Queues {
     /// changes of users and roles so far.
     pub fn follow(&self, gap: i64, batches: &[Arc<EventBatch>], auth_changes: u64) {
         let inner = &mut *self.inner.lock();
-        let rights_have_changed = inner.checked_changes != auth_changes;
-        inner.checked_changes = auth_changes;
-        if inner.names.is_empty() {
+        let rights_have_changed = inner.seen_auth_changes != auth_changes;
+        inner.seen_auth_changes = auth_changes;
+        if inner.by_id.is_empty() {
             return;
         }
         if gap > 0 {
@@ -148,11 +150,11 @@ impl Queues {
             if batch.is_spilled {
                 inner.note_gap(batch.revision);
             } else {
-                inner.follow(&batch.events);
+                inner.apply_events(&batch.events);
             }
         }
         if rights_have_changed {
-            inner.names.values().for_each(Name::wake_all);
+            inner.by_id.values().for_each(NamedQueue::wake_all);
         }
     }
 
@@ -161,94 +163,120 @@ impl Queues {
     /// same create revision.
     pub fn first(&self, range: &KeyRange) -> Option<Place> {
         let inner = self.inner.lock();
-        let name = inner.names.get(inner.ids.get(range)?)?;
-        name.mirror.first().map(|(place, _since)| place.clone())
+        let queue = inner.by_id.get(inner.ids.get(range)?)?;
+        queue.mirror.first().map(|(place, _since)| place.clone())
     }
 
     /// Wakes all calls, because the member stops.
     pub fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
-        self.inner.lock().names.values().for_each(Name::wake_all);
+        self.inner.lock().by_id.values().for_each(NamedQueue::wake_all);
     }
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Reads a name's queue from the store into its mirror. Returns `false` if there is no memory
-    /// even for its first key.
-    fn load(&self, id: WatcherId, range: &KeyRange, reader: &Reader) -> Result<bool, Unreadable> {
-        let begun = self.inner.lock().change(id, |name, bytes_max| {
-            name.mirror.begin_load();
-            bytes_max
-        });
-        let Some(bytes_max) = begun else { return Ok(true) };
+    /// Reads a name's queue from the store into its mirror.
+    fn load(&self, id: WatcherId, range: &KeyRange, reader: &Reader) -> Result<Loaded, Unreadable> {
+        let Some(bytes_max) = self.inner.lock().begin_load(id) else {
+            return Ok(Loaded::NoLongerNeeded);
+        };
+        // The lock is not held during the read. The mirror collects the events that come meanwhile.
         let read = reader.queue(range, bytes_max);
         let mut inner = self.inner.lock();
-        if read.is_err() {
-            inner.change(id, |name, _| name.mirror.invalidate());
-        }
-        let (queue, revision) = read?;
-        let fits = !queue.is_exhausted();
-        inner.change(id, |name, bytes_max| name.mirror.finish_load(queue, revision, bytes_max));
-        Ok(fits)
+        let (places, revision) = match read {
+            Ok(read) => read,
+            Err(error) => {
+                inner.update_mirror(id, |queue, _| queue.mirror.invalidate());
+                return Err(error.into());
+            }
+        };
+        let loaded = if places.is_exhausted() { Loaded::OutOfMemory } else { Loaded::Done };
+        inner.update_mirror(id, |queue, bytes_max| {
+            queue.mirror.finish_load(places, revision, bytes_max);
+        });
+        Ok(loaded)
     }
 }
 
+/// How the loading of a mirror has ended.
+enum Loaded {
+    Done,
+    /// No call is registered with the name any more, so nothing was read.
+    NoLongerNeeded,
+    /// There is no memory even for the first key.
+    OutOfMemory,
+}
+
 impl Inner {
-    /// Calls `change` with a name and the memory limit of its mirror, and updates the total memory.
-    /// Returns `None` if no call is registered with the name any more.
-    fn change<T>(
-        &mut self,
-        id: WatcherId,
-        change: impl FnOnce(&mut Name, usize) -> T,
-    ) -> Option<T> {
-        let name = self.names.get_mut(&id)?;
-        let bytes_before = name.mirror.queue().bytes();
-        let was_current = name.mirror.is_current();
-        self.bytes -= bytes_before;
-        let guaranteed = MIRROR_BYTES_ALWAYS + name.range.start().len();
-        let free = MIRRORS_BYTES.saturating_sub(self.bytes).min(MIRROR_BYTES);
-        let changed = change(name, free.max(guaranteed).max(bytes_before));
-        self.bytes += name.mirror.queue().bytes();
-        if was_current && !name.mirror.is_current() {
-            // One of the woken calls reads the store again.
-            name.wake_all();
-        }
-        Some(changed)
+    /// Resets a mirror before it is read from the store, and returns the memory limit for that
+    /// read. Returns `None` if no call is registered with the name any more.
+    fn begin_load(&mut self, id: WatcherId) -> Option<usize> {
+        let bytes_max = self.by_id.get(&id)?.mirror_bytes_max(self.mirror_bytes);
+        self.update_mirror(id, |queue, _| queue.mirror.begin_load());
+        Some(bytes_max)
     }
 
-    fn follow(&mut self, events: &[Event]) {
+    /// Calls `update` with a queue and the memory limit of its mirror, and adjusts the total
+    /// memory. Does nothing if no call is registered with the name any more.
+    fn update_mirror(&mut self, id: WatcherId, update: impl FnOnce(&mut NamedQueue, usize)) {
+        let Some(queue) = self.by_id.get_mut(&id) else { return };
+        let was_current = queue.mirror.is_current();
+        let bytes_max = queue.mirror_bytes_max(self.mirror_bytes);
+        self.mirror_bytes -= queue.mirror_bytes();
+        update(queue, bytes_max);
+        self.mirror_bytes += queue.mirror_bytes();
+        if was_current && !queue.mirror.is_current() {
+            // One of the woken calls reads the store again.
+            queue.wake_all();
+        }
+    }
+
+    fn apply_events(&mut self, events: &[Event]) {
         let mut found = Vec::new();
         let mut ids = Vec::new();
         for event in events {
             self.registry.find(&event.key, &mut found);
-            ids.extend(found.iter().flat_map(|group| self.registry.watchers(*group)));
+            ids.extend(found.iter().flat_map(|entry| self.registry.watchers(*entry)));
             for id in ids.drain(..) {
-                self.change(id, |name, bytes_max| name.follow(event, bytes_max));
+                self.update_mirror(id, |queue, bytes_max| queue.apply_event(event, bytes_max));
             }
         }
     }
 
     /// Tells all mirrors that they have missed events up to `revision`.
     fn note_gap(&mut self, revision: i64) {
-        for id in self.names.keys().copied().collect::<Vec<_>>() {
-            self.change(id, |name, _| name.mirror.gap(revision));
+        for id in self.by_id.keys().copied().collect::<Vec<_>>() {
+            self.update_mirror(id, |queue, _| queue.mirror.gap(revision));
         }
     }
 
     fn forget(&mut self, id: WatcherId) {
-        if let Some(name) = self.names.remove(&id) {
-            self.bytes -= name.mirror.queue().bytes();
-            self.registry.remove(name.registered, id);
-            self.ids.remove(&name.range);
+        if let Some(queue) = self.by_id.remove(&id) {
+            self.mirror_bytes -= queue.mirror_bytes();
+            self.registry.remove(queue.registry_entry, id);
+            self.ids.remove(&queue.range);
         }
     }
 }
 
-impl Name {
-    fn follow(&mut self, event: &Event, bytes_max: usize) {
-        let is_observed = self.groups.contains_key(&OBSERVERS);
+impl NamedQueue {
+    fn mirror_bytes(&self) -> usize {
+        self.mirror.queue().bytes()
+    }
+
+    /// The memory limit for this mirror, if all mirrors together use `total_bytes`. It is what the
+    /// other mirrors leave free, but never less than the guaranteed amount or the present size.
+    fn mirror_bytes_max(&self, total_bytes: usize) -> usize {
+        let own_bytes = self.mirror_bytes();
+        let free = MIRRORS_BYTES.saturating_sub(total_bytes - own_bytes).min(MIRROR_BYTES);
+        let guaranteed = MIRROR_BYTES_ALWAYS + self.range.start().len();
+        free.max(guaranteed).max(own_bytes)
+    }
+
+    fn apply_event(&mut self, event: &Event, bytes_max: usize) {
+        let is_observed = self.waiters_by_key.contains_key(&OBSERVERS);
         let first_has_changed = self.mirror.follow(event, is_observed, bytes_max);
         if first_has_changed {
             self.wake(&OBSERVERS);
@@ -262,13 +290,13 @@ impl Name {
     }
 
     fn wake(&self, key: &[u8]) {
-        if let Some(group) = self.groups.get(key) {
-            group.wake.send_replace(());
+        if let Some(waiters) = self.waiters_by_key.get(key) {
+            waiters.wake.send_replace(());
         }
     }
 
     fn wake_all(&self) {
-        self.groups.values().for_each(|group| group.wake.send_replace(()));
+        self.waiters_by_key.values().for_each(|waiters| waiters.wake.send_replace(()));
     }
 }
 
@@ -283,7 +311,7 @@ pub struct Registration {
     id: WatcherId,
     pub range: KeyRange,
     key: Bytes,
-    loading: Arc<SingleFlight>,
+    load_flight: Arc<SingleFlight>,
     woken: watch::Receiver<()>,
     is_leaving: bool,
     _memory: Share,
@@ -310,24 +338,31 @@ impl Registration {
         call: Option<&Arc<CallRecord>>,
         question: impl Fn(&Mirror) -> T,
     ) -> Result<T, Status> {
-        let mut loading = None;
+        // The call that gets this guard looks at the mirror once more before it loads the mirror.
+        // All other calls wait for the end of that load, and then look again.
+        let mut load_guard = None;
         loop {
             self.woken.mark_unchanged();
-            let answer = |name: &Name| name.mirror.is_current().then(|| question(&name.mirror));
-            if let Some(answer) = self.queues.inner.lock().names.get(&self.id).and_then(answer) {
+            if let Some(answer) = self.answer_if_current(&question) {
                 return Ok(answer);
             }
-            match loading.take() {
-                None => loading = self.loading.begin_or_wait().await,
+            match load_guard.take() {
+                None => load_guard = self.load_flight.begin_or_wait().await,
                 // Boxed, so that it does not make every waiting call larger.
-                Some(loading) => Box::pin(self.load(loading, reader, pools, call.cloned())).await?,
+                Some(guard) => Box::pin(self.load(guard, reader, pools, call.cloned())).await?,
             }
         }
     }
 
+    fn answer_if_current<T>(&self, question: impl Fn(&Mirror) -> T) -> Option<T> {
+        let inner = self.queues.inner.lock();
+        let mirror = &inner.by_id.get(&self.id)?.mirror;
+        mirror.is_current().then(|| question(mirror))
+    }
+
     async fn load(
         &self,
-        loading: FlightGuard,
+        load_guard: FlightGuard,
         reader: &Reader,
         pools: &Arc<ReadPools>,
         call: Option<Arc<CallRecord>>,
@@ -341,74 +376,80 @@ impl Registration {
             let rows = estimate_queue(&reader, &pools, call.as_deref(), &range).await?;
             let load = move || {
                 // Held until the read ends, even if this call is cancelled before.
-                let _loading = loading;
+                let _load_guard = load_guard;
                 queues.load(id, &range, &reader)
             };
             pools.read_rows(rows, &pools.lists, call.as_deref(), load).await
         });
-        let fits = read.finish().await?;
-        if fits { Ok(()) } else { Err(status::overloaded()) }
+        match read.finish().await? {
+            Loaded::Done | Loaded::NoLongerNeeded => Ok(()),
+            Loaded::OutOfMemory => Err(status::overloaded()),
+        }
     }
 
     /// Returns when this call should look again: the first place, its own key or rights have
     /// changed, or the member stops.
     pub async fn woken(&mut self) {
-        // The sender lives as long as a registration of its group.
+        // The sender lives as long as any registration with the same key.
         let _alive = self.woken.changed().await;
     }
 
     /// Whether a cancelled call of this member is deleting the key.
     pub fn is_being_deleted(&self) -> bool {
-        self.with_group(|group| group.leaving > 0)
+        self.with_waiters(|waiters| waiters.leaving_calls > 0)
     }
 
     /// Records that the client is about to be told that `place` holds the lock, so that no other
     /// call with the same lease deletes the key. Returns `false`, and records nothing, if such a
     /// call is already deleting the key.
     pub fn grant(&self, place: &Place) -> bool {
-        self.with_group(|group| {
-            if group.leaving == 0 {
-                group.granted = place.create;
+        self.with_waiters(|waiters| {
+            if waiters.leaving_calls == 0 {
+                waiters.granted_revision = place.create;
             }
-            group.leaving == 0
+            waiters.leaving_calls == 0
         })
     }
 
     /// Records that this call is about to delete the key of `place`. Returns `false` if the key
     /// must stay, because another call was granted the lock with it.
     pub fn leave(&mut self, place: &Place) -> bool {
-        self.is_leaving = self.with_group(|group| {
-            let may_leave = group.granted != place.create;
+        self.is_leaving = self.with_waiters(|waiters| {
+            let may_leave = waiters.granted_revision != place.create;
             if may_leave {
-                group.leaving += 1;
+                waiters.leaving_calls += 1;
             }
             may_leave
         });
         self.is_leaving
     }
 
-    /// Calls `change` with this call's group while the lock is held, and returns its result.
-    fn with_group(&self, change: impl FnOnce(&mut Group) -> bool) -> bool {
-        let names = &mut self.queues.inner.lock().names;
-        names.get_mut(&self.id).and_then(|name| name.groups.get_mut(&self.key)).is_some_and(change)
+    /// Calls `action` with the waiters for this call's key while the mutex is held, and returns its
+    /// result. They exist for as long as this registration does.
+    fn with_waiters(&self, action: impl FnOnce(&mut KeyWaiters) -> bool) -> bool {
+        let mut inner = self.queues.inner.lock();
+        let Some(queue) = inner.by_id.get_mut(&self.id) else { return false };
+        let Some(waiters) = queue.waiters_by_key.get_mut(&self.key) else { return false };
+        action(waiters)
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut inner = self.queues.inner.lock();
-        let Some(name) = inner.names.get_mut(&self.id) else { return };
-        let Some(group) = name.groups.get_mut(&self.key) else { return };
-        group.registrations -= 1;
+        let Some(queue) = inner.by_id.get_mut(&self.id) else { return };
+        let Some(waiters) = queue.waiters_by_key.get_mut(&self.key) else { return };
+        waiters.registrations -= 1;
         if self.is_leaving {
-            group.leaving -= 1;
+            waiters.leaving_calls -= 1;
         }
-        if group.registrations == 0 {
-            name.groups.remove(&self.key);
-        } else if self.is_leaving && group.leaving == 0 {
-            group.wake.send_replace(());
+        if waiters.registrations == 0 {
+            queue.waiters_by_key.remove(&self.key);
+        } else if self.is_leaving && waiters.leaving_calls == 0 {
+            // The key is no longer being deleted, so the remaining calls must look again.
+            waiters.wake.send_replace(());
         }
-        if name.groups.is_empty() {
+        if queue.waiters_by_key.is_empty() {
             inner.forget(self.id);
         }
     }

@@ -30,6 +30,7 @@ impl Worker {
     /// Reserves the space for a command without reading the store. Returns `None` if a quota is
     /// nearly full, and the caller must then use [`Self::reserve_in_prefixes`].
     pub(super) fn reserve_in_ample_prefixes(&self, command: &Command) -> Option<Reservation> {
+        // `lists` contains the enforced quotas and the trial quotas.
         let lists = self.context.replica.status.quotas.lists();
         if is_near_trial(&lists, command) { None } else { Reservation::if_ample(&lists, command) }
     }
@@ -45,17 +46,17 @@ impl Worker {
         call: Option<&CallRecord>,
         command: &Command,
     ) -> Result<Reservation, RequestError> {
-        let member = &self.context.replica.status;
-        let lists = Arc::clone(&member.quotas.lists());
+        let member_status = &self.context.replica.status;
+        let lists = Arc::clone(&member_status.quotas.lists());
         if is_near_trial(&lists, command) {
             let lists = Arc::clone(&lists);
             let count = move |reader: &_, command: &_| count_for_trial(reader, &lists, command);
             // A trial never fails a write.
             drop(self.read_for(call, command, count).await);
         }
-        let until = Instant::now() + WAIT_MAX;
+        let wait_end = Instant::now() + WAIT_MAX;
         let mut pause = Duration::from_millis(1);
-        let mut is_caught_up = member.reads_are_linear();
+        let mut is_caught_up = member_status.reads_are_linear();
         loop {
             if let Some(reservation) = Reservation::if_ample(&lists, command) {
                 return Ok(reservation);
@@ -67,17 +68,20 @@ impl Worker {
                 Ok(reservation) => return Ok(reservation),
                 Err(refusal) => refusal,
             };
-            if !refusal.is_full && Instant::now() < until {
-                sleep(pause).await;
-                pause = PAUSE_MAX.min(pause * 2);
-            } else if !refusal.is_full {
-                return Err(status::overloaded().into());
-            } else if !is_caught_up {
+            if refusal.is_full {
+                if is_caught_up {
+                    refusal.record(&lists);
+                    return Err(Rejection::NoSpace.into());
+                }
                 self.catch_up().await?;
                 is_caught_up = true;
             } else {
-                refusal.record(&lists);
-                return Err(Rejection::NoSpace.into());
+                // Only the reservations of other proposals are in the way.
+                if Instant::now() >= wait_end {
+                    return Err(status::overloaded().into());
+                }
+                sleep(pause).await;
+                pause = PAUSE_MAX.min(pause * 2);
             }
         }
     }

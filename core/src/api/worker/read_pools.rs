@@ -19,9 +19,10 @@ use crate::replica::Unreadable;
 
 /// At least this many reads of a kind run at the same time.
 const PERMITS_MIN: usize = 4;
+const HASH_PERMITS: usize = 1;
 /// The most short reads that run at the same time for connections that miss the page cache. Three
 /// such reads saturate a typical cloud volume, and each read delays the syncs of the log.
-const MISSING_PERMITS: usize = 8;
+const AFTER_MISS_PERMITS: usize = 8;
 /// The threads for a worker's preloads (`watchers/preload.rs`): one for live watchers, and one for
 /// lagging watchers.
 const PRELOADS: usize = 2;
@@ -44,7 +45,7 @@ pub struct ReadPools {
     /// that have not missed the page cache themselves.
     short: ReadPool,
     /// Short reads for connections that have recently missed the page cache.
-    missing: ReadPool,
+    short_after_miss: ReadPool,
     /// Records whether any worker has recently missed the page cache. All workers share it.
     pub misses: Arc<CacheMisses>,
     /// Pool threads of each worker: one for each read that the pools may run at once, and
@@ -56,16 +57,19 @@ impl Default for ReadPools {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let permits = cores.max(PERMITS_MIN);
+        // `lists`, `messages`, `txns`, `compares` and `short` each have `permits` permits.
+        let pool_reads = HASH_PERMITS + 5 * permits + AFTER_MISS_PERMITS;
+        let other_blocking_work = permits;
         Self {
-            hashes: ReadPool::new(1),
+            hashes: ReadPool::new(HASH_PERMITS),
             lists: ReadPool::new(permits),
             messages: ReadPool::new(permits),
             txns: ReadPool::new(permits),
             compares: ReadPool::new(permits),
             short: ReadPool::new(permits),
-            missing: ReadPool::new(MISSING_PERMITS),
+            short_after_miss: ReadPool::new(AFTER_MISS_PERMITS),
             misses: Arc::default(),
-            threads: 1 + 6 * permits + MISSING_PERMITS + PRELOADS,
+            threads: pool_reads + PRELOADS + other_blocking_work,
         }
     }
 }
@@ -93,7 +97,7 @@ impl ReadPools {
         let connection = call.map(|call| Arc::clone(&call.connection));
         let has_missed =
             connection.as_ref().is_some_and(|connection| connection.misses.are_recent());
-        let pool = if has_missed { &self.missing } else { &self.short };
+        let pool = if has_missed { &self.short_after_miss } else { &self.short };
         let misses = Arc::clone(&self.misses);
         let read = move || {
             let own_misses = connection.as_ref().map(|connection| &connection.misses);
@@ -113,18 +117,18 @@ impl ReadPools {
     }
 
     /// Runs `read` on a thread where it delays no other client, which depends on the number of
-    /// `rows`. A read of many rows runs in the pool `long`.
+    /// `rows`. A read of many rows runs in the pool `long_pool`.
     pub async fn read_rows<T: Send + 'static>(
         &self,
         rows: StoredRows,
-        long: &ReadPool,
+        long_pool: &ReadPool,
         call: Option<&CallRecord>,
         read: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
     ) -> Result<T, Status> {
         match rows {
             StoredRows::None => read().map_err(|error| status::unreadable(&error)),
             StoredRows::Few => self.read_short(call, read).await,
-            StoredRows::Many => long.read(call.and_then(|call| call.deadline), read).await,
+            StoredRows::Many => long_pool.read(call.and_then(|call| call.deadline), read).await,
         }
     }
 

@@ -16,33 +16,36 @@ pub struct ReadRounds(Mutex<Rounds>);
 #[derive(Debug, Default)]
 struct Rounds {
     /// The newest round that has requested a read index.
-    requested: u64,
-    /// The workers that have reads in the round `requested`. It is empty once that round has ended.
-    threads: Vec<usize>,
+    requested_round: u64,
+    /// The workers that have reads in `requested_round`. It is empty once that round has ended.
+    waiting_workers: Vec<usize>,
     /// The workers with reads of the next round.
-    next: Vec<usize>,
+    next_workers: Vec<usize>,
 }
 
 /// The round of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Joined {
     pub round: u64,
-    /// Whether the caller must call [`ReadRounds::ask`] soon. That is the case for a thread's first
+    /// Whether the caller must call [`ReadRounds::ask`] soon. That is the case for a worker's first
     /// read in the round, unless an earlier round is still waiting for its read index.
     pub must_ask: bool,
 }
 
 impl ReadRounds {
-    /// Adds a read of the worker `thread` to the next round.
-    pub fn join(&self, thread: usize) -> Joined {
+    /// Adds a read of `worker` to the next round.
+    pub fn join(&self, worker: usize) -> Joined {
         let mut rounds = self.0.lock();
-        let is_new = !rounds.next.contains(&thread);
+        let is_new = !rounds.next_workers.contains(&worker);
         if is_new {
-            rounds.next.push(thread);
+            rounds.next_workers.push(worker);
         }
-        // The first read of each thread asks, because the thread with the round's first read may be
+        // The first read of each worker asks, because the worker with the round's first read may be
         // busy.
-        Joined { round: rounds.requested + 1, must_ask: is_new && rounds.threads.is_empty() }
+        Joined {
+            round: rounds.requested_round + 1,
+            must_ask: is_new && rounds.waiting_workers.is_empty(),
+        }
     }
 
     /// Asks for the read index of the next round, unless an earlier round waits for its own.
@@ -54,7 +57,8 @@ impl ReadRounds {
     /// with reads of the round that ended.
     pub fn end(&self, inbox: &Inbox) -> Vec<usize> {
         let mut rounds = self.0.lock();
-        let ended = std::mem::take(&mut rounds.threads);
+        let ended = std::mem::take(&mut rounds.waiting_workers);
+        // This fails only if the member is stopping.
         let _stopping = rounds.ask(inbox);
         ended
     }
@@ -62,10 +66,10 @@ impl ReadRounds {
 
 impl Rounds {
     fn ask(&mut self, inbox: &Inbox) -> Result<(), Unavailable> {
-        if self.threads.is_empty() && !self.next.is_empty() {
-            inbox.put(Input::Read { round: self.requested + 1 })?;
-            self.requested += 1;
-            self.threads = std::mem::take(&mut self.next);
+        if self.waiting_workers.is_empty() && !self.next_workers.is_empty() {
+            inbox.put(Input::Read { round: self.requested_round + 1 })?;
+            self.requested_round += 1;
+            self.waiting_workers = std::mem::take(&mut self.next_workers);
         }
         Ok(())
     }
@@ -126,8 +130,8 @@ mod tests {
     fn a_round_has_the_reads_that_began_before_it_asked() {
         let rounds = ReadRounds::default();
         let inbox = Inbox::default();
-        let join = |thread| {
-            let Joined { round, must_ask } = rounds.join(thread);
+        let join = |worker| {
+            let Joined { round, must_ask } = rounds.join(worker);
             (round, must_ask)
         };
         assert_eq!([join(0), join(1), join(0)], [(1, true), (1, true), (1, false)]);

@@ -27,31 +27,40 @@ pub struct Readiness {
     /// enough for an election with a split vote.
     pub(super) timeout: Duration,
     /// For each serving thread, the ticks since its last read.
-    ages: Mutex<Vec<Arc<AtomicU32>>>,
-    /// Written only while `ages` is locked. Calls read it without the lock.
+    read_ages: Mutex<Vec<Arc<AtomicU32>>>,
+    /// Written only while `read_ages` is locked. Calls read it without the lock.
     is_stalled: AtomicBool,
     refuses_keep_alives: AtomicBool,
+    /// When the main thread last called [`Self::tick`].
     ticked_at: Mutex<Instant>,
     overloaded_at: Mutex<Option<Instant>>,
     disks_stalled_at: Mutex<Option<Instant>>,
+    /// When the leader or a standby's source last served keep-alives.
     renewer_seen_at: Mutex<Option<Instant>>,
     not_accepting: Mutex<Option<NotAccepting>>,
-    last_refusal: Mutex<Option<(Instant, &'static str)>>,
+    last_refusal: Mutex<Option<Refusal>>,
 }
 
+/// A listener's uninterrupted failure to accept connections.
 #[derive(Debug)]
 struct NotAccepting {
     reason: String,
-    since: Instant,
-    /// The time of the listener's latest report.
-    until: Instant,
+    first_report_at: Instant,
+    last_report_at: Instant,
+}
+
+/// A connection that was refused because of the connection limit.
+#[derive(Debug, Clone, Copy)]
+struct Refusal {
+    at: Instant,
+    reason: &'static str,
 }
 
 impl Readiness {
     pub(super) fn new(election_timeout: Duration) -> Self {
         Self {
             timeout: Duration::from_secs(2) + 4 * election_timeout.max(Duration::from_secs(1)),
-            ages: Mutex::default(),
+            read_ages: Mutex::default(),
             is_stalled: AtomicBool::new(false),
             refuses_keep_alives: AtomicBool::new(false),
             ticked_at: Mutex::new(Instant::now()),
@@ -66,24 +75,27 @@ impl Readiness {
     /// Adds a serving thread, which calls the returned function after each read.
     pub(super) fn register(&self) -> impl Fn() {
         let age = Arc::<AtomicU32>::default();
-        self.ages.lock().push(Arc::clone(&age));
+        self.read_ages.lock().push(Arc::clone(&age));
         move || {
-            let ages = self.ages.lock();
+            let read_ages = self.read_ages.lock();
             age.store(0, Relaxed);
-            self.update_is_stalled(&ages);
+            self.update_is_stalled(&read_ages);
         }
     }
 
     /// The main thread calls this at each [`TICK`].
     pub(super) fn tick(&self) {
         *self.ticked_at.lock() = Instant::now();
-        let ages = self.ages.lock();
-        ages.iter().for_each(|age| age.store(age.load(Relaxed).saturating_add(1), Relaxed));
-        self.update_is_stalled(&ages);
+        let read_ages = self.read_ages.lock();
+        // The load and the store need not be one atomic step, because every writer holds the lock.
+        for age in read_ages.iter() {
+            age.store(age.load(Relaxed).saturating_add(1), Relaxed);
+        }
+        self.update_is_stalled(&read_ages);
     }
 
-    fn update_is_stalled(&self, ages: &[Arc<AtomicU32>]) {
-        let is_stalled = ages.iter().any(|age| TICK * age.load(Relaxed) >= self.timeout);
+    fn update_is_stalled(&self, read_ages: &[Arc<AtomicU32>]) {
+        let is_stalled = read_ages.iter().any(|age| TICK * age.load(Relaxed) >= self.timeout);
         self.is_stalled.store(is_stalled, Relaxed);
     }
 
@@ -101,8 +113,9 @@ impl Readiness {
         self.overloaded_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
     }
 
-    /// Whether this member ends the keep-alive streams that require a leader, and possibly all
-    /// others. A stream stays open nevertheless if the member can forward its renewals.
+    /// Whether this member ends the keep-alive streams that require a leader. If it sends all its
+    /// clients away, it also ends the other keep-alive streams. In both cases, a stream stays open
+    /// if the member can forward its renewals.
     pub fn refuses_keep_alives(&self) -> bool {
         self.refuses_keep_alives.load(Relaxed)
     }
@@ -136,25 +149,27 @@ impl Readiness {
     /// A listener calls this repeatedly while it cannot accept connections.
     pub fn note_not_accepting(&self, reason: String) {
         let mut noted = self.not_accepting.lock();
-        let until = Instant::now();
-        let since = match noted.take() {
-            Some(earlier) if earlier.until.elapsed() < NOT_ACCEPTING_GAP => earlier.since,
-            _ => until,
+        let now = Instant::now();
+        let first_report_at = match noted.take() {
+            Some(earlier) if earlier.last_report_at.elapsed() < NOT_ACCEPTING_GAP => {
+                earlier.first_report_at
+            }
+            _ => now,
         };
-        *noted = Some(NotAccepting { reason, since, until });
+        *noted = Some(NotAccepting { reason, first_report_at, last_report_at: now });
     }
 
     /// Records that a connection was refused because of the connection limit. That does not make
     /// the member unready.
     pub fn note_refusal(&self, reason: &'static str) {
-        *self.last_refusal.lock() = Some((Instant::now(), reason));
+        *self.last_refusal.lock() = Some(Refusal { at: Instant::now(), reason });
     }
 
     /// A warning if a connection was recently refused.
     pub fn refusal_warning(&self) -> Option<&'static str> {
         let last_refusal = self.last_refusal.lock();
-        let (refused_at, reason) = (*last_refusal)?;
-        (refused_at.elapsed() < REFUSAL_SHOWN).then_some(reason)
+        let Refusal { at, reason } = (*last_refusal)?;
+        (at.elapsed() < REFUSAL_SHOWN).then_some(reason)
     }
 
     /// The reason why new clients cannot connect, or `None` if they can.
@@ -163,8 +178,9 @@ impl Readiness {
             return Some("new clients are not accepted: core's main thread is blocked".to_owned());
         }
         let noted = self.not_accepting.lock();
-        let NotAccepting { reason, since, until } = noted.as_ref()?;
-        let lasts = until.elapsed() < NOT_ACCEPTING_GAP && since.elapsed() >= NOT_ACCEPTING_MIN;
+        let NotAccepting { reason, first_report_at, last_report_at } = noted.as_ref()?;
+        let lasts = last_report_at.elapsed() < NOT_ACCEPTING_GAP
+            && first_report_at.elapsed() >= NOT_ACCEPTING_MIN;
         lasts.then(|| format!("new clients are not accepted: {reason}"))
     }
 }

@@ -27,9 +27,12 @@ impl Context {
         let has_file = self.settings().env_file.is_some();
         let variables =
             if variables.is_none() && !has_file { last_sent.clone() } else { variables };
-        let (fresh, warnings) = (self.hooks.read)(variables.clone())?;
+        let (new_settings, warnings) = (self.hooks.read)(variables.clone())?;
         *last_sent = variables;
-        let mut change = self.settings().change_to(&fresh);
+        let mut change = self.settings().change_to(&new_settings);
+        // `now` lists the changed variables that take effect at once, and `later` those that take
+        // effect at the next start.
+        //
         // The sidecar sends only the variables that concern core, so the sidecar's own variables
         // would wrongly be reported as changed.
         change.now.retain(|name| concerns_core(name));
@@ -42,7 +45,7 @@ impl Context {
         self.admission.rates.change(rates);
         self.telemetry.traces.change(traces);
         (self.hooks.log_level)(log.level);
-        self.set(change.settings.clone());
+        self.replace_settings(change.settings.clone());
         Ok((change, warnings))
     }
 }
@@ -64,7 +67,7 @@ impl Worker {
         };
         let Change { now, later, lost, .. } = &change;
         lost.iter().for_each(|warning| tracing::warn!("{warning}"));
-        if !(now.is_empty() && later.is_empty()) {
+        if !now.is_empty() || !later.is_empty() {
             tracing::info!(?now, at_next_start = ?later, "settings were reloaded");
         }
         if now.iter().any(|name| QUOTA_VARIABLES.contains(name)) {

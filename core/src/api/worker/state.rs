@@ -45,11 +45,11 @@ pub struct Worker {
     pub context: Arc<Context>,
     pub watching: Watching,
     mailbox: Arc<Mailbox>,
-    thread: usize,
+    /// The number of this worker. The workers are numbered from 0.
+    number: usize,
     /// A task is about to wake the consensus thread for the proposals of this worker.
-    is_waking: Arc<AtomicBool>,
-    /// Each proposal keeps its permit and its space in the prefixes until its outcome comes.
-    proposals: Arc<Waiting<Outcome, (Option<Permit>, Reservation)>>,
+    is_wake_scheduled: Arc<AtomicBool>,
+    proposals: Arc<Waiting<Outcome, HeldUntilOutcome>>,
     reads: WaitingReads,
     /// Notified whenever mail or waiting events have been dispatched.
     dispatched: Notify,
@@ -57,6 +57,13 @@ pub struct Worker {
     /// these calls.
     pub finite_calls: AtomicUsize,
     is_stopping: tokio::sync::watch::Sender<bool>,
+}
+
+/// What a proposal keeps until its outcome comes. Dropping this releases both.
+#[derive(Debug)]
+struct HeldUntilOutcome {
+    _permit: Option<Permit>,
+    _space_in_prefixes: Reservation,
 }
 
 /// The result of a command that this member has applied.
@@ -98,8 +105,8 @@ impl Worker {
             watching: Watching::new(&context, Arc::clone(&mailbox)),
             context,
             mailbox,
-            thread: number,
-            is_waking: Arc::default(),
+            number,
+            is_wake_scheduled: Arc::default(),
             proposals: Waiting::new(number),
             reads: WaitingReads::default(),
             dispatched: Notify::new(),
@@ -147,7 +154,7 @@ impl Worker {
     /// Whether this worker passes events on to the queues of locks and to the usage statistics.
     /// They need every event, but exist only once in a member, so the first worker does it.
     fn follows_all_events(&self) -> bool {
-        self.thread == 0
+        self.number == 0
     }
 
     /// Dispatches the mail whenever the worker is woken. Never returns.
@@ -242,6 +249,8 @@ impl Worker {
             });
         }
         if let Err(cause) = quota.reserve_growth(&command) {
+            // If the cluster can do without this member, its full disk raises no alarm, which would
+            // stop the writes at all members.
             if cause == AlarmCause::Disk && status.state().is_spare {
                 return Err(status::unfit_to_write(Unfit::DiskFull).into());
             }
@@ -249,8 +258,8 @@ impl Worker {
             Box::pin(self.raise_no_space(cause)).await;
             return Err(Rejection::NoSpace.into());
         }
-        let needed = self.bytes_for_deletes(&command).await?;
-        self.replicate(command, options, needed).await
+        let delete_bytes = self.bytes_for_deletes(&command).await?;
+        self.replicate(command, options, delete_bytes).await
     }
 
     /// Raises the alarm NOSPACE, or waits until another request has raised it. The first refused
@@ -262,8 +271,9 @@ impl Worker {
         let until = Instant::now() + self.context.request_timeout();
         while !replica.status.has_alarm(AlarmKind::NoSpace) && Instant::now() < until {
             if let Some((command, _proposing)) = replica.quota.alarm_to_raise(cause) {
+                let delete_bytes = 0;
                 // If this fails, the next refused request tries again.
-                let _tried = self.replicate(command, AS_MEMBER, 0).await;
+                let _tried = self.replicate(command, AS_MEMBER, delete_bytes).await;
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -281,7 +291,7 @@ impl Worker {
             return Ok(command.entry_bytes());
         }
         let quota = Arc::clone(&self.context.replica.quota);
-        let needed = if command.needs_own_write() {
+        let counted = if command.needs_own_write() {
             // The command may delete many keys, and each is read.
             let command = command.clone();
             let counting = tokio::task::spawn_blocking(move || quota.bytes_to_delete(&command));
@@ -289,7 +299,7 @@ impl Worker {
         } else {
             quota.bytes_to_delete(command)
         };
-        match needed.map_err(|fault| status::fault(&fault))? {
+        match counted.map_err(|fault| status::fault(&fault))? {
             Some(history_bytes) => Ok(history_bytes + command.entry_bytes()),
             None => Err(self.refuse_delete()),
         }
@@ -301,13 +311,13 @@ impl Worker {
         Rejection::NoSpace.into()
     }
 
-    /// Proposes a command and waits for its outcome. Until then, `needed` bytes of disk space and
+    /// Proposes a command and waits for its outcome. Until then, `delete_bytes` of disk space and
     /// the command's space in the quotas of prefixes stay reserved.
     async fn replicate(
         &self,
         command: Command,
         ProposeOptions { caller, call, deadline, in_prefixes }: ProposeOptions<'_>,
-        needed: u64,
+        delete_bytes: u64,
     ) -> Result<Executed, RequestError> {
         let context = &self.context;
         let replica = &context.replica;
@@ -316,17 +326,14 @@ impl Worker {
             Some(call) => Some(self.permit(call, &command).await?),
             None => None,
         };
-        let mut ticket = self.proposals.issue((permit, in_prefixes.unwrap_or_default()));
-        if call.is_some_and(|call| !call.try_record_proposal(ticket.counter)) {
-            self.proposals.withdraw(ticket.counter);
-            return Err(Unavailable::TimedOut.into());
-        }
-        if needed > 0 && !replica.quota.reserve_deletes(ticket.counter, needed) {
-            self.proposals.withdraw(ticket.counter);
-            return Err(self.refuse_delete());
-        }
+        let held = HeldUntilOutcome {
+            _permit: permit,
+            _space_in_prefixes: in_prefixes.unwrap_or_default(),
+        };
+        let mut ticket = self.proposals.issue(held);
+        self.register_proposal(ticket.counter, call, delete_bytes)?;
 
-        let leader_changes = replica.status.state().leader_changes;
+        let leader_changes_before = replica.status.state().leader_changes;
         let timer = metrics.durations.start(Request::from(&command));
         let mut proposal = replica.proposer.proposal(ticket.counter, command);
         proposal.caller = caller;
@@ -349,8 +356,9 @@ impl Worker {
                 return Ok(Executed { response: result?, revision });
             }
             Ok(Some(Outcome::Unavailable(unavailable))) => unavailable,
+            // The wait has ended without an outcome, and before the timeout.
             Ok(None) => Unavailable::Stopping,
-            Err(_elapsed) if replica.status.state().leader_changes != leader_changes => {
+            Err(_elapsed) if replica.status.state().leader_changes != leader_changes_before => {
                 Unavailable::LeaderFailed
             }
             Err(_elapsed) if context.has_lost_leader() => Unavailable::ConnectionLost,
@@ -363,6 +371,31 @@ impl Worker {
         Err(unavailable.into())
     }
 
+    /// Records the proposal with this `counter` in its call, and reserves the disk space for its
+    /// deletes. If either step fails, the proposal is withdrawn.
+    fn register_proposal(
+        &self,
+        counter: u64,
+        call: Option<&CallRecord>,
+        delete_bytes: u64,
+    ) -> Result<(), RequestError> {
+        if let Some(call) = call {
+            let is_recorded = call.try_record_proposal(counter);
+            if !is_recorded {
+                self.proposals.withdraw(counter);
+                return Err(Unavailable::TimedOut.into());
+            }
+        }
+        if delete_bytes > 0 {
+            let is_reserved = self.context.replica.quota.reserve_deletes(counter, delete_bytes);
+            if !is_reserved {
+                self.proposals.withdraw(counter);
+                return Err(self.refuse_delete());
+            }
+        }
+        Ok(())
+    }
+
     /// Queues a proposal for the consensus thread.
     fn submit(
         &self,
@@ -372,23 +405,32 @@ impl Worker {
         let replica = &self.context.replica;
         let counter = proposal.id.counter;
         let input = Input::Propose(proposal, request_timeout::call_times(deadline));
-        let is_idle = match replica.inbox.add(input) {
-            Ok(is_idle) => is_idle,
+        let needs_waking = match replica.inbox.add(input) {
+            Ok(needs_waking) => needs_waking,
             Err(unavailable) => {
                 self.proposals.withdraw(counter);
                 replica.status.space.release([counter].into_iter());
                 return Err(unavailable);
             }
         };
-        if is_idle && !self.is_waking.swap(true, Ordering::Relaxed) {
-            let is_waking = Arc::clone(&self.is_waking);
-            self.after_batching(move |context| {
-                is_waking.store(false, Ordering::Relaxed);
-                context.replica.inbox.wake();
-            });
+        if needs_waking {
+            self.schedule_consensus_wake();
         }
         replica.status.pending_proposals.fetch_add(1, Ordering::Relaxed);
         Ok(Pending { replica, counter, has_outcome: false })
+    }
+
+    /// Wakes the consensus thread once for all proposals that this worker is about to queue.
+    fn schedule_consensus_wake(&self) {
+        let was_scheduled = self.is_wake_scheduled.swap(true, Ordering::Relaxed);
+        if was_scheduled {
+            return;
+        }
+        let is_wake_scheduled = Arc::clone(&self.is_wake_scheduled);
+        self.after_batching(move |context| {
+            is_wake_scheduled.store(false, Ordering::Relaxed);
+            context.replica.inbox.wake();
+        });
     }
 
     /// Calls `then` after this thread has taken all requests that have arrived, so that they form
@@ -411,6 +453,7 @@ impl Worker {
         let AdmissionControl { permits, rates, .. } = &self.context.admission;
         let client = &call.connection.client;
         let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
+        // Calls of this class keep leases alive or free space, and are never rate-limited.
         if call.rpc.rpc.class == Class::Free {
             return self.urgent_permit(call, bytes).await;
         }
@@ -474,7 +517,7 @@ impl Worker {
 
     /// Does the same as [`Self::read_index`], without a timeout.
     pub(crate) fn join_read_round(&self) -> impl Future<Output = ()> {
-        let Joined { round, must_ask } = self.context.replica.reads.join(self.thread);
+        let Joined { round, must_ask } = self.context.replica.reads.join(self.number);
         if must_ask {
             self.after_batching(|context| {
                 if context.replica.reads.ask(&context.replica.inbox).is_err() {

@@ -114,12 +114,18 @@ impl Worker {
             let mut has_failed = false;
             for hashes in auth.begin_next_period().chunks(RENEWED_MAX) {
                 let renewal = Command::Tokens(TokenChange::Renew(hashes.to_vec()));
-                has_failed = has_failed || self.propose(renewal, AS_MEMBER).await.is_err();
+                // After one failure, the remaining chunks are not proposed.
+                if !has_failed {
+                    has_failed = self.propose(renewal, AS_MEMBER).await.is_err();
+                }
                 if has_failed {
                     // These tokens are reported again in the next period.
-                    hashes.iter().for_each(|hash| drop(auth.in_use.note(*hash)));
+                    for hash in hashes {
+                        drop(auth.in_use.note(*hash));
+                    }
                 }
             }
+            // No tick follows a failed renewal, because it could end tokens that are in use.
             if status.role() == Role::Leader && status.tokens() > 0 && !has_failed {
                 // If this fails, tokens last one period longer.
                 let _tried = self.propose(Command::Tokens(tick.clone()), AS_MEMBER).await;

@@ -75,32 +75,30 @@ fn history(History { key, changes, has_more }: &History) -> String {
     if changes.is_empty() {
         return format!("The key {key} does not exist, and has no history that is not compacted.");
     }
-    let line = |[revision, change, version, size, lease]: [&str; 5], value: &str| {
-        let line = format!("{revision:>12}  {change:<6} {version:>9} {size:>10}  {lease:<16}");
-        if value.is_empty() {
-            format!("{}\n", line.trim_end())
-        } else {
-            format!("{line}  {value}\n")
-        }
-    };
     let has_values = changes.iter().any(|it| matches!(it, Change::Put { value: Some(_), .. }));
-    let head = line(
-        ["REVISION", "CHANGE", "VERSION", "SIZE", "LEASE"],
-        if has_values { "VALUE" } else { "" },
-    );
-    let lines = changes.iter().map(|change| match change {
-        Change::Delete { revision } => line([&revision.to_string(), "delete", "", "", ""], ""),
+    let value_heading = if has_values { "VALUE" } else { "" };
+    let head = table_row(["REVISION", "CHANGE", "VERSION", "SIZE", "LEASE"], value_heading);
+    let rows: String = changes.iter().map(change_row).collect();
+    let more = if *has_more { "There are older changes; raise --limit to see them." } else { "" };
+    format!("key {key}\n{head}{rows}{more}")
+}
+
+fn change_row(change: &Change) -> String {
+    match change {
+        Change::Delete { revision } => table_row([&revision.to_string(), "delete", "", "", ""], ""),
         Change::Put { revision, version, lease, value_bytes, value, .. } => {
             let revision = revision.to_string();
             let version = version.to_string();
             let size = bytes(*value_bytes as u64);
             let lease = lease.as_deref().unwrap_or("-");
-            line(
-                [&revision, "put", &version, &size, lease],
-                &escaped(value.as_deref().unwrap_or_default()),
-            )
+            let value = escaped(value.as_deref().unwrap_or_default());
+            table_row([&revision, "put", &version, &size, lease], &value)
         }
-    });
-    let more = if *has_more { "There are older changes; raise --limit to see them." } else { "" };
-    format!("key {key}\n{head}{}{more}", lines.collect::<String>())
+    }
+}
+
+/// One line of the history: five columns of fixed width, and then the value unless it is empty.
+fn table_row([revision, change, version, size, lease]: [&str; 5], value: &str) -> String {
+    let line = format!("{revision:>12}  {change:<6} {version:>9} {size:>10}  {lease:<16}");
+    if value.is_empty() { format!("{}\n", line.trim_end()) } else { format!("{line}  {value}\n") }
 }

@@ -18,7 +18,8 @@ const MODE: u32 = 0o640;
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
-    /// Written since the last attempt to rotate.
+    /// The size of the file when it was opened, plus the lines since then. Each attempt to rotate
+    /// resets it.
     bytes: u64,
     rotation: Option<LogRotation>,
     /// The thread that compresses and removes rotated files. That takes seconds, and the log must
@@ -50,6 +51,7 @@ impl LogFile {
             && self.bytes + len > rotation.bytes_max
             && self.compressing.as_ref().is_none_or(JoinHandle::is_finished)
         {
+            // The count is reset even if the rotation fails, so that not every line tries again.
             self.bytes = 0;
             if let Err(error) = self.rotate(rotation) {
                 report(&self.path, &error);
@@ -71,12 +73,13 @@ impl LogFile {
         let mut files =
             FileRotate::new(&self.path, suffix, ContentLimit::None, Compression::None, options);
         let rotated = files.rotate();
+        // The file is opened again even after an error, because it may already have been renamed.
         self.file = open_for_append(&self.path)?;
         rotated?;
-        let old = files.log_paths();
+        let rotated_paths = files.log_paths();
         let tidy_all = move || {
-            for path in old {
-                if let Err(error) = tidy(&path, rotation) {
+            for path in rotated_paths {
+                if let Err(error) = remove_or_compress(&path, rotation) {
                     report(&path, &error);
                 }
             }
@@ -96,7 +99,7 @@ fn open_for_append(path: &Path) -> io::Result<File> {
 }
 
 /// Removes a rotated file that is too old, or compresses it.
-fn tidy(path: &Path, rotation: LogRotation) -> io::Result<()> {
+fn remove_or_compress(path: &Path, rotation: LogRotation) -> io::Result<()> {
     let age = path.metadata()?.modified()?.elapsed().unwrap_or_default();
     if rotation.age_max.is_some_and(|most| age > most) {
         return fs::remove_file(path);

@@ -71,11 +71,14 @@ impl Write for Writer {
         let line = Line { level: self.level, is_audit: self.is_audit, text: text.to_vec() };
         let _order = ORDER.lock();
         let mut held = HELD.lock();
-        if let Some(held) = held.as_mut().filter(|it| it.bytes < HELD_BYTES_MAX) {
+        if let Some(held) = held.as_mut()
+            && held.bytes < HELD_BYTES_MAX
+        {
             held.lines.push(line);
             held.bytes += text.len();
             return Ok(text.len());
         }
+        // If lines are still held, they have reached the limit, and holding ends here.
         Held::write_all(held.take());
         outputs::write(line);
         Ok(text.len())
@@ -113,8 +116,10 @@ pub(crate) fn announce(revision: Option<i64>) {
     let name = harmless(&member.name);
     let settings_file = member.settings_file.as_deref().map(harmless);
     let mut is_first = IS_FIRST.lock();
-    if std::mem::take(&mut *is_first) {
+    if *is_first {
+        *is_first = false;
         let _order = ORDER.lock();
+        // Holding ends first, so that the next line is written at once, before the held lines.
         let held = HELD.lock().take();
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(version, data_dir, name, settings_file, revision, "metastore-core starts");

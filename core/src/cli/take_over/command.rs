@@ -53,6 +53,7 @@ impl TakeOver {
     pub(crate) fn execute(self) -> ExitCode {
         run_command(NAME, || {
             let settings = admin_call::required_settings()?;
+            // clap ensures that the cluster id is missing exactly if `--check` is given.
             match self.cluster_id {
                 Some(id) => take_over(&settings, &id, self.save_to.as_deref()),
                 None => check(&settings),
@@ -66,6 +67,7 @@ fn check(settings: &Settings) -> Result<(), Fault> {
     match state.phase() {
         Phase::Finished => print_line(&text::finished(&state)),
         Phase::Fencing | Phase::Settling => {
+            // Only the newest note is current.
             print_notes(&state, state.notes.len().saturating_sub(1));
             return Err(Fault::unavailable(
                 "a take-over is under way; to wait for it, omit --check",
@@ -87,21 +89,35 @@ fn take_over(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<
     let mut state = fetch_state(settings)?;
     // If an attempt is already under way, only its newest note is current, so the others are
     // skipped.
-    let mut printed = state.notes.len().saturating_sub(1);
+    let mut notes_to_skip = state.notes.len().saturating_sub(1);
     if matches!(state.phase(), Phase::Unspecified | Phase::Undone) {
         print_last_attempt(&state);
-        state = begin(settings, id, directory).or_else(|fault| {
-            // Each step can fail because another command has begun an attempt meanwhile.
-            let newer = fetch_state(settings).ok().filter(|now| now.attempt > state.attempt);
-            let Some(newer) = newer else { return Err(fault) };
-            print_error(NAME, &format!("warning: {fault}"));
-            print_line("a take-over has begun meanwhile, so this command reports its result");
-            Ok(newer)
-        })?;
-        printed = 0;
+        state = match begin(settings, id, directory) {
+            Ok(begun) => begun,
+            Err(fault) => join_concurrent_attempt(settings, &state, fault)?,
+        };
+        notes_to_skip = 0;
     }
     check_cluster_id(id, state.source_cluster_id)?;
-    wait(settings, state, printed)
+    wait(settings, state, notes_to_skip)
+}
+
+/// Handles a `fault` of [`begin`], each step of which can fail because another command has begun an
+/// attempt meanwhile. Returns the state of that attempt, or `fault` if there is no attempt after
+/// the one in `before`.
+fn join_concurrent_attempt(
+    settings: &Settings,
+    before: &TakeOverState,
+    fault: Fault,
+) -> Result<TakeOverState, Fault> {
+    match fetch_state(settings) {
+        Ok(state) if state.attempt > before.attempt => {
+            print_error(NAME, &format!("warning: {fault}"));
+            print_line("a take-over has begun meanwhile, so this command reports its result");
+            Ok(state)
+        }
+        Ok(_) | Err(_) => Err(fault),
+    }
 }
 
 /// Checks and saves the source, and begins an attempt.
@@ -128,11 +144,15 @@ fn begin(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<Take
     call(settings, async |mut client| client.begin(request).await)
 }
 
-/// Polls core until the attempt ends, and prints each new note. The first `printed` notes are
-/// skipped.
-fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Result<(), Fault> {
-    let until = Instant::now() + FENCING_TIMEOUT;
-    let unfinished = |why: &str| {
+/// Polls core until the attempt ends, and prints each new note. The first `notes_to_skip` notes
+/// are skipped.
+fn wait(
+    settings: &Settings,
+    mut state: TakeOverState,
+    mut notes_to_skip: usize,
+) -> Result<(), Fault> {
+    let fencing_deadline = Instant::now() + FENCING_TIMEOUT;
+    let report_unfinished = |why: &str| {
         print_error(NAME, why);
         Fault::unavailable(
             "the take-over has not finished; the standby continues it as soon as it has a leader, so \
@@ -140,8 +160,8 @@ fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Re
         )
     };
     loop {
-        print_notes(&state, printed);
-        printed = state.notes.len();
+        print_notes(&state, notes_to_skip);
+        notes_to_skip = state.notes.len();
         match state.phase() {
             Phase::Finished => break,
             Phase::Unspecified => {
@@ -151,12 +171,14 @@ fn wait(settings: &Settings, mut state: TakeOverState, mut printed: usize) -> Re
                 print_error(NAME, &format!("the take-over was undone: {}", state.cause));
                 return Err(Fault::unavailable(text::undone(&state)));
             }
-            Phase::Fencing if Instant::now() > until => {
-                return Err(unfinished("writes are still held; the leader's log gives the reason"));
+            Phase::Fencing if Instant::now() > fencing_deadline => {
+                return Err(report_unfinished(
+                    "writes are still held; the leader's log gives the reason",
+                ));
             }
-            _ => std::thread::sleep(POLL_INTERVAL),
+            Phase::Fencing | Phase::Settling => std::thread::sleep(POLL_INTERVAL),
         }
-        state = fetch_state(settings).map_err(|fault| unfinished(&fault.to_string()))?;
+        state = fetch_state(settings).map_err(|fault| report_unfinished(&fault.to_string()))?;
     }
     print_line(&text::finished(&state));
     Ok(())
@@ -178,8 +200,8 @@ fn print_findings(plan: &pb::TakeOverPlan) {
     plan.other_warnings.iter().for_each(|it| print_line(&format!("warning: {it}")));
 }
 
-fn print_notes(state: &TakeOverState, printed: usize) {
-    state.notes.iter().skip(printed).for_each(|note| print_line(&harmless(note)));
+fn print_notes(state: &TakeOverState, notes_to_skip: usize) {
+    state.notes.iter().skip(notes_to_skip).for_each(|note| print_line(&harmless(note)));
 }
 
 /// Checks that the operator has given the source's cluster id. Both notations are accepted, because

@@ -59,11 +59,17 @@ fn write_atomically<T>(
     let partial = path.with_extension("part");
     let file = File::options().read(true).write(true).create_new(true).open(&partial);
     let file = file.map_err(|it| io_fault(&partial, "create", &it))?;
-    let written = fill(&file, &partial).and_then(|filled| {
-        let named = file.sync_all().and_then(|()| fs::rename(&partial, path));
-        named.map(|()| filled).map_err(|it| io_fault(path, "write", &it))
-    });
-    written.inspect_err(|_fault| drop(fs::remove_file(&partial)))
+    let fill_and_rename = || {
+        let filled = fill(&file, &partial)?;
+        file.sync_all().map_err(|it| io_fault(path, "write", &it))?;
+        fs::rename(&partial, path).map_err(|it| io_fault(path, "write", &it))?;
+        Ok(filled)
+    };
+    let written = fill_and_rename();
+    if written.is_err() {
+        drop(fs::remove_file(&partial));
+    }
+    written
 }
 
 /// Downloads the snapshot from the member that the take-over keeps, and verifies its hash. Returns

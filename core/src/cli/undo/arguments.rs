@@ -86,6 +86,13 @@ pub(crate) struct Undo {
     pub(super) skip_hash_check: bool,
 }
 
+/// The words of a command line, split at the place where the options `--from`, `--to-revision` and
+/// `--identity` belong.
+pub(super) struct CommandWords {
+    pub before: Vec<String>,
+    pub after: Vec<String>,
+}
+
 impl Undo {
     /// Validates the arguments, and returns the keys that they select.
     pub(super) fn scope(&self) -> Result<Scope, Fault> {
@@ -124,7 +131,7 @@ impl Undo {
 
     /// This command as a line for a shell, with another source and revision.
     pub(super) fn line(&self, source: Option<&str>, revision: Option<i64>) -> String {
-        let (mut words, rest) = self.words();
+        let CommandWords { before: mut words, after } = self.words();
         if let Some(source) = source {
             words.extend(option("--from", source));
         }
@@ -134,12 +141,11 @@ impl Undo {
         if let Some(path) = &self.identity {
             words.extend(option("--identity", path.display()));
         }
-        command_line(words.iter().chain(&rest))
+        command_line(words.iter().chain(&after))
     }
 
-    /// Rebuilds the words of this command, as two lists: those that precede the options `--from`,
-    /// `--to-revision` and `--identity`, and those that follow them.
-    pub(super) fn words(&self) -> (Vec<String>, Vec<String>) {
+    /// Rebuilds the words of this command, without the options that select the source.
+    pub(super) fn words(&self) -> CommandWords {
         // A leading hyphen is escaped, so that the word is not taken for an option.
         let word = |typed: &[u8]| {
             let text = escaped(&unescaped_key(typed));
@@ -174,6 +180,6 @@ impl Undo {
                 after.push(name.to_owned());
             }
         }
-        (before, after)
+        CommandWords { before, after }
     }
 }

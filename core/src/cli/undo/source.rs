@@ -7,7 +7,7 @@ use metastore_core::restore::{RestoreSource, Temporary};
 use metastore_domain::{Fault, FaultKind};
 use metastore_settings::Settings;
 
-use super::arguments::Undo;
+use super::arguments::{CommandWords, Undo};
 use crate::cli::restore::SourceArguments;
 use crate::cli::scratch;
 
@@ -37,9 +37,9 @@ impl Undo {
         };
         // The words of this command line before and after the source, for commands that are
         // suggested to the operator.
-        let (mut before, rest) = self.words();
+        let CommandWords { mut before, after } = self.words();
         before.push("--from".to_owned());
-        let source = arguments.into_source(before, rest)?;
+        let source = arguments.into_source(before, after)?;
         let temporary = scratch::temporary_for(&source, &directory).map_err(with_chart_advice)?;
         Ok((source, temporary))
     }

@@ -38,7 +38,7 @@ use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::api::worker::watchers::outbox::{Drain, Outbox};
-use crate::api::worker::watchers::owner::Holder;
+use crate::api::worker::watchers::owner::StreamClient;
 use crate::api::worker::watchers::watching::Request;
 
 /// The memory that is charged for a watcher, in addition to its keys.
@@ -62,7 +62,7 @@ pub async fn watch(
         token: call.hold_token(),
         delayed: DelayedCreates::new(call.memory(Held::Streams)),
         call,
-        holder: None,
+        stream_client: None,
         outbox: Arc::clone(&outbox),
         ids: Arc::clone(&ids),
         reservation: None,
@@ -99,7 +99,7 @@ struct StreamReader {
     token: Option<Arc<()>>,
     /// Describes the client to the watchers. It is created with the first watcher, when the caller
     /// is known.
-    holder: Option<Arc<Holder>>,
+    stream_client: Option<Arc<StreamClient>>,
     outbox: Arc<Outbox>,
     ids: Arc<Mutex<Ids>>,
     /// New watchers that a rate limit delays. The stream is read meanwhile: no limit applies to its
@@ -307,9 +307,13 @@ impl StreamReader {
         self.worker.context.admission.rates.reserve_watcher(connection, rpc.call_type)
     }
 
-    /// Checks the right to read `range`, and returns the caller and the holder for a new watcher.
+    /// Checks the right to read `range`, and returns the caller and the client for a new watcher.
     /// Returns `None` after it has sent a refusal to the client or ended the stream.
-    fn authorize(&mut self, range: &KeyRange, revision: i64) -> Option<(Caller, Arc<Holder>)> {
+    fn authorize(
+        &mut self,
+        range: &KeyRange,
+        revision: i64,
+    ) -> Option<(Caller, Arc<StreamClient>)> {
         let call = &self.call;
         call.check_expiry();
         match call.check(&Need::Range(Access::Read, range)) {
@@ -321,9 +325,9 @@ impl StreamReader {
                 let new = || {
                     let memory = call.memory(Held::Responses).for_watch();
                     let client = Arc::clone(&call.record.connection.client);
-                    Arc::new(Holder { actor: call.actor(), client, is_go_client, memory })
+                    Arc::new(StreamClient { actor: call.actor(), client, is_go_client, memory })
                 };
-                return Some((caller, Arc::clone(self.holder.get_or_insert_with(new))));
+                return Some((caller, Arc::clone(self.stream_client.get_or_insert_with(new))));
             }
             Ok(Err(error)) => {
                 let error = self.worker.context.refuse(call.actor(), error);
@@ -341,7 +345,7 @@ impl StreamReader {
             return self.refuse(revision, status::COMPACTED.text);
         }
         let range = convert::watch_range(&request);
-        let Some((caller, holder)) = self.authorize(&range, revision) else { return };
+        let Some((caller, stream_client)) = self.authorize(&range, revision) else { return };
         if range.is_empty() {
             return self.refuse(revision, EMPTY_RANGE);
         }
@@ -389,7 +393,7 @@ impl StreamReader {
                     prev_kv: request.prev_kv,
                 },
                 caller,
-                holder,
+                stream_client,
                 start,
                 watch_id,
                 fragments: request.fragment,

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout_at};
 
-use super::long::{self, Fragments, Lengths, Measured, Measuring};
+use super::long::{self, Fragments, Measured, Measuring, Step};
 use super::pacing::in_turn;
 use super::round::Origin;
 use super::watching::{InFragments, Inner, Watching};
@@ -34,8 +34,8 @@ impl Watching {
     /// Catches up lagging watchers, and never returns. Requests are served between two passes.
     pub async fn catch_up(&self) {
         loop {
-            let until = self.inner.lock().pacing.pause_end();
-            match until {
+            let pause_end = self.inner.lock().pacing.pause_end();
+            match pause_end {
                 // The end of the pause starts a pass too, so the timeout is no error.
                 Some(until) => timeout_at(until, self.lagging.notified()).await.unwrap_or_default(),
                 None => self.lagging.notified().await,
@@ -46,7 +46,7 @@ impl Watching {
                 if self.read_pools().misses.are_recent() {
                     self.preload_pass().await;
                 }
-                let reads_more = in_turn(|| self.pass()).await;
+                let reads_more = in_turn(|| self.pass_or_end_streams()).await;
                 if !reads_more && !measures_more {
                     break;
                 }
@@ -57,8 +57,8 @@ impl Watching {
     /// Pauses the scan while there is no memory for its events. It then continues at the same
     /// revision, so each lagging watcher gets its turn.
     async fn wait_for_memory(&self) {
-        let missing = self.inner.lock().prepare_wait_for_memory();
-        if let Some(memory) = missing {
+        let share_to_wait_with = self.inner.lock().prepare_wait_for_memory();
+        if let Some(memory) = share_to_wait_with {
             // One free byte is enough, because the pass itself reserves the memory for what it
             // encodes. If this wait times out, the pass encodes nothing.
             memory.wait_for(1, Turn::Begins).await;
@@ -68,26 +68,40 @@ impl Watching {
     /// Reads one slice of a long revision. Returns whether there is more to read at once.
     async fn measure_long(&self) -> bool {
         let Some(mut measuring) = self.inner.lock().measuring.pop_front() else { return false };
-        let step = move || (measuring.step(), measuring);
-        let Some((has_more, mut measuring)) = self.read_pools().read_events(step).await else {
+        // The read may run on another thread, so it takes `measuring` and gives it back.
+        let read_slice = move || (measuring.step(), measuring);
+        let Some((step, mut measuring)) = self.read_pools().read_events(read_slice).await else {
             return false;
         };
         let mut inner = self.inner.lock();
-        match has_more {
-            Ok(true) => inner.measuring.push_front(measuring),
-            Ok(false) => inner.send_measured(&mut measuring),
-            Err(error) => return inner.give_up(&measuring.watchers, measuring.revision(), error),
+        match step {
+            Ok(Step::MoreSlices) => inner.measuring.push_front(measuring),
+            Ok(Step::Finished) => inner.send_measured(&mut measuring),
+            Err(error) => {
+                for id in &measuring.watchers {
+                    inner.hub.failed(*id, measuring.revision());
+                }
+                // If the revision was compacted instead, the next pass tells the clients.
+                if let Unreadable::Fault(fault) = error {
+                    inner.end_all(&fault);
+                    return false;
+                }
+            }
         }
         true
     }
 
     /// Reads events for the lagging watchers once. Returns whether there is more to read at once.
-    fn pass(&self) -> bool {
+    /// A fault ends all streams.
+    fn pass_or_end_streams(&self) -> bool {
         let mut inner = self.inner.lock();
-        inner.pass().unwrap_or_else(|fault| {
-            inner.end_all(&fault);
-            false
-        })
+        match inner.pass() {
+            Ok(reads_more) => reads_more,
+            Err(fault) => {
+                inner.end_all(&fault);
+                false
+            }
+        }
     }
 }
 
@@ -122,101 +136,66 @@ impl Inner {
 
     /// Prepares the hub and the pacing for the next pass. Then calls `then` with the hub, and with
     /// a predicate that says whether a stream takes part in that pass.
-    fn with_ready<T>(
+    fn prepare_pass<T>(
         &mut self,
         then: impl FnOnce(&mut WatchHub, &dyn Fn(StreamId) -> bool) -> T,
     ) -> T {
         let Self { hub, streams, pacing, memory, .. } = self;
         pacing.before_pass(Instant::now());
         let supply = memory.supply();
+        // Even if memory is exhausted, a pass reads as much as when it is scarce.
         hub.set_pass_bytes(outbox::bytes_for(supply.max(Supply::Scarce)));
         let has_space = |stream| streams.get(&stream).is_some_and(|it| it.outbox.has_space(supply));
         then(hub, &|stream| has_space(stream) && !pacing.holds(stream))
     }
 
     pub(super) fn plan_pass(&mut self) -> Option<PassPlan> {
-        self.with_ready(|hub, ready| hub.plan(ready))
+        self.prepare_pass(|hub, takes_part| hub.plan(takes_part))
     }
 
+    /// Reads and delivers the next part of the scan. Returns whether there is more to read at once.
     fn pass(&mut self) -> Result<bool, Fault> {
         self.continue_after_fragments();
         let context = Arc::clone(&self.context);
         let misses = &context.admission.read_pools.misses;
         let began = Instant::now();
-        let caught = self.with_ready(|hub, ready| {
-            misses.observe(|| hub.catch_up(&context.replica.reader, ready))
+        let found = self.prepare_pass(|hub, takes_part| {
+            misses.observe(|| hub.catch_up(&context.replica.reader, takes_part))
         })?;
-        let skipping = began.elapsed().mul_f64(caught.skipping_share());
-        self.pacing.after_pass(skipping, self.hub.is_scanning(), Instant::now());
-        for (id, compacted) in &caught.compacted {
+        let skipping_time = began.elapsed().mul_f64(found.skipping_share());
+        self.pacing.after_pass(skipping_time, self.hub.is_scanning(), Instant::now());
+        for (id, compacted) in &found.compacted {
             // The watcher's gathered events are dropped. The header of their response would have a
             // revision after the compacted events, so a client that resumed there would miss those.
             let Some(owner) = self.remove(*id) else { continue };
             let header = header::now(&self.context);
             owner.outbox.push(encode::compacted(header, owner.watch_id, *compacted));
         }
-        self.deliver(Origin::Pass { until: caught.revision }, caught.deliveries());
-        for id in &caught.live {
+        self.deliver(Origin::Pass { until: found.revision }, found.deliveries());
+        for id in &found.live {
             self.send_gathered_if_due(*id);
             self.notify_caught_up(*id);
         }
         if self.gathering_checked.elapsed() >= GATHERED_CHECK_INTERVAL {
             self.gathering_checked = Instant::now();
-            self.gathering.clone().into_iter().for_each(|id| self.send_gathered_if_due(id));
+            for id in self.gathering.clone() {
+                self.send_gathered_if_due(id);
+            }
         }
         self.answer_progress();
-        self.measuring.extend(caught.long.map(Measuring::new));
-        Ok(caught.again)
+        if let Some(long_revision) = found.long {
+            self.measuring.push_back(Measuring::new(long_revision));
+        }
+        Ok(found.again)
     }
 
-    /// Queues the responses for a long revision that has been measured. A watcher gets the events
-    /// from memory if they were kept, and otherwise from the store: in fragments if it accepts
-    /// them, or else in one message.
+    /// Queues the responses for a long revision that has been measured. Its watchers continue with
+    /// the next revision, except those that must first get all their fragments.
     fn send_measured(&mut self, measuring: &mut Measuring) {
         let revision = measuring.revision();
-        let context = Arc::clone(&self.context);
-        for Measured { watchers, spec, len, longest, count, events, kept } in
-            measuring.finish(&self.memory)
-        {
-            for id in watchers {
-                let Some((owner, now)) = self.owner(id) else { continue };
-                owner.got_events = true;
-                now.context.telemetry.metrics.events.inc_by(count);
-                if let Some(chunk) = &kept
-                    && owner.outbox.has_space(now.memory.supply())
-                {
-                    let is_alone = false;
-                    owner.send_joined(now, chunk.clone(), revision, is_alone);
-                    self.gathering.insert(id);
-                    continue;
-                }
-                owner.send_gathered(now, revision - 1);
-                let header = owner.next_header(now, revision);
-                let count = usize::try_from(count).unwrap_or_default();
-                let watch_id = owner.watch_id;
-                let memory = owner.holder.memory.another();
-                if owner.fragments {
-                    let (completed, outcome) = oneshot::channel();
-                    let spec = spec.clone();
-                    let events = events.clone();
-                    let fragments = Fragments {
-                        header,
-                        watch_id,
-                        spec,
-                        events,
-                        left: len,
-                        longest,
-                        memory,
-                        context: Arc::clone(&context),
-                        completed,
-                    };
-                    owner.outbox.push_fragments(fragments.into_stream(), count);
-                    self.in_fragments.insert(id, InFragments { revision, outcome });
-                } else {
-                    let lengths = Lengths { total: len, longest };
-                    let response = long::whole(header, watch_id, &events, &spec, lengths, memory);
-                    owner.outbox.push_events(response, count);
-                }
+        for group in measuring.finish(&self.memory) {
+            for id in &group.watchers {
+                self.send_long_revision(*id, revision, &group);
             }
         }
         for id in &measuring.watchers {
@@ -226,6 +205,47 @@ impl Inner {
                 self.send_gathered_if_due(*id);
             }
         }
+    }
+
+    /// Queues a long revision for one watcher of `group`. The events come from memory if they were
+    /// kept and the outbox has space. Otherwise they are read from the store again: in fragments if
+    /// the watcher accepts them, or else for one message.
+    fn send_long_revision(&mut self, id: WatcherId, revision: i64, group: &Measured) {
+        let context = Arc::clone(&self.context);
+        let Some((owner, now)) = self.owner(id) else { return };
+        owner.got_events = true;
+        context.telemetry.metrics.events.inc_by(group.count);
+        if let Some(chunk) = &group.kept
+            && owner.outbox.has_space(now.memory.supply())
+        {
+            let is_alone = false;
+            owner.send_joined(now, chunk.clone(), revision, is_alone);
+            self.gathering.insert(id);
+            return;
+        }
+
+        owner.send_gathered(now, revision - 1);
+        let header = owner.next_header(now, revision);
+        let count = usize::try_from(group.count).unwrap_or_default();
+        let memory = owner.stream_client.memory.another();
+        if !owner.accepts_fragments {
+            owner.outbox.push_events(long::whole(header, owner.watch_id, group, memory), count);
+            return;
+        }
+        let (completed, outcome) = oneshot::channel();
+        let fragments = Fragments {
+            header,
+            watch_id: owner.watch_id,
+            spec: group.spec.clone(),
+            events: group.events.clone(),
+            unsent_bytes: group.total_bytes,
+            longest_event_bytes: group.longest_event_bytes,
+            memory,
+            context,
+            completed,
+        };
+        owner.outbox.push_fragments(fragments.into_stream(), count);
+        self.in_fragments.insert(id, InFragments { revision, outcome });
     }
 
     /// Resumes the watchers whose last fragment of a long revision has been sent, and removes the
@@ -248,15 +268,6 @@ impl Inner {
         }
     }
 
-    /// Stops measuring the long revision `next`, which cannot be read. If it was compacted, the
-    /// next pass tells the clients. After a fault, this ends all streams and returns `false`.
-    fn give_up(&mut self, ids: &[WatcherId], next: i64, error: Unreadable) -> bool {
-        ids.iter().for_each(|id| self.hub.failed(*id, next));
-        let Unreadable::Fault(fault) = error else { return true };
-        self.end_all(&fault);
-        false
-    }
-
     fn notify_caught_up(&self, id: WatcherId) {
         if let Some(owner) = self.owners.get(&id) {
             owner.outbox.caught_up.notify_one();
@@ -264,11 +275,14 @@ impl Inner {
     }
 
     fn send_gathered_if_due(&mut self, id: WatcherId) {
-        if self.gathering.contains(&id)
-            && let Some(reached) = self.hub.reached(id)
-            && let Some((owner, now)) = self.owner(id)
-            && (owner.gathered.is_none() || owner.check_gathered_due(now, reached))
-        {
+        if !self.gathering.contains(&id) {
+            return;
+        }
+        let Some(reached) = self.hub.reached(id) else { return };
+        let Some((owner, now)) = self.owner(id) else { return };
+        // A watcher whose events were already sent only has to leave `gathering`.
+        let is_due = owner.gathered.is_none() || owner.check_gathered_due(now, reached);
+        if is_due {
             owner.send_gathered(now, reached);
             self.gathering.remove(&id);
         }

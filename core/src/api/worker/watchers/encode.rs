@@ -1,5 +1,8 @@
 //! Encodes watch responses as protobuf. The events are encoded by hand, once for all watchers that
 //! get them. The other fields of a response are encoded for each watcher.
+//!
+//! The length of a *field* includes its tag and its length prefix. The length of its *content* does
+//! not.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use metastore_domain::kv::version::{put_varint, varint_len};
@@ -19,12 +22,15 @@ const EVENT_KV_TAG: u8 = (2 << 3) | 2;
 const EVENT_PREV_TAG: u8 = (3 << 3) | 2;
 const KEY_TAG: u8 = (1 << 3) | 2;
 const MODIFIED_TAG: u8 = 3 << 3;
-/// The type of a delete event. The type of a put is 0, which protobuf omits.
-const DELETE_TYPE: u8 = 1;
+/// The type of a delete event, which is 1, with its tag. The type of a put is 0, which protobuf
+/// omits.
+const DELETE_TYPE_FIELD: [u8; 2] = [EVENT_TYPE_TAG, 1];
+/// Each of the tags takes one byte.
+const TAG_LEN: usize = 1;
 
 /// Encodes events, so that responses can take any part of them.
 pub(super) fn chunk(events: &[&Event], with_previous: bool, memory: Share) -> Chunk {
-    let capacity = events.iter().map(|event| len(event, with_previous)).sum();
+    let capacity = events.iter().map(|event| event_field_len(event, with_previous)).sum();
     let mut builder = ChunkBuilder::with_capacity(capacity, events.len());
     events.iter().for_each(|event| push(&mut builder, event, with_previous));
     builder.finish(memory)
@@ -43,32 +49,32 @@ pub(super) fn events(events: &[Event], with_previous: bool) -> Bytes {
 
 /// The length of what [`events`] returns.
 pub(super) fn events_len(events: &[Event], with_previous: bool) -> usize {
-    events.iter().map(|event| len(event, with_previous)).sum()
+    events.iter().map(|event| event_field_len(event, with_previous)).sum()
 }
 
 /// The length of one event in what [`events`] returns.
-pub(crate) fn len(event: &Event, with_previous: bool) -> usize {
-    message_len(event_len(event, with_previous))
+pub(crate) fn event_field_len(event: &Event, with_previous: bool) -> usize {
+    field_len(event_content_len(event, with_previous))
 }
 
 /// The length of an `Event` message, without its own tag and length.
-fn event_len(event: &Event, with_previous: bool) -> usize {
+fn event_content_len(event: &Event, with_previous: bool) -> usize {
     let previous = if with_previous { event.previous.as_ref() } else { None };
-    let kind_len = if event.is_delete() { 2 } else { 0 };
-    let previous_len = previous.map_or(0, |it| message_len(message_kv_len(&event.key, it)));
-    kind_len + message_len(kv_len(event)) + previous_len
+    let type_len = if event.is_delete() { DELETE_TYPE_FIELD.len() } else { 0 };
+    let previous_len = previous.map_or(0, |it| field_len(kv_content_len(&event.key, it)));
+    type_len + field_len(event_kv_content_len(event)) + previous_len
 }
 
-fn kv_len(event: &Event) -> usize {
+fn event_kv_content_len(event: &Event) -> usize {
     match &event.version {
-        Some(version) => message_kv_len(&event.key, version),
-        None => tombstone_len(event),
+        Some(version) => kv_content_len(&event.key, version),
+        None => tombstone_content_len(event),
     }
 }
 
 fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
-    let len = event_len(event, with_previous);
-    let kv_len = kv_len(event);
+    let len = event_content_len(event, with_previous);
+    let kv_len = event_kv_content_len(event);
     let previous = if with_previous { event.previous.as_ref() } else { None };
     put_head(out, EVENTS_TAG, len);
     match &event.version {
@@ -77,7 +83,7 @@ fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
             put_kv(out, &event.key, version);
         }
         None => {
-            out.put_slice(&[EVENT_TYPE_TAG, DELETE_TYPE]);
+            out.put_slice(&DELETE_TYPE_FIELD);
             put_head(out, EVENT_KV_TAG, kv_len);
             put_key(out, &event.key);
             out.put_u8(MODIFIED_TAG);
@@ -85,7 +91,7 @@ fn put_event(out: &mut BytesMut, event: &Event, with_previous: bool) {
         }
     }
     if let Some(previous) = previous {
-        put_head(out, EVENT_PREV_TAG, message_kv_len(&event.key, previous));
+        put_head(out, EVENT_PREV_TAG, kv_content_len(&event.key, previous));
         put_kv(out, &event.key, previous);
     }
 }
@@ -107,17 +113,19 @@ fn put_head(out: &mut BytesMut, tag: u8, len: usize) {
 }
 
 /// The length of a length-delimited field whose content has `len` bytes.
-fn message_len(len: usize) -> usize {
-    1 + varint_len(len as u64) + len
+fn field_len(len: usize) -> usize {
+    TAG_LEN + varint_len(len as u64) + len
 }
 
-fn message_kv_len(key: &[u8], version: &Version) -> usize {
-    message_len(key.len()) + version.fields.len()
+/// The length of a `KeyValue` message. `version.fields` already contains the encoded fields that
+/// follow the key.
+fn kv_content_len(key: &[u8], version: &Version) -> usize {
+    field_len(key.len()) + version.fields.len()
 }
 
 /// The length of the `KeyValue` of a delete event, which contains only the key and the revision.
-fn tombstone_len(event: &Event) -> usize {
-    message_len(event.key.len()) + 1 + varint_len(event.at.main.cast_unsigned())
+fn tombstone_content_len(event: &Event) -> usize {
+    field_len(event.key.len()) + TAG_LEN + varint_len(event.at.main.cast_unsigned())
 }
 
 /// A response with encoded events. `is_part` says that the rest of their revision follows.

@@ -41,7 +41,7 @@ pub(super) struct Measuring {
     /// All watchers that wait for the revision.
     pub watchers: Vec<WatcherId>,
     registry: Registry,
-    found: HashMap<GroupId, Found>,
+    tallies: HashMap<GroupId, Tally>,
     /// The bytes that are still available for keeping events in memory. All groups share them.
     space: usize,
     events: LongEvents,
@@ -50,10 +50,10 @@ pub(super) struct Measuring {
 /// The events that have been found so far for one group of watchers with the same range and
 /// filters.
 #[derive(Debug)]
-struct Found {
-    /// The encoded length of all events, and of the longest event.
-    len: usize,
-    longest: usize,
+struct Tally {
+    /// The encoded length of all events.
+    total_bytes: usize,
+    longest_event_bytes: usize,
     count: u64,
     /// The positions of the first and the last event.
     first: Revision,
@@ -62,11 +62,11 @@ struct Found {
     kept: Option<ChunkBuilder>,
 }
 
-impl Found {
+impl Tally {
     fn new(at: Revision) -> Self {
         Self {
-            len: 0,
-            longest: 0,
+            total_bytes: 0,
+            longest_event_bytes: 0,
             count: 0,
             first: at,
             last: at,
@@ -77,17 +77,17 @@ impl Found {
     /// Counts an event, and keeps it if it fits into `space`. If it does not fit, the group drops
     /// all events that it has kept, and returns their bytes to `space`.
     fn add(&mut self, event: &Event, prev_kv: bool, space: &mut usize) {
-        let len = encode::len(event, prev_kv);
+        let len = encode::event_field_len(event, prev_kv);
         if len > *space && self.kept.is_some() {
             self.kept = None;
-            *space += self.len;
+            *space += self.total_bytes;
         }
         if let Some(kept) = &mut self.kept {
             *space -= len;
             encode::push(kept, event, prev_kv);
         }
-        self.len += len;
-        self.longest = self.longest.max(len);
+        self.total_bytes += len;
+        self.longest_event_bytes = self.longest_event_bytes.max(len);
         self.count += 1;
         self.last = event.at;
     }
@@ -98,14 +98,19 @@ impl Found {
 pub(super) struct Measured {
     pub watchers: Vec<WatcherId>,
     pub spec: Spec,
-    /// Length of the encoded events.
-    pub len: usize,
-    /// Length of the longest of them.
-    pub longest: usize,
+    /// The encoded length of all events.
+    pub total_bytes: usize,
+    pub longest_event_bytes: usize,
     pub count: u64,
     pub events: LongEvents,
     /// The same events, if they fit into memory.
     pub kept: Option<Chunk>,
+}
+
+/// The state of a [`Measuring`] after it has read a slice.
+pub(super) enum Step {
+    MoreSlices,
+    Finished,
 }
 
 impl Measuring {
@@ -115,16 +120,16 @@ impl Measuring {
             registry.add(spec, *id);
         }
         let watchers = watchers.into_iter().map(|(_, id)| id).collect();
-        Self { watchers, registry, found: HashMap::new(), space: BATCH_BYTES_MAX, events }
+        Self { watchers, registry, tallies: HashMap::new(), space: BATCH_BYTES_MAX, events }
     }
 
     pub(super) fn revision(&self) -> i64 {
         self.events.revision()
     }
 
-    /// Reads a slice. Returns whether another follows.
-    pub(super) fn step(&mut self) -> Result<bool, Unreadable> {
-        let Self { registry, found, space, events, .. } = self;
+    /// Reads a slice, and adds its events to the tallies of the groups that want them.
+    pub(super) fn step(&mut self) -> Result<Step, Unreadable> {
+        let Self { registry, tallies, space, events, .. } = self;
         let mut groups = Vec::new();
         let slice = events.read(SLICE_BYTES, &mut |event| {
             registry.find(event.key, &mut groups);
@@ -136,58 +141,66 @@ impl Measuring {
                 if let Some(spec) = registry.spec(*id)
                     && spec.wants(event.is_delete())
                 {
-                    let found = found.entry(*id).or_insert_with(|| Found::new(event.at));
-                    found.add(event, spec.prev_kv, space);
+                    let tally = tallies.entry(*id).or_insert_with(|| Tally::new(event.at));
+                    tally.add(event, spec.prev_kv, space);
                 }
             }
         }
-        Ok(events.has_more())
+        Ok(if events.has_more() { Step::MoreSlices } else { Step::Finished })
     }
 
     /// Returns the result for each group of watchers. Call this after the last slice.
     pub(super) fn finish(&mut self, memory: &Share) -> Vec<Measured> {
         let mut measured = Vec::new();
-        for (id, Found { len, longest, count, first, last, kept }) in self.found.drain() {
+        for (id, Tally { total_bytes, longest_event_bytes, count, first, last, kept }) in
+            self.tallies.drain()
+        {
             let Some(spec) = self.registry.spec(id).cloned() else { continue };
             let watchers = self.registry.watchers(id).collect();
             let kept = match kept {
-                Some(kept) if memory.can_grow(len) => Some(kept.finish(memory.another())),
+                Some(kept) if memory.can_grow(total_bytes) => Some(kept.finish(memory.another())),
                 _ => None,
             };
             let events = self.events.between(first, last);
-            measured.push(Measured { watchers, spec, len, longest, count, events, kept });
+            measured.push(Measured {
+                watchers,
+                spec,
+                total_bytes,
+                longest_event_bytes,
+                count,
+                events,
+                kept,
+            });
         }
         measured
     }
-}
-
-/// The lengths of encoded events.
-pub(super) struct Lengths {
-    pub total: usize,
-    pub longest: usize,
 }
 
 /// A response whose events are read while it is sent.
 pub(super) fn whole(
     header: pb::ResponseHeader,
     watch_id: i64,
-    events: &LongEvents,
-    spec: &Spec,
-    lengths: Lengths,
+    group: &Measured,
     memory: Share,
 ) -> EncodedResponse {
-    let mut events = events.clone();
-    let spec = spec.clone();
+    let mut events = group.events.clone();
+    let spec = group.spec.clone();
     let next = move |bytes| {
         if !events.has_more() {
             return Ok(None);
         }
-        read(&mut events, &spec, bytes).map(Some).map_err(|error| status::unreadable(&error))
+        read_encoded(&mut events, &spec, bytes)
+            .map(Some)
+            .map_err(|error| status::unreadable(&error))
     };
     let is_part = false;
     let response = encode::response(header, watch_id, is_part, Bytes::new());
     EncodedResponse {
-        later: Some(Later { len: lengths.total, longest: lengths.longest, next: Box::new(next) }),
+        later: Some(Later {
+            len: group.total_bytes,
+            longest: group.longest_event_bytes,
+            next: Box::new(next),
+        }),
         memory: Some(memory),
         ..response
     }
@@ -200,9 +213,8 @@ pub(super) struct Fragments {
     pub watch_id: i64,
     pub spec: Spec,
     pub events: LongEvents,
-    /// Bytes that have not been sent yet.
-    pub left: usize,
-    pub longest: usize,
+    pub unsent_bytes: usize,
+    pub longest_event_bytes: usize,
     /// An empty share of the memory for responses, from which each fragment's memory is reserved.
     pub memory: Share,
     pub context: Arc<Context>,
@@ -223,13 +235,19 @@ impl Fragments {
     async fn next(mut self) -> Result<(EncodedResponse, Option<Self>), Status> {
         while self.events.has_more() {
             let bytes = self.memory.supply().part_bytes().min(SLICE_BYTES);
-            let memory = self.memory.another().wait_for(bytes + self.longest, Turn::Begins).await;
+            // A slice may exceed `bytes` by one event.
+            let memory = self
+                .memory
+                .another()
+                .wait_for(bytes + self.longest_event_bytes, Turn::Begins)
+                .await;
             let mut memory = memory.ok_or(status::TIMED_OUT)?;
             let context = Arc::clone(&self.context);
             let pools = &context.admission.read_pools;
-            let read_slice = move || Ok((read(&mut self.events, &self.spec, bytes), self));
-            let slice;
-            (slice, self) = pools.messages.read(None, read_slice).await?;
+            // The read runs on a pool thread, so it takes `self` and gives it back.
+            let read_slice = move || Ok((read_encoded(&mut self.events, &self.spec, bytes), self));
+            let (slice, given_back) = pools.messages.read(None, read_slice).await?;
+            self = given_back;
             let slice = match slice {
                 Ok(slice) if slice.is_empty() => continue,
                 Ok(slice) => slice,
@@ -238,9 +256,9 @@ impl Fragments {
                 }
                 Err(error) => return Err(status::unreadable(&error)),
             };
-            self.left = self.left.saturating_sub(slice.len());
+            self.unsent_bytes = self.unsent_bytes.saturating_sub(slice.len());
             memory.resize(slice.len());
-            let is_part = self.left > 0;
+            let is_part = self.unsent_bytes > 0;
             let response =
                 encode::response(self.header, self.watch_id, is_part, memory.attach(slice));
             if is_part {
@@ -249,12 +267,13 @@ impl Fragments {
             let _watcher_is_gone = self.completed.send(());
             return Ok((response, None));
         }
+        // The events have ended before they reached the length that was measured.
         Err(status::unexpected())
     }
 }
 
 /// Reads the next slice, and encodes the events that pass the range and the filters of `spec`.
-fn read(events: &mut LongEvents, spec: &Spec, bytes: usize) -> Result<Bytes, Unreadable> {
+fn read_encoded(events: &mut LongEvents, spec: &Spec, bytes: usize) -> Result<Bytes, Unreadable> {
     let slice: Vec<Event> = events.read(bytes, &mut |event| {
         Wanted::by(spec.range.contains(event.key).then_some(spec), event.is_delete)
     })?;

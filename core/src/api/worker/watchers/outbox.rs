@@ -52,6 +52,7 @@ const IDLE_CAPACITY: usize = 16;
 pub(crate) struct Outbox {
     id: StreamId,
     inner: Mutex<Inner>,
+    /// Signals that a full outbox has space again.
     drained: Notify,
     /// A watcher of the stream may have stopped lagging.
     pub(super) caught_up: Notify,
@@ -64,16 +65,18 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 struct Inner {
     queue: VecDeque<Queued>,
-    bytes: usize,
+    /// The size of the queued responses, which counts towards the limit of the outbox.
+    queued_bytes: usize,
     /// The length of the response that is being sent, capped at the size of a part when memory is
     /// scarce. It counts towards the limit, so that a stream does not queue one part behind another
     /// while memory is scarce.
-    sending: usize,
+    sending_bytes: usize,
     /// When the unsent bytes fall below this number, the lagging watchers and the reader of the
     /// stream's requests are woken. It is 0 if nothing waits for space.
     wake_below: usize,
-    /// The memory of the entries besides the queue's slots and the shared events.
-    own_bytes: usize,
+    /// The memory of the entries besides the queue's slots and the shared events. It is charged to
+    /// `memory`, and does not count towards the limit of the outbox.
+    unshared_memory: usize,
     memory: Share,
     waker: Option<Waker>,
     /// The stream ends after the queued responses.
@@ -83,20 +86,20 @@ struct Inner {
 }
 
 enum Queued {
-    /// A response, and the number of its events.
-    Response(Box<EncodedResponse>, usize),
+    /// A response that is already built.
+    Response { response: Box<EncodedResponse>, event_count: usize },
     /// Events that are sent as one response for each revision. Each response is built only when the
     /// client is ready for it. Built in advance, the responses would take memory for each watcher
     /// and revision, whereas watchers share the events.
     Revisions { header: pb::ResponseHeader, watch_id: i64, events: Chunk },
-    /// The fragments of a long revision, and the number of their events. They are one entry,
-    /// because etcd's Go client loses events if another response comes between them.
-    Fragments(ResponseStream, usize),
+    /// The fragments of a long revision. They are one entry, because etcd's Go client loses events
+    /// if another response comes between them.
+    Fragments { fragments: ResponseStream, event_count: usize },
 }
 
 impl fmt::Debug for Queued {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queued").field("events", &self.events()).finish_non_exhaustive()
+        f.debug_struct("Queued").field("events", &self.event_count()).finish_non_exhaustive()
     }
 }
 
@@ -107,57 +110,62 @@ enum Next {
 }
 
 impl Queued {
-    fn events(&self) -> usize {
+    fn event_count(&self) -> usize {
         match self {
-            Self::Response(_, events) | Self::Fragments(_, events) => *events,
+            Self::Response { event_count, .. } | Self::Fragments { event_count, .. } => {
+                *event_count
+            }
             Self::Revisions { events, .. } => events.count(),
         }
     }
 
-    fn own_bytes(&self) -> usize {
+    fn unshared_memory(&self) -> usize {
         match self {
-            Self::Response(response, _) => {
+            Self::Response { response, .. } => {
                 size_of::<EncodedResponse>()
                     + response.head.len()
                     + size_of_val(response.rest.as_slice())
             }
             Self::Revisions { .. } => 0,
-            Self::Fragments(fragments, _) => size_of_val(&**fragments),
+            Self::Fragments { fragments, .. } => size_of_val(&**fragments),
         }
     }
 
-    fn bytes(&self) -> usize {
+    /// The size with which this entry counts towards the limit of the outbox.
+    fn queued_bytes(&self) -> usize {
         match self {
-            Self::Response(response, _) => response.held_len(),
+            Self::Response { response, .. } => response.held_len(),
             Self::Revisions { events, .. } => events.len() + OVERHEAD_BYTES * events.count(),
-            Self::Fragments(..) => OVERHEAD_BYTES,
+            Self::Fragments { .. } => OVERHEAD_BYTES,
         }
     }
 }
 
 impl Inner {
-    fn charge(&mut self) {
-        let bytes = self.own_bytes + self.queue.capacity() * size_of::<Queued>();
+    fn charge_memory(&mut self) {
+        let bytes = self.unshared_memory + self.queue.capacity() * size_of::<Queued>();
         self.memory.resize(bytes - bytes % CHARGE_STEP);
     }
 
-    fn unsent(&self) -> usize {
-        self.bytes + self.sending
+    fn unsent_bytes(&self) -> usize {
+        self.queued_bytes + self.sending_bytes
     }
 
     /// Removes what is sent next, and returns it with the number of its events.
     fn pop(&mut self) -> Option<(Next, usize)> {
         let first = self.queue.pop_front()?;
-        self.bytes -= first.bytes();
-        self.own_bytes -= first.own_bytes();
+        self.queued_bytes -= first.queued_bytes();
+        self.unshared_memory -= first.unshared_memory();
         let next = match first {
-            Queued::Response(response, events) => (Next::Response(*response), events),
-            Queued::Fragments(fragments, events) => (Next::Fragments(fragments), events),
+            Queued::Response { response, event_count } => (Next::Response(*response), event_count),
+            Queued::Fragments { fragments, event_count } => {
+                (Next::Fragments(fragments), event_count)
+            }
             Queued::Revisions { header, watch_id, mut events } => {
                 let (revision, taken) = events.take_revision()?;
                 if events.count() > 0 {
                     let rest = Queued::Revisions { header, watch_id, events };
-                    self.bytes += rest.bytes();
+                    self.queued_bytes += rest.queued_bytes();
                     self.queue.push_front(rest);
                 }
                 let header = pb::ResponseHeader { revision, ..header };
@@ -169,7 +177,7 @@ impl Inner {
         if self.queue.is_empty() {
             self.queue.shrink_to(IDLE_CAPACITY);
         }
-        self.charge();
+        self.charge_memory();
         Some(next)
     }
 }
@@ -178,10 +186,10 @@ impl Outbox {
     pub(super) fn new(id: StreamId, pending_events: Arc<AtomicI64>, memory: Share) -> Self {
         let inner = Mutex::new(Inner {
             queue: VecDeque::new(),
-            bytes: 0,
-            sending: 0,
+            queued_bytes: 0,
+            sending_bytes: 0,
             wake_below: 0,
-            own_bytes: 0,
+            unshared_memory: 0,
             memory,
             waker: None,
             is_ended: false,
@@ -219,7 +227,7 @@ impl Outbox {
     pub(super) fn has_space(&self, supply: Supply) -> bool {
         let mut inner = self.inner.lock();
         let limit = bytes_for(supply);
-        let has_space = inner.unsent() < limit;
+        let has_space = inner.unsent_bytes() < limit;
         if !has_space {
             inner.wake_below = inner.wake_below.max(limit);
         }
@@ -240,8 +248,8 @@ impl Outbox {
         self.push_events(response, 0);
     }
 
-    pub(super) fn push_events(&self, response: EncodedResponse, events: usize) {
-        self.enqueue(Queued::Response(Box::new(response), events));
+    pub(super) fn push_events(&self, response: EncodedResponse, event_count: usize) {
+        self.enqueue(Queued::Response { response: Box::new(response), event_count });
     }
 
     /// Queues a response for each revision of `events`, with that revision in its header.
@@ -249,8 +257,8 @@ impl Outbox {
         self.enqueue(Queued::Revisions { header, watch_id, events });
     }
 
-    pub(super) fn push_fragments(&self, fragments: ResponseStream, events: usize) {
-        self.enqueue(Queued::Fragments(fragments, events));
+    pub(super) fn push_fragments(&self, fragments: ResponseStream, event_count: usize) {
+        self.enqueue(Queued::Fragments { fragments, event_count });
     }
 
     fn enqueue(&self, queued: Queued) {
@@ -260,11 +268,11 @@ impl Outbox {
         if inner.is_ended {
             return;
         }
-        inner.bytes += queued.bytes();
-        self.pending_events.fetch_add(signed(queued.events()), Ordering::Relaxed);
-        inner.own_bytes += queued.own_bytes();
+        inner.queued_bytes += queued.queued_bytes();
+        self.pending_events.fetch_add(signed(queued.event_count()), Ordering::Relaxed);
+        inner.unshared_memory += queued.unshared_memory();
         inner.queue.push_back(queued);
-        inner.charge();
+        inner.charge_memory();
         if let Some(waker) = inner.waker.take() {
             waker.wake();
         }
@@ -283,8 +291,8 @@ impl Outbox {
     }
 }
 
-fn signed(events: usize) -> i64 {
-    i64::try_from(events).unwrap_or_default()
+fn signed(event_count: usize) -> i64 {
+    i64::try_from(event_count).unwrap_or_default()
 }
 
 /// The responses in the order in which they are sent. Calls `on_space` when a full outbox has space
@@ -309,20 +317,21 @@ impl Drain {
     fn poll_outbox(&self, cx: &Context<'_>) -> Poll<Option<Result<Next, Status>>> {
         let mut inner = self.outbox.inner.lock();
         let popped = inner.pop();
-        inner.sending = match &popped {
+        inner.sending_bytes = match &popped {
             Some((Next::Response(response), _)) => response.len().min(Supply::Scarce.part_bytes()),
             _ => 0,
         };
-        if inner.unsent() < inner.wake_below {
+        if inner.unsent_bytes() < inner.wake_below {
             inner.wake_below = 0;
             self.outbox.drained.notify_one();
             (self.on_space)();
         }
-        if let Some((next, events)) = popped {
-            self.outbox.pending_events.fetch_sub(signed(events), Ordering::Relaxed);
+        if let Some((next, event_count)) = popped {
+            self.outbox.pending_events.fetch_sub(signed(event_count), Ordering::Relaxed);
             return Poll::Ready(Some(Ok(next)));
         }
         if inner.is_ended {
+            // An error is returned once. Without one, or after it, the stream is at its end.
             return Poll::Ready(inner.error.take().map(Err));
         }
         inner.waker = Some(cx.waker().clone());
@@ -357,7 +366,7 @@ impl Drop for Drain {
     fn drop(&mut self) {
         self.outbox.end(None);
         let unsent = std::mem::take(&mut self.outbox.inner.lock().queue);
-        let events = signed(unsent.iter().map(Queued::events).sum());
+        let events = signed(unsent.iter().map(Queued::event_count).sum());
         self.outbox.pending_events.fetch_sub(events, Ordering::Relaxed);
         (self.on_end)();
     }

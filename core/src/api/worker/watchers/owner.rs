@@ -37,15 +37,15 @@ const COPIED_MAX: usize = 4 << 10;
 #[derive(Debug)]
 pub(super) struct Owner {
     pub outbox: Arc<Outbox>,
-    pub holder: Arc<Holder>,
+    pub stream_client: Arc<StreamClient>,
     pub watch_id: i64,
     /// Whether the client accepts a long response in several fragments.
-    pub fragments: bool,
+    pub accepts_fragments: bool,
     pub progress_notify: bool,
     /// The watcher got events since the last progress notification was due.
     pub got_events: bool,
     /// The revision in the header of its last response with events, or of its creation.
-    pub revision: i64,
+    pub last_header: i64,
     pub gathered: Option<Box<Gathered>>,
     /// The memory of the watcher itself.
     pub _memory: Share,
@@ -53,7 +53,7 @@ pub(super) struct Owner {
 
 /// The client of a stream.
 #[derive(Debug)]
-pub(crate) struct Holder {
+pub(crate) struct StreamClient {
     pub actor: Actor,
     pub client: Arc<Client>,
     /// Whether this is etcd's Go client, which hides the reason why a running watcher was
@@ -80,21 +80,21 @@ pub(super) struct Gathered {
     chunks: Vec<Chunk>,
     bytes: usize,
     memory: Share,
-    sampled: Sample,
+    last_sample: LagSample,
 }
 
 /// How far a watcher was behind the newest header of its stream.
 #[derive(Debug, Clone, Copy)]
-struct Sample {
+struct LagSample {
     at: Instant,
-    header: i64,
-    behind: i64,
+    stream_header: i64,
+    revisions_behind: i64,
 }
 
-impl Sample {
+impl LagSample {
     fn of(outbox: &Outbox, reached: i64) -> Self {
-        let header = outbox.revision();
-        Self { at: Instant::now(), header, behind: header - reached }
+        let stream_header = outbox.revision();
+        Self { at: Instant::now(), stream_header, revisions_behind: stream_header - reached }
     }
 }
 
@@ -122,17 +122,19 @@ impl Gathered {
 }
 
 impl Owner {
-    /// The lowest revision that the next header may contain. It is newer than the watcher's
-    /// previous header, if the store has a newer revision.
+    /// The lowest revision that the next header may contain. It is not below any earlier header of
+    /// the stream. It is also newer than the watcher's previous header, if the store has a newer
+    /// revision.
     pub(super) fn lowest_header(&self, now: Moment<'_>) -> i64 {
-        self.outbox.revision().max(now.newest.min(self.revision + 1))
+        let after_last_header = (self.last_header + 1).min(now.newest);
+        self.outbox.revision().max(after_last_header)
     }
 
     /// Chooses and records the header of the next response. With that response, the watcher has all
     /// events up to `reached`.
     pub(super) fn next_header(&mut self, now: Moment<'_>, reached: i64) -> pb::ResponseHeader {
-        self.revision = self.outbox.advance_revision(reached.max(self.lowest_header(now)));
-        header::at(now.context, self.revision)
+        self.last_header = self.outbox.advance_revision(reached.max(self.lowest_header(now)));
+        header::at(now.context, self.last_header)
     }
 
     /// Sends each revision in its own response. None may be below [`Self::lowest_header`].
@@ -167,6 +169,8 @@ impl Owner {
                 }
                 continue;
             };
+            // With `part`, the watcher has all events up to `until`. If that is still below the
+            // next header, the last part waits for the events in between.
             let until = chunk.first_revision().map_or(reached, |next| next - 1);
             let is_last_part = chunk.count() == 0;
             let should_wait = is_last_part && until < self.lowest_header(now);
@@ -176,7 +180,8 @@ impl Owner {
             }
             let gathered = self.ensure_gathered(now, until);
             gathered.add(part);
-            if !(should_wait && gathered.may_grow(is_alone)) {
+            let keeps_gathering = should_wait && gathered.may_grow(is_alone);
+            if !keeps_gathering {
                 self.send_gathered(now, until);
             }
         }
@@ -190,12 +195,14 @@ impl Owner {
             return true;
         }
         let Some(gathered) = &mut self.gathered else { return false };
-        if gathered.sampled.at.elapsed() < OUTRUN_AFTER {
+        if gathered.last_sample.at.elapsed() < OUTRUN_AFTER {
             return false;
         }
-        let sample = Sample::of(&self.outbox, reached);
-        let before = std::mem::replace(&mut gathered.sampled, sample);
-        sample.header > before.header && sample.behind >= before.behind
+        let sample = LagSample::of(&self.outbox, reached);
+        let before = std::mem::replace(&mut gathered.last_sample, sample);
+        let stream_has_advanced = sample.stream_header > before.stream_header;
+        let is_no_closer = sample.revisions_behind >= before.revisions_behind;
+        stream_has_advanced && is_no_closer
     }
 
     /// Sends the gathered events, if there are any.
@@ -209,18 +216,21 @@ impl Owner {
     fn send(&mut self, now: Moment<'_>, reached: i64, chunks: impl IntoIterator<Item = Chunk>) {
         let header = self.next_header(now, reached);
         let mut chunks = chunks.into_iter().peekable();
+        // Each iteration fills and queues one fragment.
         while chunks.peek().is_some() {
             let mut space = self.fragment_bytes(now);
             let mut parts = Vec::new();
             let mut count = 0;
             while let Some(chunk) = chunks.peek_mut() {
                 // A fragment contains at least one event, however long that is.
-                let least = if count == 0 { 1 } else { 0 };
-                let Some(events) = chunk.take_events(space, least) else { break };
+                let events_min = if count == 0 { 1 } else { 0 };
+                let Some(events) = chunk.take_events(space, events_min) else { break };
                 space = space.saturating_sub(events.len());
                 count += events.count();
                 parts.push(events.bytes());
-                chunks.next_if(|chunk| chunk.count() == 0);
+                if chunk.count() == 0 {
+                    chunks.next();
+                }
             }
             let mut parts = parts.into_iter();
             let Some(first) = parts.next() else { return };
@@ -231,8 +241,10 @@ impl Owner {
         }
     }
 
+    /// The most bytes of events in one message. There is no limit unless the client accepts
+    /// fragments.
     fn fragment_bytes(&self, now: Moment<'_>) -> usize {
-        if self.fragments {
+        if self.accepts_fragments {
             now.context.max_message_bytes().min(BATCH_BYTES_MAX)
         } else {
             usize::MAX
@@ -245,7 +257,7 @@ impl Owner {
                 chunks: Vec::new(),
                 bytes: 0,
                 memory: now.memory.another(),
-                sampled: Sample::of(&self.outbox, reached),
+                last_sample: LagSample::of(&self.outbox, reached),
             })
         })
     }

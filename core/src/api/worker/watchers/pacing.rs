@@ -56,7 +56,8 @@ impl Pacing {
 
     /// Ends the pause if its time is over.
     pub(super) fn before_pass(&mut self, now: Instant) {
-        if self.pause_end.take_if(|until| *until <= now).is_some() {
+        if self.pause_end.is_some_and(|pause_end| pause_end <= now) {
+            self.pause_end = None;
             self.late.clear();
         }
     }
@@ -68,6 +69,7 @@ impl Pacing {
         if is_scanning {
             return;
         }
+        // The time of this scan is reset even if it causes no pause.
         let pause = PAUSE_FACTOR * std::mem::take(&mut self.skipping);
         if self.pause_end.is_some() {
             return;

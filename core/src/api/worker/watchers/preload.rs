@@ -21,11 +21,18 @@ const GROUP_BYTES: usize = 256 << 10;
 /// less than this at once, and its watchers then lag.
 const BYTES_MAX: usize = 16 << 20;
 
+/// What must be read before a group of waiting batches is delivered.
+struct Preload {
+    versions: Vec<Version>,
+    /// The revision of the group's last batch.
+    last_revision: i64,
+}
+
 impl Watching {
     /// Waits until the queue contains events, preloads the values for the oldest group of them, and
     /// delivers that group.
     pub async fn deliver_waiting(&self) {
-        let (versions, revision) = loop {
+        let Preload { versions, last_revision } = loop {
             match self.next_preload() {
                 Some(preload) => break preload,
                 None => self.has_waiting.notified().await,
@@ -38,7 +45,7 @@ impl Watching {
             self.read_pools().read_events(move || reader.load_values(&versions)).await;
         }
         let mut inner = self.inner.lock();
-        while let Some(batch) = inner.waiting.pop_until(revision) {
+        while let Some(batch) = inner.waiting.pop_until(last_revision) {
             self.deliver_now(&mut inner, &batch);
         }
     }
@@ -47,6 +54,7 @@ impl Watching {
     pub(crate) fn drop_waiting(&self, revision: i64) {
         let inner = self.inner.lock();
         let newest = inner.waiting.batches().next_back().map(|batch| batch.revision);
+        // The waiting events are exactly those after the hub's revision.
         let is_behind = inner.hub.revision() < revision;
         drop(inner);
         if is_behind && let Some(newest) = newest {
@@ -54,15 +62,14 @@ impl Watching {
         }
     }
 
-    /// Selects the oldest group of waiting events. Returns the versions whose values must be
-    /// preloaded and the group's last revision, or `None` if no events wait.
-    fn next_preload(&self) -> Option<(Vec<Version>, i64)> {
+    /// Selects the oldest group of waiting events. Returns `None` if no events wait.
+    fn next_preload(&self) -> Option<Preload> {
         let inner = &mut *self.inner.lock();
         let mut versions = Vec::new();
         let mut bytes = 0;
-        let mut revision = None;
+        let mut last_revision = None;
         for batch in inner.waiting.batches() {
-            revision = Some(batch.revision);
+            last_revision = Some(batch.revision);
             for version in inner.hub.missing_values(batch) {
                 if bytes < BYTES_MAX {
                     bytes += version.whole_len();
@@ -74,7 +81,7 @@ impl Watching {
                 break;
             }
         }
-        Some((versions, revision?))
+        last_revision.map(|last_revision| Preload { versions, last_revision })
     }
 
     /// Preloads what the next pass of `catch_up.rs` reads for the lagging watchers. Only the worker
@@ -84,6 +91,7 @@ impl Watching {
         let plan = self.inner.lock().plan_pass()?;
         let reader = self.context.replica.reader.clone();
         let read_keys = move || reader.keys_of(&plan).map(|keys| (plan, keys));
+        // There are no keys if the worker is stopping, or if the read has failed.
         let (plan, keys) = self.read_pools().read_events(read_keys).await??;
         let wanted = self.inner.lock().hub.wanted(&plan, &keys);
         if !wanted.is_empty() {

@@ -93,8 +93,28 @@ impl Round<'_> {
             })
             .collect();
 
+        let recipients = self.recipients(&offers);
+        let memory = self.now.memory;
+        for of_stream in recipients.chunk_by(|one, next| one.stream == next.stream) {
+            let supply = memory.supply();
+            // New chunks take their memory from `self.now.memory`, which is chosen for each stream.
+            let uses_reserve = supply == Supply::Exhausted && self.origin == Origin::Live;
+            self.now.memory = if uses_reserve { self.reserve } else { memory };
+            self.send_to_stream(of_stream, supply);
+        }
+
+        // All threads share the counter, so it is updated once for a round.
+        let taken: usize = offers.iter().map(|offer| offer.taken.get()).sum();
+        if taken > 0 {
+            self.now.context.telemetry.metrics.events.inc_by(taken as u64);
+        }
+    }
+
+    /// Lists the watchers that have events in this round, sorted by stream. Within a stream, the
+    /// joined watchers come last.
+    fn recipients<'o>(&self, offers: &'o [Offer<'o>]) -> Vec<Recipient<'o>> {
         let mut recipients = Vec::new();
-        for offer in &offers {
+        for offer in offers {
             let Some(first) = offer.revision_at(0) else { continue };
             let is_backlog = self.origin != Origin::Live && offer.has_many_revisions();
             for id in offer.delivery.watchers.iter().copied() {
@@ -106,34 +126,27 @@ impl Round<'_> {
         }
         // The sort is stable, so of the joined watchers the one with the oldest event stays first.
         recipients.sort_by_key(|it| (it.stream, it.is_joined));
+        recipients
+    }
 
-        let memory = self.now.memory;
-        for of_stream in recipients.chunk_by(|one, next| one.stream == next.stream) {
-            let Some(stream) = of_stream.first().map(|it| it.stream) else { continue };
-            let first_joined = of_stream.partition_point(|recipient| !recipient.is_joined);
-            let (separate, joined) = of_stream.split_at(first_joined);
-            let supply = memory.supply();
-            let uses_reserve = supply == Supply::Exhausted && self.origin == Origin::Live;
-            self.now.memory = if uses_reserve { self.reserve } else { memory };
-            let mut space = if self.check_takes_events(stream, supply) {
-                self.space(of_stream, supply)
-            } else {
-                0
-            };
-            // Joined revisions come last, because their header is the newest of the round.
-            self.send_each(separate, &mut space);
-            joined.iter().for_each(|recipient| self.send_joined(recipient, &mut space));
-        }
+    /// Sends events to the recipients of one stream. A stream that accepts no events gets a space
+    /// of 0, so that its watchers are still recorded as lagging.
+    fn send_to_stream(&mut self, recipients: &[Recipient<'_>], supply: Supply) {
+        let Some(stream) = recipients.first().map(|it| it.stream) else { return };
+        let takes_events = self.check_takes_events(stream, supply);
+        let mut space = if takes_events { self.grant_space(recipients, supply) } else { 0 };
 
-        // All threads share the counter, so it is updated once for a round.
-        let taken: usize = offers.iter().map(|offer| offer.taken.get()).sum();
-        if taken > 0 {
-            self.now.context.telemetry.metrics.events.inc_by(taken as u64);
+        let first_joined = recipients.partition_point(|recipient| !recipient.is_joined);
+        let (separate, joined) = recipients.split_at(first_joined);
+        // Joined revisions come last, because their header is the newest of the round.
+        self.send_each(separate, &mut space);
+        for recipient in joined {
+            self.send_joined(recipient, &mut space);
         }
     }
 
     /// The bytes that a stream takes in this round. The last revision may exceed them.
-    fn space(&self, recipients: &[Recipient<'_>], supply: Supply) -> usize {
+    fn grant_space(&self, recipients: &[Recipient<'_>], supply: Supply) -> usize {
         let space = match supply {
             Supply::Exhausted if self.origin == Origin::Live && self.fit_reserve(recipients) => {
                 SMALL_MESSAGE_BYTES
@@ -141,6 +154,7 @@ impl Round<'_> {
             Supply::Exhausted => 0,
             _ => outbox::bytes_for(supply),
         };
+        // A stream with a single recipient also gets what is already encoded for other streams.
         let [Recipient { offer, .. }] = recipients else { return space };
         offer.shared_space.update(|shared| shared.max(space));
         offer.shared_space.get()
@@ -159,7 +173,8 @@ impl Round<'_> {
 
     /// Returns whether the stream accepts events in this round. It does not if its outbox is full,
     /// or if the events would overtake a watcher that lags because of an overflow. This clears
-    /// `has_overflowed` once no such watcher remains.
+    /// `has_overflowed` once no such watcher remains, and the round has reached the newest
+    /// revision.
     fn check_takes_events(&mut self, id: StreamId, supply: Supply) -> bool {
         let Some(stream) = self.streams.get_mut(&id) else { return false };
         if stream.has_overflowed {
@@ -184,10 +199,13 @@ impl Round<'_> {
         if let [only] = recipients {
             let count = only.offer.take_fitting(space);
             self.send_run(only, 0..count, count);
-            return self.finish_each(only, count);
+            self.record_taken_separately(only, count);
+            return;
         }
         let pending: Vec<_> = recipients.iter().map(|it| it.offer.pending()).collect();
         let runs = interleave(&pending, space);
+        // A run is a range of one watcher's events. The watcher's last run ends at the total that
+        // it takes. That total is found first, so that its events are encoded only once.
         let mut taken = vec![0; recipients.len()];
         for run in &runs {
             if let Some(count) = taken.get_mut(run.watcher) {
@@ -202,7 +220,7 @@ impl Round<'_> {
             }
         }
         for (recipient, count) in recipients.iter().zip(taken) {
-            self.finish_each(recipient, count);
+            self.record_taken_separately(recipient, count);
         }
     }
 
@@ -216,11 +234,10 @@ impl Round<'_> {
         }
     }
 
-    /// Calls [`Self::finish`], and marks the stream as overflowed if the watcher now lags.
-    fn finish_each(&mut self, recipient: &Recipient<'_>, count: usize) {
-        if self.finish(recipient, count).is_some()
-            && let Some(stream) = self.streams.get_mut(&recipient.stream)
-        {
+    /// Calls [`Self::record_taken`], and marks the stream as overflowed if the watcher now lags.
+    fn record_taken_separately(&mut self, recipient: &Recipient<'_>, count: usize) {
+        let lags = self.record_taken(recipient, count).is_some();
+        if lags && let Some(stream) = self.streams.get_mut(&recipient.stream) {
             stream.has_overflowed = true;
         }
     }
@@ -228,7 +245,7 @@ impl Round<'_> {
     fn send_joined(&mut self, recipient: &Recipient<'_>, space: &mut usize) {
         let Recipient { stream, id, offer, .. } = *recipient;
         let count = offer.take_fitting(space);
-        let reached = match self.finish(recipient, count) {
+        let reached = match self.record_taken(recipient, count) {
             Some(next_needed) => next_needed - 1,
             None => offer.delivery.revision,
         };
@@ -249,7 +266,7 @@ impl Round<'_> {
 
     /// Records that the watcher has taken `count` events. If others remain, it lags, and this
     /// returns the revision that it needs next.
-    fn finish(&mut self, recipient: &Recipient<'_>, count: usize) -> Option<i64> {
+    fn record_taken(&mut self, recipient: &Recipient<'_>, count: usize) -> Option<i64> {
         recipient.offer.taken.update(|taken| taken + count);
         let next = recipient.offer.revision_at(count)?;
         self.hub.lag(recipient.id, next);
@@ -264,7 +281,9 @@ impl Offer<'_> {
 
     /// Takes whole revisions while `space` is not used up. Returns the number of their events.
     fn take_fitting(&self, space: &mut usize) -> usize {
-        self.pending().take(0, i64::MAX, space)
+        let first_index = 0;
+        let revision_max = i64::MAX;
+        self.pending().take(first_index, revision_max, space)
     }
 
     fn revision_at(&self, index: usize) -> Option<i64> {
@@ -280,7 +299,9 @@ impl Offer<'_> {
     /// long enough.
     fn encode_first(&self, now: Moment<'_>, count: usize) -> Chunk {
         let mut encoded = self.encoded.borrow_mut();
-        encoded.take_if(|chunk| chunk.count() < count);
+        if encoded.as_ref().is_some_and(|chunk| chunk.count() < count) {
+            *encoded = None;
+        }
         let events = self.delivery.events.get(..count).unwrap_or_default();
         let prev_kv = self.delivery.spec.prev_kv;
         encoded

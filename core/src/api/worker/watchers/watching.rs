@@ -20,7 +20,7 @@ use tonic::Status;
 
 use super::long::Measuring;
 use super::outbox::Outbox;
-use super::owner::{Holder, Moment, Owner};
+use super::owner::{Moment, Owner, StreamClient};
 use super::pacing::Pacing;
 use super::round::{Origin, Round, Stream};
 use super::waiting_events::WaitingEvents;
@@ -99,9 +99,11 @@ pub(super) struct ProgressRequest {
 pub(crate) struct Request {
     pub spec: Spec,
     pub caller: Caller,
-    pub holder: Arc<Holder>,
+    pub stream_client: Arc<StreamClient>,
+    /// The first revision whose events the watcher gets.
     pub start: i64,
     pub watch_id: i64,
+    /// Whether the client accepts a long response in several fragments.
     pub fragments: bool,
     pub progress_notify: bool,
     pub memory: Share,
@@ -190,26 +192,27 @@ impl Watching {
         let mut inner = self.inner.lock();
         let Inner { hub, streams, pacing, .. } = &mut *inner;
         let id = hub.watch(outbox.id(), request.spec, request.start, request.caller);
-        let client = &request.holder.client;
+        let client = &request.stream_client.client;
         client.watchers.fetch_add(1, Ordering::Relaxed);
-        let new = || Stream {
+        let new_stream = || Stream {
             outbox: Arc::clone(outbox),
             client: Arc::clone(client),
             watchers: 0,
             has_overflowed: false,
         };
-        streams.entry(outbox.id()).or_insert_with(new).watchers += 1;
+        let stream = streams.entry(outbox.id()).or_insert_with(new_stream);
+        stream.watchers += 1;
         if request.start <= hub.revision() {
             pacing.note_resumed(outbox.id(), hub.is_scanning());
         }
         let owner = Owner {
             outbox: Arc::clone(outbox),
-            holder: request.holder,
+            stream_client: request.stream_client,
             watch_id: request.watch_id,
-            fragments: request.fragments,
+            accepts_fragments: request.fragments,
             progress_notify: request.progress_notify,
             got_events: false,
-            revision: outbox.revision(),
+            last_header: outbox.revision(),
             gathered: None,
             _memory: request.memory,
         };
@@ -233,9 +236,11 @@ impl Watching {
     /// Visits the first key of each watcher's range. The lock is released after every 1,000
     /// watchers, so that the delivery of events is not delayed for long.
     pub fn visit_starts(&self, mut visit: impl FnMut(&[u8])) {
+        const WATCHERS_PER_LOCK: usize = 1000;
         let mut after = WatcherId(0);
         loop {
-            let starts: Vec<_> = self.inner.lock().hub.starts(after).take(1000).collect();
+            let starts: Vec<_> =
+                self.inner.lock().hub.starts(after).take(WATCHERS_PER_LOCK).collect();
             starts.iter().for_each(|(_, key)| visit(key));
             let Some((last, _)) = starts.last() else { return };
             after = *last;
@@ -270,9 +275,13 @@ impl Watching {
             self.read_pools().misses.are_recent() && !inner.hub.missing_values(batch).is_empty();
         if inner.waiting.is_empty() && !may_miss {
             self.deliver_now(&mut inner, batch);
-        } else if inner.waiting.push(batch) {
+            return;
+        }
+        let fits_in_queue = inner.waiting.push(batch);
+        if fits_in_queue {
             self.has_waiting.notify_one();
         } else {
+            // This drops all waiting events, and takes the lock again.
             drop(inner);
             self.note_gap(batch.revision);
         }
@@ -296,9 +305,11 @@ impl Watching {
     pub fn end_revoked(&self) {
         let mut inner = self.inner.lock();
         for (id, error) in inner.hub.take_revoked() {
-            let Some(Owner { outbox, holder, watch_id, .. }) = inner.remove(id) else { continue };
-            let error = inner.context.refuse(holder.actor.clone(), error);
-            if holder.is_go_client {
+            let Some(Owner { outbox, stream_client, watch_id, .. }) = inner.remove(id) else {
+                continue;
+            };
+            let error = inner.context.refuse(stream_client.actor.clone(), error);
+            if stream_client.is_go_client {
                 outbox.end(Some(Status::unavailable(status::auth(error).text)));
                 continue;
             }
@@ -313,9 +324,13 @@ impl Watching {
     /// events from the store.
     pub fn note_gap(&self, revision: i64) {
         let mut inner = self.inner.lock();
-        if let Some(oldest) = std::mem::take(&mut inner.waiting).batches().next() {
+        // The waiting events are dropped too. Before that, the live watchers take over the hold of
+        // the oldest batch, which protects the events in the store from compaction.
+        let dropped = std::mem::take(&mut inner.waiting);
+        if let Some(oldest) = dropped.batches().next() {
             inner.hub.hold_live(&oldest.hold);
         }
+        drop(dropped);
         inner.hub.gap(revision);
         self.lagging.notify_one();
     }
@@ -334,8 +349,9 @@ impl Inner {
 
     pub(super) fn remove(&mut self, id: WatcherId) -> Option<Owner> {
         let owner = self.owners.remove(&id)?;
-        owner.holder.client.watchers.fetch_sub(1, Ordering::Relaxed);
+        owner.stream_client.client.watchers.fetch_sub(1, Ordering::Relaxed);
         self.gathering.remove(&id);
+        // The stream may be waiting for this watcher in `wait_for_overflowed`.
         owner.outbox.caught_up.notify_one();
         let stream_id = owner.outbox.id();
         if let Some(stream) = self.streams.get_mut(&stream_id)

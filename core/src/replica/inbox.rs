@@ -32,6 +32,11 @@ const SCALE_MAX: u64 = 8;
 /// When more than 32 MiB of packets wait, the connections of other members pause.
 const PACKET_BYTES_MAX: u64 = 32 << 20;
 
+/// The estimated memory of an entry or a forwarded proposal, besides its data.
+const ENTRY_OVERHEAD_BYTES: usize = 48;
+/// The estimated memory of a raft message or a packet, besides its contents.
+const MESSAGE_OVERHEAD_BYTES: usize = 128;
+
 /// What the consensus thread is given.
 #[derive(Debug)]
 pub enum Input {
@@ -84,8 +89,7 @@ pub struct Inbox {
 #[derive(Debug, Default)]
 struct Queue {
     inputs: Vec<Input>,
-    /// Bytes of the waiting proposals.
-    bytes: u64,
+    proposal_bytes: u64,
     packet_bytes: u64,
     closed: bool,
     is_consumer_waiting: bool,
@@ -117,7 +121,8 @@ impl Inbox {
     /// Adds an input, and wakes the consumer if necessary. Every input is refused while the member
     /// is stopping. A proposal is also refused if the queue is full.
     pub fn put(&self, input: Input) -> Result<(), Unavailable> {
-        if self.add(input)? {
+        let must_wake = self.add(input)?;
+        if must_wake {
             self.wake();
         }
         Ok(())
@@ -136,7 +141,8 @@ impl Inbox {
                 let bytes = proposal.command.entry_bytes();
                 // A proposal that is larger than the whole queue may wait alone.
                 let bytes_max = BYTES_MAX * self.scale as u64;
-                let is_too_large = queue.bytes > 0 && queue.bytes + bytes > bytes_max;
+                let is_too_large =
+                    queue.proposal_bytes > 0 && queue.proposal_bytes + bytes > bytes_max;
                 let inputs_max = match proposal.command {
                     // Tests cannot lower the limit for the commands with which a standby copies its
                     // source: the standby relies on the usual limit for its window of revisions in
@@ -147,7 +153,7 @@ impl Inbox {
                 if is_too_large || queue.inputs.len() >= inputs_max {
                     return Err(Unavailable::Overloaded);
                 }
-                queue.bytes += bytes;
+                queue.proposal_bytes += bytes;
             }
             Input::Withdraw { .. }
             | Input::Read { .. }
@@ -180,7 +186,7 @@ impl Inbox {
             self.arrived.wait_for(&mut queue, timeout);
             queue.is_consumer_waiting = false;
         }
-        queue.bytes = 0;
+        queue.proposal_bytes = 0;
         queue.packet_bytes = 0;
         into.append(&mut queue.inputs);
     }
@@ -193,7 +199,8 @@ impl Inbox {
     /// Ends the wait of [`Self::take`]: there is something to do without a new input.
     pub fn wake(&self) {
         let mut queue = self.queue.lock();
-        if std::mem::take(&mut queue.is_consumer_waiting) {
+        if queue.is_consumer_waiting {
+            queue.is_consumer_waiting = false;
             // Unlocks first. Otherwise the lock may be handed to the consumer before that runs, and
             // the next producer spins.
             drop(queue);
@@ -218,11 +225,13 @@ impl Inbox {
     }
 }
 
-/// Estimates the memory of a packet. The constants allow for the overhead of each entry, each
-/// message and the packet itself.
+/// Estimates the memory of a packet.
 pub fn packet_bytes(packet: &Packet) -> u64 {
     let entries = packet.messages.iter().flat_map(|message| &message.entries);
-    let entries = entries.map(|entry| entry.data.len() + 48).sum::<usize>();
-    let forwarded = packet.forwarded.iter().map(|it| it.payload.len() + 48).sum::<usize>();
-    (entries + forwarded + 128 * packet.messages.len() + 128) as u64
+    let entry_bytes: usize = entries.map(|entry| entry.data.len() + ENTRY_OVERHEAD_BYTES).sum();
+    let forwarded_bytes: usize =
+        packet.forwarded.iter().map(|it| it.payload.len() + ENTRY_OVERHEAD_BYTES).sum();
+    // The packet itself counts as one more message.
+    let message_bytes = MESSAGE_OVERHEAD_BYTES * (packet.messages.len() + 1);
+    (entry_bytes + forwarded_bytes + message_bytes) as u64
 }

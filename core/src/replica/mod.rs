@@ -41,7 +41,7 @@ pub use space::quota::Quota;
 pub use space::scratch::Scratch;
 pub use space::transfer_cost::TransferCost;
 pub use status::delays::Late;
-pub use status::quotas::{Listed, Sum};
+pub use status::quotas::{Listed, PrefixUsage, QuotaDefinition};
 pub use status::reservations::{Level, Measured, SpaceReservations};
 pub use status::scale::Drain;
 pub use status::{

@@ -9,7 +9,7 @@ use prometheus::{IntCounterVec, Opts};
 
 use super::metrics::{self, Gauge};
 use crate::clock;
-use crate::replica::{Listed, MemberStatus};
+use crate::replica::{Listed, MemberStatus, QuotaDefinition};
 
 const LABELS: [&str; 2] = ["prefix", "trial"];
 const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
@@ -43,8 +43,11 @@ const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
 /// Replaces the quotas with those in `settings`. The quota of a new prefix is not enforced until
 /// the thread `usage` has measured the prefix.
 pub(crate) fn apply(settings: &QuotaSettings, status: &MemberStatus) {
-    let quota =
-        |PrefixQuota { name, prefix, bytes, keys }| (prefix.into(), name, Limit { keys, bytes });
+    let quota = |PrefixQuota { name, prefix, bytes, keys }| QuotaDefinition {
+        prefix: prefix.into(),
+        name,
+        limit: Limit { keys, bytes },
+    };
     let lists = [&settings.enforced, &settings.trial];
     let [enforced, trial] = lists.map(|list| list.iter().cloned().map(quota).collect());
     status.quotas.change(enforced, trial);
@@ -53,7 +56,7 @@ pub(crate) fn apply(settings: &QuotaSettings, status: &MemberStatus) {
 pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
     let lists = status.quotas.lists();
     let quotas = lists.all().map(|Listed { quota, is_trial }| {
-        let used = quota.sum.used();
+        let used = quota.usage.used();
         pb::PrefixQuota {
             prefix: quota.name.clone(),
             is_trial,

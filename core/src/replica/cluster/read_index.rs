@@ -33,7 +33,8 @@ struct InFlight {
 #[derive(Debug)]
 struct Asked {
     requester: Requester,
-    /// The number of the first request that was sent after the requester arrived.
+    /// The number of the first request that was sent after the requester arrived. The response to
+    /// that request, or to any retry of it, serves the requester.
     first_request: u64,
 }
 
@@ -50,10 +51,10 @@ pub(crate) struct ReadIndexQueue {
     waiting: Vec<Requester>,
     in_flight: Option<InFlight>,
     indexed: Vec<IndexedRound>,
-    /// All requests of this process have numbers above `first`.
-    first: u64,
+    /// All requests of this process have numbers above this one.
+    number_base: u64,
     /// The number of the newest request.
-    issued: u64,
+    newest_number: u64,
     /// The number of [`Requester::LeadershipCheck`] that have no response yet.
     leadership_checks: usize,
     /// After this time without a response, the request is sent again, under a new number: with the
@@ -62,15 +63,16 @@ pub(crate) struct ReadIndexQueue {
 }
 
 impl ReadIndexQueue {
-    /// Creates an empty queue, whose request numbers begin after `first`. That value must differ at
-    /// each start, because a response to an earlier process of this member may still arrive.
-    pub(crate) fn new(first: u64, timeout_ms: i64) -> Self {
+    /// Creates an empty queue, whose request numbers begin after `number_base`. That value must
+    /// differ at each start, because a response to an earlier process of this member may still
+    /// arrive.
+    pub(crate) fn new(number_base: u64, timeout_ms: i64) -> Self {
         Self {
             waiting: Vec::new(),
             in_flight: None,
             indexed: Vec::new(),
-            first,
-            issued: first,
+            number_base,
+            newest_number: number_base,
             leadership_checks: 0,
             timeout_ms,
         }
@@ -100,36 +102,40 @@ impl ReadIndexQueue {
     /// it. Returns `None` if nothing waits, or if a request is still in flight. A request counts as
     /// lost after the timeout or a change of term.
     pub(crate) fn next(&mut self, term: u64, now_ms: i64) -> Option<u64> {
-        let is_lost = |in_flight: &mut InFlight| {
-            in_flight.term != term || now_ms.saturating_sub(in_flight.at_ms) > self.timeout_ms
-        };
-        // The requesters of a lost request wait for the next one.
-        let mut requesters = match self.in_flight.take_if(is_lost) {
+        if let Some(in_flight) = &self.in_flight {
+            let has_timed_out = now_ms.saturating_sub(in_flight.at_ms) > self.timeout_ms;
+            let is_lost = in_flight.term != term || has_timed_out;
+            if !is_lost {
+                return None;
+            }
+        }
+        // The requesters of a lost request are carried over to the new one.
+        let mut requesters = match self.in_flight.take() {
             Some(lost) => lost.requesters,
             None => Vec::new(),
         };
-        if self.in_flight.is_some() || (requesters.is_empty() && self.waiting.is_empty()) {
+        if requesters.is_empty() && self.waiting.is_empty() {
             return None;
         }
-        self.issued += 1;
-        let first_request = self.issued;
+        self.newest_number += 1;
+        let first_request = self.newest_number;
         let arrived = self.waiting.drain(..);
         requesters.extend(arrived.map(|requester| Asked { requester, first_request }));
         self.in_flight = Some(InFlight { term, at_ms: now_ms, requesters });
-        Some(self.issued)
+        Some(self.newest_number)
     }
 
     /// Handles the response `index` to the request `number`. Returns the responses to send to other
     /// members, each with the id of its receiver. A response to a request that was considered lost
     /// counts too, because on a slow network every response may be late.
     pub(crate) fn complete(&mut self, number: u64, index: u64) -> Vec<(u64, ReadIndex)> {
-        let mut members = Vec::new();
+        let mut responses = Vec::new();
         // Ignores responses to requests from before a restart: their index may be too old.
-        let is_own = self.first < number && number <= self.issued;
-        if !is_own {
-            return members;
+        let is_of_this_process = self.number_base < number && number <= self.newest_number;
+        if !is_of_this_process {
+            return responses;
         }
-        let Some(in_flight) = &mut self.in_flight else { return members };
+        let Some(in_flight) = &mut self.in_flight else { return responses };
         let served: Vec<_> =
             in_flight.requesters.extract_if(.., |asked| asked.first_request <= number).collect();
         if in_flight.requesters.is_empty() {
@@ -139,22 +145,22 @@ impl ReadIndexQueue {
             match requester {
                 Requester::Read(round) => self.indexed.push(IndexedRound { round, index }),
                 Requester::Member { id, request } => {
-                    members.push((id, ReadIndex { question: request, index }));
+                    responses.push((id, ReadIndex { question: request, index }));
                 }
                 Requester::LeadershipCheck => self.leadership_checks -= 1,
             }
         }
-        members
+        responses
     }
 
     /// Drops all requesters except this member's own reads, because this member is not the leader.
     /// Other members will ask the new leader.
     pub(crate) fn forget_members(&mut self) {
         self.leadership_checks = 0;
-        let is_own = |requester: &Requester| matches!(requester, Requester::Read(_));
-        self.waiting.retain(is_own);
+        let is_local_read = |requester: &Requester| matches!(requester, Requester::Read(_));
+        self.waiting.retain(is_local_read);
         if let Some(in_flight) = &mut self.in_flight {
-            in_flight.requesters.retain(|asked| is_own(&asked.requester));
+            in_flight.requesters.retain(|asked| is_local_read(&asked.requester));
         }
     }
 

@@ -40,6 +40,7 @@ struct Probe {
 
 #[derive(Debug, Default)]
 pub(crate) struct SlowLeader {
+    /// When the sync to which `others_ms` belongs began.
     syncing_since_ms: Option<i64>,
     /// How long the others have taken for a commit during the current sync.
     others_ms: Option<i64>,
@@ -51,21 +52,29 @@ impl SlowLeader {
     /// `timeout_ms` is the election timeout.
     pub(crate) fn judge(&mut self, log: LogState, now_ms: i64, timeout_ms: i64) -> Verdict {
         if self.syncing_since_ms != log.syncing_since_ms {
+            // Another sync has begun, or the sync has ended.
             self.syncing_since_ms = log.syncing_since_ms;
             self.others_ms = None;
         }
         let are_others_ahead = log.commit > log.durable;
 
         // A committed probe shows how fast the others are now.
-        if let Some(probe) = self.probe.take_if(|probe| probe.index <= log.commit) {
-            let others_ms = *self.others_ms.insert(now_ms - probe.appended_ms);
+        if let Some(probe) = self.probe
+            && probe.index <= log.commit
+        {
+            let others_ms = now_ms - probe.appended_ms;
+            self.probe = None;
+            self.others_ms = Some(others_ms);
             if are_others_ahead && probe.waited_ms > FASTER * others_ms {
                 return Verdict::Transfer;
             }
         }
 
         // Forgets a probe that is not in the log, because the log has refused the entry.
-        self.probe.take_if(|probe| probe.index > log.last);
+        if self.probe.is_some_and(|probe| probe.index > log.last) {
+            self.probe = None;
+        }
+
         let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
         // There is nothing to decide while a probe is pending, or while the others have not
         // committed the leader's unsynced entries either. If the leader syncs only its commit
@@ -75,7 +84,12 @@ impl SlowLeader {
             return Verdict::Stay;
         }
 
-        let others_ms = if are_others_ahead { *self.others_ms.get_or_insert(waited_ms) } else { 0 };
+        if are_others_ahead && self.others_ms.is_none() {
+            // The others are ahead for the first time in this sync, so their commit took this long.
+            self.others_ms = Some(waited_ms);
+        }
+        // If they are not ahead, they have nothing to commit, and only the timeout delays a probe.
+        let others_ms = if are_others_ahead { self.others_ms.unwrap_or(waited_ms) } else { 0 };
         // If the leader's sync hangs, it transfers without a probe, because any disk that works is
         // better.
         if are_others_ahead && waited_ms > i64::from(HANG_TIMEOUTS) * timeout_ms {
@@ -98,14 +112,17 @@ mod tests {
     fn transfer_ms(own_ms: i64, first_ms: i64, later_ms: i64) -> Option<i64> {
         let mut leader = SlowLeader::default();
         let mut commits_ms = vec![first_ms];
-        (0..own_ms).step_by(100).find(|now_ms| {
-            let commit = commits_ms.iter().filter(|at_ms| *at_ms <= now_ms).count() as u64;
+        for now_ms in (0..own_ms).step_by(100) {
+            let commit = commits_ms.iter().filter(|at_ms| **at_ms <= now_ms).count() as u64;
             let last = commits_ms.len() as u64;
             let log = LogState { syncing_since_ms: Some(0), durable: 0, commit, last };
-            let verdict = leader.judge(log, *now_ms, 1000);
-            commits_ms.extend((verdict == Verdict::Probe).then_some(now_ms + later_ms));
-            verdict == Verdict::Transfer
-        })
+            match leader.judge(log, now_ms, 1000) {
+                Verdict::Stay => {}
+                Verdict::Probe => commits_ms.push(now_ms + later_ms),
+                Verdict::Transfer => return Some(now_ms),
+            }
+        }
+        None
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Decides which members are *spare*, so that one full disk does not stop the cluster. A member is
-//! spare if the other voters form a majority without it.
+//! spare if the other *healthy* voters, which have disk space and keep up with the leader, form a
+//! majority without it.
 //!
 //! Each member tells the leader whether it lacks disk space, and the leader tells each member
 //! whether it is spare (the *verdict*). The *reserve* is the free space that is left when a member
@@ -49,16 +50,27 @@ pub(crate) struct Survey {
     /// When the first survey of this term was made.
     since_ms: i64,
     /// A voter keeps up if its log contains the entry with this index.
-    required: u64,
-    /// The next value of `required`, and when it was the newest entry.
-    next_required: u64,
-    next_at_ms: i64,
+    required_index: u64,
+    /// The end of the leader's log at the last sample. It is the next value of `required_index`.
+    sampled_index: u64,
+    sampled_at_ms: i64,
     spare: BTreeSet<u64>,
     /// The voters that have space and keep up.
     healthy: Vec<Follower>,
 }
 
 impl Survey {
+    /// `last_index` is the end of the leader's log.
+    fn new(term: u64, now_ms: i64, last_index: u64) -> Self {
+        Self {
+            term,
+            since_ms: now_ms,
+            sampled_index: last_index,
+            sampled_at_ms: now_ms,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn is_spare(&self, member: u64) -> bool {
         self.spare.contains(&member)
     }
@@ -97,9 +109,9 @@ impl Spares {
     /// Records that this member has dropped entries for lack of space, although it is not spare.
     /// Returns whether it was already dropping entries.
     pub(crate) fn record_drop(&mut self, now_ms: i64) -> bool {
-        let was_so = self.drops_entries(now_ms);
+        let was_dropping = self.drops_entries(now_ms);
         self.dropped_at = Some(now_ms);
-        was_so
+        was_dropping
     }
 
     /// Whether this member has recently dropped entries for lack of space. The leader resends them
@@ -119,49 +131,75 @@ impl Spares {
         leader: Follower,
         followers: &[Follower],
     ) -> Survey {
-        let Self { lacks_space, election_timeout_ms, .. } = self;
         let mut survey = match previous {
             Some(survey) if survey.term == term => survey,
-            _ => Survey {
-                term,
-                since_ms: now_ms,
-                next_required: leader.matched,
-                next_at_ms: now_ms,
-                ..Survey::default()
-            },
+            _ => Survey::new(term, now_ms, leader.matched),
         };
-        if now_ms - survey.next_at_ms > LAG_TIMEOUTS * *election_timeout_ms {
-            survey.required = survey.next_required;
-            survey.next_required = leader.matched;
-            survey.next_at_ms = now_ms;
+        if now_ms - survey.sampled_at_ms > LAG_TIMEOUTS * self.election_timeout_ms {
+            survey.required_index = survey.sampled_index;
+            survey.sampled_index = leader.matched;
+            survey.sampled_at_ms = now_ms;
         }
-        let members = || followers.iter().chain([&leader]);
-        lacks_space.retain(|id, _| members().any(|it| it.id == *id));
+        // Forgets the members that were removed.
+        self.lacks_space
+            .retain(|id, _| *id == leader.id || followers.iter().any(|it| it.id == *id));
 
-        // A new leader has not heard from its followers yet, so it assumes that they all keep up.
-        let is_new_leader = now_ms - survey.since_ms <= *election_timeout_ms;
-        let keeps_up =
-            |it: &Follower| is_new_leader || (it.is_active && it.matched >= survey.required);
-        let is_healthy = |it: &Follower| keeps_up(it) && lacks_space.get(&it.id) != Some(&true);
-        let voters = || members().filter(|it| it.votes);
-        let is_majority_without = |member: &Follower, counts: &dyn Fn(&Follower) -> bool| {
-            voters().filter(|it| it.id != member.id && counts(it)).count() > voters().count() / 2
+        let cluster = ClusterView {
+            leader: &leader,
+            followers,
+            lacks_space: &self.lacks_space,
+            required_index: survey.required_index,
+            is_new_leader: now_ms - survey.since_ms <= self.election_timeout_ms,
         };
-        // A learner is always spare. A voter is spare if the other healthy voters are a majority. A
-        // lagging voter is also spare if the voters that keep up are a majority, even if they lack
-        // space: it could not help them, because catching up would fill its own disk.
-        let is_spare = |member: &&Follower| {
-            !member.votes
-                || is_majority_without(member, &is_healthy)
-                || (!keeps_up(member) && is_majority_without(member, &keeps_up))
-        };
-        let spare = members().filter(is_spare).map(|it| it.id).collect();
-        let healthy = voters().filter(|it| is_healthy(it)).copied().collect();
-
-        survey.spare = spare;
-        survey.healthy = healthy;
+        survey.spare =
+            cluster.members().filter(|it| cluster.is_spare(it)).map(|it| it.id).collect();
+        survey.healthy = cluster.voters().filter(|it| cluster.is_healthy(it)).copied().collect();
         self.verdict = Verdict { term, is_spare: survey.is_spare(leader.id) };
         survey
+    }
+}
+
+/// The members as the leader sees them during one survey.
+struct ClusterView<'c> {
+    leader: &'c Follower,
+    followers: &'c [Follower],
+    lacks_space: &'c BTreeMap<u64, bool>,
+    required_index: u64,
+    is_new_leader: bool,
+}
+
+impl ClusterView<'_> {
+    fn members(&self) -> impl Iterator<Item = &Follower> {
+        self.followers.iter().chain([self.leader])
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Follower> {
+        self.members().filter(|member| member.votes)
+    }
+
+    fn keeps_up(&self, member: &Follower) -> bool {
+        // A new leader has not heard from its followers yet, so it assumes that they all keep up.
+        self.is_new_leader || (member.is_active && member.matched >= self.required_index)
+    }
+
+    fn is_healthy(&self, member: &Follower) -> bool {
+        self.keeps_up(member) && self.lacks_space.get(&member.id) != Some(&true)
+    }
+
+    /// Whether the voters other than `member` that satisfy `counts` are a majority of all voters.
+    fn is_majority_without(&self, member: &Follower, counts: impl Fn(&Follower) -> bool) -> bool {
+        let others = self.voters().filter(|voter| voter.id != member.id && counts(voter));
+        others.count() > self.voters().count() / 2
+    }
+
+    fn is_spare(&self, member: &Follower) -> bool {
+        let is_learner = !member.votes;
+        if is_learner || self.is_majority_without(member, |voter| self.is_healthy(voter)) {
+            return true;
+        }
+        // A lagging voter is also spare if the voters that keep up are a majority, even if they
+        // lack space: it could not help them, because catching up would fill its own disk.
+        !self.keeps_up(member) && self.is_majority_without(member, |voter| self.keeps_up(voter))
     }
 }
 

@@ -33,7 +33,7 @@ const ALL_KEYS: i64 = 0;
 #[derive(Debug)]
 pub(crate) struct Expiry {
     status: Arc<MemberStatus>,
-    leases: Arc<LeaseKeeper>,
+    keeper: Arc<LeaseKeeper>,
     /// Leases whose revocation is proposed and not applied yet, with the number of the proposal.
     proposed: HashMap<i64, u64>,
     /// Expired leases that found no space on the disk.
@@ -46,9 +46,16 @@ pub(crate) struct Expiry {
 /// result. An apply job does the counting, because a lease may have millions of keys.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    /// The id of each lease to count, with the bytes that deleting its keys may take.
-    requested: Vec<(i64, u64)>,
+    requested: Vec<CountRequest>,
+    /// The result for each lease that was counted, by lease id.
     found: HashMap<i64, Fitting>,
+}
+
+#[derive(Debug)]
+struct CountRequest {
+    lease: i64,
+    /// The bytes that deleting the keys of the lease may take.
+    bytes_max: u64,
 }
 
 impl Counts {
@@ -59,11 +66,12 @@ impl Counts {
     /// Counts the keys of the requested leases. Stops after [`DELAYED_MAX`] leases that do not fit.
     pub(crate) fn count(&mut self, store: &Store, status: &MemberStatus) -> Result<(), Fault> {
         let mut too_large = 0;
-        for (id, most) in &self.requested {
+        for request in &self.requested {
             let report_read = || status.enter_apply(Operation::StoreRead);
-            let fitting = delete_cost::of_lease(store, *id, *most, &report_read)?;
+            let fitting =
+                delete_cost::of_lease(store, request.lease, request.bytes_max, &report_read)?;
             status.leave_apply();
-            self.found.insert(*id, fitting);
+            self.found.insert(request.lease, fitting);
             if !fitting.is_all {
                 too_large += 1;
             }
@@ -80,7 +88,7 @@ impl Counts {
 struct Delayed {
     since_ms: i64,
     /// The free space at the last attempt.
-    left: u64,
+    free_bytes: u64,
 }
 
 impl Delayed {
@@ -90,10 +98,10 @@ impl Delayed {
 }
 
 impl Expiry {
-    pub(crate) fn new(status: Arc<MemberStatus>, leases: Arc<LeaseKeeper>) -> Self {
+    pub(crate) fn new(status: Arc<MemberStatus>, keeper: Arc<LeaseKeeper>) -> Self {
         Self {
             status,
-            leases,
+            keeper,
             proposed: HashMap::new(),
             delayed: HashMap::new(),
             counts: Counts::default(),
@@ -102,8 +110,9 @@ impl Expiry {
 
     /// Runs one round, and returns the revocations to propose, each with its proposal number. The
     /// lease that expired first comes first. A lease without disk space for its deletes waits, and
-    /// does not block the others. While space is scarce, a lease that is not in `counted` waits for
-    /// the next job to count it.
+    /// does not block the others. `counted` is the result of the job that has just ended, and is
+    /// empty if the round does not follow a count. While space is scarce, a lease that is not in
+    /// `counted` waits for the next job to count it.
     ///
     /// A lease is skipped if its revocation is already in the log, or if its id is in `waiting`
     /// (revocations that wait to be appended). A revocation names only the id, so a second one
@@ -118,23 +127,24 @@ impl Expiry {
     ) -> Vec<(u64, Command)> {
         self.counts = Counts::default();
         let mut due = Vec::new();
-        let mut delayed = 0;
-        for id in self.leases.expired(now_ms, REVOKES_MAX) {
-            if delayed == DELAYED_MAX {
+        let mut delayed_in_round = 0;
+        for id in self.keeper.expired(now_ms, REVOKES_MAX) {
+            if delayed_in_round == DELAYED_MAX {
                 break;
             }
             let is_ending = self.proposed.contains_key(&id)
                 || waiting.contains(&id)
-                || self.leases.is_being_revoked(id);
+                || self.keeper.is_being_revoked(id);
             if is_ending || self.must_wait(id, now_ms) {
                 continue;
             }
             let fitting = counted.found.get(&id);
             if fitting.is_none() && !self.status.has_space_to_delete_all() {
-                // A round requests only one count. A lease that this count has left out waits for
-                // the next round.
+                // A round that follows a count requests no further count. A lease that the count
+                // has left out waits for the next round.
                 if !counted.is_requested() {
-                    self.counts.requested.push((id, self.allowance(id, now_ms)));
+                    let bytes_max = self.allowance(id, now_ms);
+                    self.counts.requested.push(CountRequest { lease: id, bytes_max });
                 }
                 continue;
             }
@@ -151,24 +161,34 @@ impl Expiry {
                 self.proposed.insert(id, counter);
                 due.push((counter, Command::LeaseRevoke { id, limit }));
             } else {
-                let left = self.status.space.left_for_deletes().bytes;
-                let entry = self.delayed.entry(id).or_insert(Delayed { since_ms: now_ms, left });
-                entry.left = left;
-                delayed += 1;
+                self.delay(id, now_ms);
+                delayed_in_round += 1;
             }
         }
 
         if !self.delayed.is_empty() {
-            if !self.status.space.has_refused_lately(now_ms) {
-                tracing::warn!(
-                    leases = self.delayed.len(),
-                    "expired leases are not revoked, because the disk has no space to \
-                     delete their keys; compact history, or expand the volume"
-                );
-            }
-            self.status.space.note_refusal(now_ms);
+            self.report_lack_of_space(now_ms);
         }
         due
+    }
+
+    /// Records that the lease has found no space. The time of its first attempt is kept.
+    fn delay(&mut self, id: i64, now_ms: i64) {
+        let free_bytes = self.status.space.left_for_deletes().bytes;
+        let delayed = self.delayed.entry(id).or_insert(Delayed { since_ms: now_ms, free_bytes });
+        delayed.free_bytes = free_bytes;
+    }
+
+    /// Records a refusal, which makes the sidecar compact, and logs it unless one is recent.
+    fn report_lack_of_space(&self, now_ms: i64) {
+        if !self.status.space.has_refused_lately(now_ms) {
+            tracing::warn!(
+                leases = self.delayed.len(),
+                "expired leases are not revoked, because the disk has no space to \
+                 delete their keys; compact history, or expand the volume"
+            );
+        }
+        self.status.space.note_refusal(now_ms);
     }
 
     /// Records that a proposal was applied or refused. If it was a revocation and the lease still
@@ -192,8 +212,10 @@ impl Expiry {
     /// by at most a quarter, and [`TIMEOUT_MS`] has not passed.
     fn must_wait(&self, id: i64, now_ms: i64) -> bool {
         let Some(delayed) = self.delayed.get(&id) else { return false };
-        let has_grown = self.status.space.left_for_deletes().bytes / 5 * 4 > delayed.left;
-        !has_grown && !delayed.has_waited_long(now_ms)
+        let free_bytes = self.status.space.left_for_deletes().bytes;
+        // This means `free_bytes > 5/4 * delayed.free_bytes`, in a form that cannot overflow.
+        let has_grown_by_a_quarter = free_bytes / 5 * 4 > delayed.free_bytes;
+        !has_grown_by_a_quarter && !delayed.has_waited_long(now_ms)
     }
 
     fn has_waited_long(&self, id: i64, now_ms: i64) -> bool {
@@ -229,7 +251,8 @@ impl Expiry {
         } else {
             return None;
         };
-        self.status.space.reserve_deletes(counter, fitting.bytes).then_some(limit)
+        let is_reserved = self.status.space.reserve_deletes(counter, fitting.bytes);
+        is_reserved.then_some(limit)
     }
 }
 

@@ -60,7 +60,8 @@ impl AtomicRenewal {
     }
 }
 
-/// The replica grants and revokes leases here, and the serving threads renew them.
+/// The replica grants and revokes leases here, and the serving threads renew them. Every `now_ms`
+/// parameter is a time of the monotonic clock.
 #[derive(Debug, Default)]
 pub struct LeaseKeeper {
     /// In the time of `clock`.
@@ -74,7 +75,7 @@ pub struct LeaseKeeper {
     /// See [`Self::set_refusing`].
     is_refusing: AtomicBool,
     /// The replica's newest reading of the monotonic clock.
-    now_ms: AtomicI64,
+    replica_now_ms: AtomicI64,
     /// Leases whose revocation is in the log and not applied, with the index of that entry.
     revoking: Mutex<BTreeMap<i64, u64>>,
     /// Leases granted since the start.
@@ -147,18 +148,19 @@ impl LeaseKeeper {
 
     /// Renews a lease. Returns its time to live in seconds, or `None` if it has ended.
     pub fn renew(&self, id: i64, now_ms: i64) -> Result<Option<i64>, Checkpointed> {
-        let now_ms = self.clock.lock().at(now_ms);
-        self.deadlines.lock().renew(id, now_ms)
+        let lease_clock_ms = self.lease_clock_at(now_ms);
+        self.deadlines.lock().renew(id, lease_clock_ms)
     }
 
-    /// Returns the granted TTL and the remaining time of a lease, in this order and in seconds.
+    /// Returns the granted TTL and the remaining time of a lease.
     pub fn time_to_live(&self, id: i64, now_ms: i64) -> Option<TimeToLive> {
-        let now_ms = self.clock.lock().at(now_ms);
-        self.deadlines.lock().time_to_live(id, now_ms)
+        let lease_clock_ms = self.lease_clock_at(now_ms);
+        self.deadlines.lock().time_to_live(id, lease_clock_ms)
     }
 
     /// The TTL with which the lease was granted, in seconds.
     pub fn granted_ttl(&self, id: i64) -> Option<i64> {
+        // The time affects only the remaining time, which is not used.
         self.deadlines.lock().time_to_live(id, 0).map(|time| time.granted)
     }
 
@@ -178,30 +180,30 @@ impl LeaseKeeper {
 
     /// Starts the deadline of a lease that was granted for `ttl` seconds.
     pub(crate) fn granted(&self, id: i64, ttl: i64, now_ms: i64) {
-        let now_ms = self.clock.lock().at(now_ms);
-        self.deadlines.lock().start(id, ttl, now_ms);
+        let lease_clock_ms = self.lease_clock_at(now_ms);
+        self.deadlines.lock().start(id, ttl, lease_clock_ms);
     }
 
     /// Records a checkpoint, according to which the lease has `left` seconds left.
     pub(crate) fn checkpoint(&self, id: i64, left: i64, now_ms: i64) {
-        let now_ms = self.clock.lock().at(now_ms);
-        self.deadlines.lock().checkpoint(id, left, now_ms);
+        let lease_clock_ms = self.lease_clock_at(now_ms);
+        self.deadlines.lock().checkpoint(id, left, lease_clock_ms);
     }
 
     /// Long leases whose remaining time is to be written, with the seconds that each has left.
     pub(crate) fn due_for_checkpoint(&self, now_ms: i64, interval_ms: i64) -> Vec<(i64, i64)> {
-        let now_ms = self.clock.lock().at(now_ms);
-        self.deadlines.lock().due_for_checkpoint(now_ms, interval_ms, CHECKPOINTS_MAX)
+        let lease_clock_ms = self.lease_clock_at(now_ms);
+        self.deadlines.lock().due_for_checkpoint(lease_clock_ms, interval_ms, CHECKPOINTS_MAX)
     }
 
     pub(crate) fn set_now(&self, now_ms: i64) {
-        self.now_ms.store(now_ms, Ordering::Relaxed);
+        self.replica_now_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// Updates deadlines and counters for a grant, checkpoint, revocation or take-over.
     /// A lease begins now, however long its job has waited for a thread or the disk.
     pub(crate) fn follow(&self, mutation: &Mutation) {
-        let now_ms = self.now_ms.load(Ordering::Relaxed);
+        let now_ms = self.replica_now_ms.load(Ordering::Relaxed);
         match mutation {
             Mutation::SetLease { id, ttl } => {
                 self.granted(*id, *ttl, now_ms);
@@ -217,8 +219,8 @@ impl LeaseKeeper {
             }
             Mutation::SetTakeOver(Some(take_over)) if take_over.serves() => {
                 // The source's renewals are unknown here.
-                let now_ms = self.clock.lock().at(now_ms);
-                self.deadlines.lock().restart_all(now_ms, TAKE_OVER_GRACE_MS);
+                let lease_clock_ms = self.lease_clock_at(now_ms);
+                self.deadlines.lock().restart_all(lease_clock_ms, TAKE_OVER_GRACE_MS);
             }
             _ => {}
         }
@@ -226,8 +228,8 @@ impl LeaseKeeper {
 
     /// Leases that have expired, at most `limit`, in the order in which they ended.
     pub(super) fn expired(&self, now_ms: i64, limit: usize) -> Vec<i64> {
-        let now_ms = self.clock.lock().at(now_ms);
-        self.deadlines.lock().expired(now_ms, limit)
+        let lease_clock_ms = self.lease_clock_at(now_ms);
+        self.deadlines.lock().expired(lease_clock_ms, limit)
     }
 
     /// Sets the deadlines of all leases, because this member leads now. A lease gets the time of
@@ -241,8 +243,8 @@ impl LeaseKeeper {
         if self.keeps_deadlines {
             return;
         }
-        let now_ms = self.clock.lock().at(now_ms);
-        self.deadlines.lock().restart_all(now_ms, grace_ms);
+        let lease_clock_ms = self.lease_clock_at(now_ms);
+        self.deadlines.lock().restart_all(lease_clock_ms, grace_ms);
     }
 
     /// Sets whether this member renews leases, and lets the lease clock run for `span_ms` from
@@ -261,6 +263,11 @@ impl LeaseKeeper {
         if self.renewal.load() == Renewal::Always {
             self.run_clock(now_ms, span_ms);
         }
+    }
+
+    /// Converts a time of the monotonic clock to the lease clock.
+    fn lease_clock_at(&self, now_ms: i64) -> i64 {
+        self.clock.lock().at(now_ms)
     }
 
     fn run_clock(&self, now_ms: i64, span_ms: i64) {

@@ -110,8 +110,9 @@ pub(super) fn whole_revisions(
 ) -> Result<(Vec<Logged>, i64), Fault> {
     let mut found = Vec::new();
     let mut found_bytes = 0;
-    let mut seen = 0;
-    let mut reached = until;
+    // Unwanted rows count too, because skipping them takes time.
+    let mut visited_rows = 0;
+    let mut last_complete = until;
     // The revision that is being read, and its bytes so far.
     let mut current = from;
     let mut current_bytes = 0;
@@ -120,17 +121,18 @@ pub(super) fn whole_revisions(
             return ControlFlow::Break(());
         }
         if at.main > current {
-            if seen >= pass.events || found_bytes >= pass.bytes {
-                reached = current;
+            // A new revision begins, so the pass may end here.
+            if visited_rows >= pass.events || found_bytes >= pass.bytes {
+                last_complete = current;
                 return ControlFlow::Break(());
             }
             current = at.main;
             current_bytes = 0;
         }
-        seen += 1;
+        visited_rows += 1;
         current_bytes += event.as_ref().map_or(UNWANTED_WEIGHT, Logged::weight);
         if current_bytes > pass.revision_bytes {
-            reached = current - 1;
+            last_complete = current - 1;
             return ControlFlow::Break(());
         }
         if let Some(event) = event {
@@ -139,8 +141,9 @@ pub(super) fn whole_revisions(
         }
         ControlFlow::Continue(())
     })?;
-    found.retain(|event| event.at.main <= reached);
-    Ok((found, reached))
+    // Drops the part that was read of a revision that is too large.
+    found.retain(|event| event.at.main <= last_complete);
+    Ok((found, last_complete))
 }
 
 /// Calls `visit` for each row of the event log, starting at `from`. If `wanted` rejects a row,
@@ -151,6 +154,7 @@ pub(super) fn visit_logged(
     wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
     visit: &mut dyn FnMut(Revision, Option<Logged>) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
+    // The callback of `Rows::events` cannot return an error, so it stores the error here.
     let mut damage = None;
     rows.events(from, &mut |event| {
         let logged = match wanted(&event) {

@@ -42,7 +42,10 @@ impl Reader {
             let mut bytes = 0;
             for event in logged {
                 let main = event.at.main;
-                if bytes >= pass.bytes && events.last().is_some_and(|last| last.at.main < main) {
+                // The written versions make the events larger than `whole_revisions` has estimated,
+                // so the size is checked again at the start of each revision.
+                let begins_revision = events.last().is_some_and(|last| last.at.main < main);
+                if begins_revision && bytes >= pass.bytes {
                     reached = main - 1;
                     break;
                 }
@@ -71,32 +74,14 @@ impl Reader {
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
     ) -> Result<(Vec<Event>, Option<Revision>), Unreadable> {
         self.report(self.store.at_one_moment(|rows| {
-            let mut logged = Vec::new();
-            let mut next = None;
-            let mut bytes = 0;
-            let mut seen = 0;
-            let mut first = None;
-            visit_logged(rows, from, wanted, &mut |at, event| {
-                if *first.get_or_insert(at) != from || at > last {
-                    return ControlFlow::Break(());
-                }
-                if bytes >= bytes_max || seen == SLICE_ROWS {
-                    next = Some(at);
-                    return ControlFlow::Break(());
-                }
-                seen += 1;
-                if let Some(event) = event {
-                    bytes += event.weight();
-                    logged.push(event);
-                }
-                ControlFlow::Continue(())
-            })?;
-            if first != Some(from) {
+            let Some(LoggedSlice { logged, next }) =
+                read_slice(rows, from, last, bytes_max, wanted)?
+            else {
                 // Every position within a revision has an event. So if the event at `from` is
                 // missing, the revision was compacted.
                 let compacted = self.status.compacted();
                 return Err(Rejection::Compacted { asked: from.main, compacted }.into());
-            }
+            };
             let mut events = Vec::with_capacity(logged.len());
             for event in logged {
                 if let Some(event) = self.complete(rows, event, compacted)? {
@@ -172,6 +157,46 @@ impl Reader {
     }
 }
 
+/// The wanted rows of one slice of a long revision.
+struct LoggedSlice {
+    logged: Vec<Logged>,
+    /// The position at which the next slice begins, or `None` if no row is left.
+    next: Option<Revision>,
+}
+
+/// Reads the rows at the positions `from..=last`, up to about `bytes_max` bytes and up to
+/// [`SLICE_ROWS`] rows. Returns `None` if the event log has no row at `from`.
+fn read_slice(
+    rows: &Rows<'_>,
+    from: Revision,
+    last: Revision,
+    bytes_max: usize,
+    wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
+) -> Result<Option<LoggedSlice>, Fault> {
+    let mut slice = LoggedSlice { logged: Vec::new(), next: None };
+    let mut bytes = 0;
+    let mut visited_rows = 0;
+    let mut has_first_row = false;
+    visit_logged(rows, from, wanted, &mut |at, event| {
+        has_first_row |= at == from;
+        if !has_first_row || at > last {
+            return ControlFlow::Break(());
+        }
+        if bytes >= bytes_max || visited_rows == SLICE_ROWS {
+            slice.next = Some(at);
+            return ControlFlow::Break(());
+        }
+        visited_rows += 1;
+        if let Some(event) = event {
+            bytes += event.weight();
+            slice.logged.push(event);
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(has_first_row.then_some(slice))
+}
+
+/// The written and the previous version of an event, as far as it has them.
 fn versions(event: &mut Event) -> impl Iterator<Item = &mut Version> {
     event.version.iter_mut().chain(&mut event.previous)
 }

@@ -30,11 +30,13 @@ impl Reader {
         caller: &Caller,
         request: &(impl Needs + ?Sized),
     ) -> Result<(), Unreadable> {
+        // The rights to a lease depend on its keys, which the check reads one at a time.
         let first_key = |lease, from: &[u8]| {
             let (mut keys, _has_more) =
                 self.store.at_one_moment(|rows| rows.lease_keys(lease, from, 1))?;
             Ok(keys.pop())
         };
+        // A failed read is returned here, and a refusal on the next line.
         let checked = self.report(self.status.auth().check(caller, request, &first_key))?;
         Ok(checked.map_err(Rejection::Auth)?)
     }
@@ -84,7 +86,10 @@ impl Reader {
     /// revision at the time of the read.
     pub fn deletions(&self, scope: &Scope, from: Revision) -> Result<(Deletions, i64), Unreadable> {
         let kept = self.keep();
-        self.read_guarded(&kept, self.status.compacted().max(from.main - 1), |rows| {
+        // Undoing a deletion requires the revision before it.
+        let oldest = self.status.compacted().max(from.main - 1);
+        self.read_guarded(&kept, oldest, |rows| {
+            // The compacted revision is −1 before the first compaction.
             let compacted = rows.state()?.compacted.max(0);
             let from = from.max(Revision::start_of(compacted + 1));
             Ok((undo::deletions(rows, scope, from)?, compacted))

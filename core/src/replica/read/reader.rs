@@ -29,7 +29,7 @@ use crate::store::{Kept, Rows, Store};
 /// A revision is *recent* if it is less than this many revisions behind the newest. Counting the
 /// keys at an older revision reads all creations and deletions since then, which is quick only for
 /// a recent revision.
-const NEW_REVISIONS: i64 = 1000;
+const RECENT_REVISIONS: i64 = 1000;
 /// The number of keys of a lease that are read at once.
 const LEASE_KEYS_AT_ONCE: usize = 1000;
 
@@ -151,23 +151,27 @@ impl Reader {
 
     /// Whether keys at this revision can be counted quickly.
     pub(crate) fn is_recent(&self, revision: i64) -> bool {
-        self.status.visible_revision() - revision < NEW_REVISIONS
+        self.status.visible_revision() - revision < RECENT_REVISIONS
     }
 
     /// Runs a transaction that only reads. Also returns the newest revision.
     pub fn txn(&self, txn: Txn) -> Result<(TxnResponse, i64), Unreadable> {
         self.report(self.store.at_one_moment(|rows| {
             let state = rows.state()?;
+            // The evaluator requires leases and a writer. The transaction only reads, so it needs
+            // no lease, and the overlay stays empty.
             let mut totals = state.totals;
             let leases = Leases::default();
             let mut pending = Overlay::new(rows);
             let mut writer = Writer::new(&mut pending, &mut totals, state.revision + 1);
             let context =
                 Context { leases: &leases, now: state.revision, compacted: state.compacted };
-            let response = evaluate::run(&mut writer, &context, txn)?;
-            let responds = true;
-            self.status.counters.add([(writer.tally().read_only(), responds)]);
-            Ok((response?, state.revision))
+            let outcome = evaluate::run(&mut writer, &context, txn)?;
+            // The operations are counted even if the transaction was rejected.
+            let responds_to_client = true;
+            self.status.counters.add([(writer.tally().read_only(), responds_to_client)]);
+            let response = outcome?;
+            Ok((response, state.revision))
         }))
     }
 
@@ -202,11 +206,7 @@ impl Reader {
             }
             let at = if revision > 0 { revision } else { state.revision };
             let entries = Entries::open(rows, at, state.compacted)?;
-            let is_over = kept.is_over();
-            let compacted = self.status.compacted();
-            if is_over && state.compacted < compacted {
-                return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
-            }
+            self.check_still_readable(&kept, state.compacted)?;
             // From here on the open `entries` protect their rows, however long the hash takes, so
             // the guard is no longer needed.
             drop(kept);
@@ -255,13 +255,23 @@ impl Reader {
         read: impl FnOnce(&Rows<'_>) -> Result<T, Unreadable>,
     ) -> Result<T, Unreadable> {
         let result = self.store.at_one_moment(read);
+        // This check comes first. If a compaction has removed rows, an error of `read` does not
+        // prove damage, and must not be reported as a fault.
+        self.check_still_readable(kept, oldest)?;
+        self.report(result)
+    }
+
+    /// Fails with `Compacted` if the guard `kept` has expired, and the revision `oldest` is
+    /// compacted by now.
+    fn check_still_readable(&self, kept: &Kept, oldest: i64) -> Result<(), Rejection> {
+        // The guard is read first, so `compacted` includes the compaction that has ended the guard.
         let is_over = kept.is_over();
         let compacted = self.status.compacted();
         if is_over && oldest < compacted {
-            // A compaction may have removed rows, so an error of `read` does not prove damage.
-            return Err(Rejection::Compacted { asked: compacted - 1, compacted }.into());
+            // `oldest` is only a lower bound, so the error names the newest unreadable revision.
+            return Err(Rejection::Compacted { asked: compacted - 1, compacted });
         }
-        self.report(result)
+        Ok(())
     }
 }
 

@@ -99,13 +99,15 @@ pub struct Listing {
     /// range is part of a transaction.
     before: Option<Revision>,
     /// The newest revision at the first read.
-    newest: i64,
+    store_revision: i64,
     /// The part of the range that is not read yet.
     rest: KeyRange,
-    /// Rows that the limit still allows.
+    /// The number of rows that the limit still allows. A sorted listing does not count it down.
     left: i64,
+    /// The number of rows that the caller has taken so far.
     taken: i64,
-    has_more: bool,
+    /// Whether the range has rows after those that were taken, even if the limit excludes them.
+    has_rows_after: bool,
     /// All rows, if they are sorted by something else than the key.
     sorted: Option<Sorted>,
     kept: Kept,
@@ -123,11 +125,11 @@ impl Listing {
         Self {
             reader: reader.clone(),
             before,
-            newest: 0,
+            store_revision: 0,
             rest: query.range.clone(),
             left: if query.limit > 0 { query.limit } else { i64::MAX },
             taken: 0,
-            has_more: !query.count_only && !query.range.is_empty(),
+            has_rows_after: !query.count_only && !query.range.is_empty(),
             sorted: None,
             kept,
             query,
@@ -142,7 +144,7 @@ impl Listing {
 
     /// Whether [`Self::summary`] is quick: all keys were read, or the revision is recent.
     pub fn is_count_cheap(&self) -> bool {
-        let is_whole = !self.has_more && !self.query.count_only && !self.query.is_filtered();
+        let is_whole = !self.has_rows_after && !self.query.count_only && !self.query.is_filtered();
         is_whole || self.query.revision <= 0 || self.reader.is_recent(self.query.revision)
     }
 
@@ -150,26 +152,30 @@ impl Listing {
     /// read. Call this after the last row was read.
     pub fn summary(&mut self) -> Result<(Summary, i64), Unreadable> {
         if let Some(Sorted { summary, .. }) = self.sorted {
-            return Ok((summary, self.newest));
+            return Ok((summary, self.store_revision));
         }
-        let more = self.has_more;
-        let all = (!more && !self.query.count_only).then_some(self.taken);
+        let more = self.has_rows_after;
+        // If all rows were read, their number may save a second scan.
+        let total_rows = (!more && !self.query.count_only).then_some(self.taken);
         let is_page = more && self.query.revision > 0 && self.is_unfiltered_by_key();
         // If this listing is one page of a list and another page follows, its count may be cached,
         // and it caches the count for the next page. The cache is keyed by the position that is
         // read.
         let page_position = if is_page { self.before } else { None };
-        let cached =
-            page_position.and_then(|at| self.reader.page_counts.take(at, &self.query.range));
+        let cached = match page_position {
+            Some(before) => self.reader.page_counts.take(before, &self.query.range),
+            None => None,
+        };
         let count = match cached {
             Some(count) => count,
-            None => self
-                .read_rows(|listing, rows, at| Ok(range::count(rows, &listing.query, at, all)?))?,
+            None => self.read_rows(|listing, rows, at| {
+                Ok(range::count(rows, &listing.query, at, total_rows)?)
+            })?,
         };
         if let Some(before) = page_position {
             self.reader.page_counts.note(before, &self.rest, count - self.taken);
         }
-        Ok((Summary { more, count }, self.newest))
+        Ok((Summary { more, count }, self.store_revision))
     }
 
     /// Runs `read` on a snapshot, and passes it the point in history that this listing reads.
@@ -179,6 +185,8 @@ impl Listing {
     ) -> Result<T, Unreadable> {
         let reader = self.reader.clone();
         let kept = self.kept.clone();
+        // Before the first read no revision is pinned, and `i64::MIN` counts as compacted as soon
+        // as the guard has expired.
         let oldest = self.before.map_or(i64::MIN, |before| before.main - 1);
         reader.read_guarded(&kept, oldest, |rows| {
             let at = self.pin_moment(rows)?;
@@ -194,7 +202,7 @@ impl Listing {
         }
         let state = rows.state()?;
         let at = compact::readable(self.query.revision, state.compacted, state.revision)?;
-        self.newest = state.revision;
+        self.store_revision = state.revision;
         self.before = Some(match at {
             At::Now => Revision::start_of(state.revision + 1),
             At::Before(before) => before,
@@ -205,7 +213,8 @@ impl Listing {
     fn read_by_key(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
         let page = Range { range: self.rest.clone(), limit: self.left, ..self.query.clone() };
         let mut taken = 0;
-        let mut last = Bytes::new();
+        // The key of the row at which the read stops. Only that key is copied.
+        let mut stop_key = Bytes::new();
         let mut is_refused = false;
         let more = self.read_rows(|_, rows, at| {
             let more = range::read_page(rows, &page, at, detail, &mut |row| {
@@ -213,13 +222,13 @@ impl Listing {
                 is_refused = verdict == Taken::Refused;
                 let flow = verdict.add_to(&mut taken);
                 if flow.is_break() || taken == page.limit {
-                    last = Bytes::copy_from_slice(row.key);
+                    stop_key = Bytes::copy_from_slice(row.key);
                 }
                 flow
             });
             Ok(more?)
         })?;
-        self.has_more = more || is_refused;
+        self.has_rows_after = more || is_refused;
         self.taken += taken;
         self.left -= taken;
 
@@ -227,11 +236,11 @@ impl Listing {
         // inclusive, and its end is exclusive.
         self.rest = match range::order(&self.query) {
             Order::Ascending => {
-                let start = if is_refused { last } else { successor(&last) };
+                let start = if is_refused { stop_key } else { successor(&stop_key) };
                 self.rest.starting_at(start)
             }
             Order::Descending => {
-                let end = if is_refused { successor(&last) } else { last };
+                let end = if is_refused { successor(&stop_key) } else { stop_key };
                 KeyRange::between(self.rest.start().clone(), Some(end))
             }
         };
@@ -248,6 +257,8 @@ impl Listing {
                 Ok(range::arrange(rows, &listing.query, at, bytes_max)?)
             })
         };
+        // A sort returns `None` if its rows exceed the limit. It is then repeated with the high
+        // limit.
         let (sorted, summary) = match sort(SHORT_SORT_BYTES)? {
             Some(short) => short,
             None => {
@@ -271,7 +282,7 @@ impl Listing {
             Ok(visited?)
         })?;
         self.taken += taken;
-        self.has_more = (self.taken as usize) < sorted.len();
+        self.has_rows_after = (self.taken as usize) < sorted.len();
         Ok(())
     }
 }
@@ -293,7 +304,7 @@ impl Slices for Listing {
     }
 
     fn has_more(&self) -> bool {
-        self.has_more && self.left > 0
+        self.has_rows_after && self.left > 0
     }
 
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
@@ -302,13 +313,14 @@ impl Slices for Listing {
             bytes += row.key.len() + row.whole_len();
             take(row)
         };
-        let read = if range::is_by_key(&self.query) {
+        let result = if range::is_by_key(&self.query) {
             self.read_by_key(detail, take)
         } else {
             self.read_sorted(detail, take)
         };
+        // The guard learns of the progress even if the read has failed.
         self.kept.advance(bytes);
-        read
+        result
     }
 }
 
@@ -341,6 +353,7 @@ impl Slices for Removed {
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
         let mut taken = 0;
         let mut bytes = 0;
+        // The deleted versions belong to the revision before the delete.
         self.reader.read_guarded(&self.kept, self.next.main - 1, |rows| {
             let ended = rows.ended(self.next, self.left, detail, &mut |row| {
                 bytes += row.key.len() + row.whole_len();
@@ -379,8 +392,10 @@ impl Slices for Replaced {
         let mut taken = 0;
         let whole = self.previous.as_ref().map(KeyValue::as_row).filter(RowRef::is_whole);
         if let Some(row) = whole {
-            let _only_row = take(row).add_to(&mut taken);
+            // There is no further row, so it does not matter whether the caller wants more.
+            let _wants_more = take(row).add_to(&mut taken);
         } else {
+            // A large value is stored apart from its version, and must be read from the store.
             self.reader.read_guarded(&self.kept, self.revision - 1, |rows| {
                 let visited = rows.visit_versions(&self.previous, detail, &mut |row| {
                     take(row).add_to(&mut taken)

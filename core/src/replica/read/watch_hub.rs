@@ -70,10 +70,10 @@ enum State {
     /// The watcher waits for this start revision, which is later than the hub's next revision.
     Early(i64),
     /// The watcher lags. `WatchHub::backlog` stores the revision that it needs next.
-    Behind(GroupId),
+    Lagging(GroupId),
     /// The hub gives the watcher no events: the caller is sending it a revision that is too large
     /// for one pass, or its start revision is compacted.
-    Busy,
+    Detached,
 }
 
 /// The watchers of one serving thread.
@@ -83,25 +83,31 @@ pub struct WatchHub {
     pass: Pass,
     /// Watchers come and go in the order of their ids, so a tree is faster than a hash map.
     watchers: BTreeMap<WatcherId, Watcher>,
+    /// The live watchers, indexed by their key ranges.
     live: Registry,
     /// The number of live watchers of each stream that has any.
     live_counts: HashMap<StreamId, usize>,
     live_total: usize,
+    /// The start revision and the id of each watcher in [`State::Early`].
     early: BTreeSet<(i64, WatcherId)>,
     /// The lagging watchers, indexed by their key ranges.
-    behind: Registry,
+    lagging: Registry,
     /// The lagging watchers, indexed by the revision that they need next.
     backlog: Backlog,
     scan: Option<Scan>,
     holds: WatchHolds,
     /// New watchers whose start is compacted. No hold applies to them.
     too_old: BTreeSet<WatcherId>,
-    has_fallen_behind: bool,
+    /// Whether there is new work for a pass. See [`Self::take_fallen_behind`].
+    needs_pass: bool,
+    /// See [`Self::revision`].
     revision: i64,
-    next_id: u64,
+    /// The id of the newest watcher.
+    last_id: u64,
     /// A reusable buffer for the results of `Registry::find`.
     found: Vec<GroupId>,
     rights: WatchRights,
+    /// See [`Self::take_revoked`].
     revoked: Vec<(WatcherId, AuthError)>,
 }
 
@@ -116,14 +122,14 @@ impl WatchHub {
             live_counts: HashMap::new(),
             live_total: 0,
             early: BTreeSet::new(),
-            behind: Registry::default(),
+            lagging: Registry::default(),
             backlog: Backlog::default(),
             scan: None,
             holds: WatchHolds::default(),
             too_old: BTreeSet::new(),
-            has_fallen_behind: false,
+            needs_pass: false,
             revision,
-            next_id: 0,
+            last_id: 0,
             found: Vec::new(),
             rights: WatchRights::default(),
             revoked: Vec::new(),
@@ -139,16 +145,17 @@ impl WatchHub {
     /// revision. With an older start it lags, and with a later one it waits for that revision. The
     /// right of `caller` must have been checked just before, on this thread.
     pub fn watch(&mut self, stream: StreamId, spec: Spec, start: i64, caller: Caller) -> WatcherId {
-        self.next_id += 1;
-        let id = WatcherId(self.next_id);
+        self.last_id += 1;
+        let id = WatcherId(self.last_id);
         self.rights.add(&caller, id);
-        self.watchers.insert(id, Watcher { spec, caller, stream, state: State::Busy });
+        self.watchers.insert(id, Watcher { spec, caller, stream, state: State::Detached });
         // A watcher counts as lagging unless it is live.
         self.status.watchers.fetch_add(1, Ordering::Relaxed);
         self.status.lagging_watchers.fetch_add(1, Ordering::Relaxed);
+        // A start after the hub's revision is served from memory, even if it is compacted by now.
         if start <= self.revision && start < self.status.compacted() {
             self.too_old.insert(id);
-            self.has_fallen_behind = true;
+            self.needs_pass = true;
         } else {
             self.place(id, start);
         }
@@ -162,7 +169,7 @@ impl WatchHub {
     }
 
     pub fn cancel(&mut self, id: WatcherId) {
-        self.set_busy(id);
+        self.detach(id);
         if let Some(watcher) = self.watchers.remove(&id) {
             self.rights.remove(&watcher.caller, id);
             self.holds.remove_watcher(watcher.stream, id);
@@ -194,9 +201,11 @@ impl WatchHub {
                 Err(_fault) => Some((id, AuthError::Denied)),
             }
         };
-        let mut revoked: Vec<_> =
-            self.rights.take_due(&tables).into_iter().filter_map(refusal).collect();
-        revoked.iter().for_each(|(id, _)| self.cancel(*id));
+        let to_check = self.rights.take_due(&tables);
+        let mut revoked: Vec<_> = to_check.into_iter().filter_map(refusal).collect();
+        for (id, _error) in &revoked {
+            self.cancel(*id);
+        }
         self.revoked.append(&mut revoked);
     }
 
@@ -228,7 +237,7 @@ impl WatchHub {
     /// Whether a watcher has fallen behind since the last call. If not, and no stream has become
     /// ready, there is no new work for a pass.
     pub fn take_fallen_behind(&mut self) -> bool {
-        std::mem::take(&mut self.has_fallen_behind)
+        std::mem::take(&mut self.needs_pass)
     }
 
     /// The streams that have lagging watchers.
@@ -256,7 +265,7 @@ impl WatchHub {
     pub fn hold_live(&mut self, hold: &Hold) {
         let live: Vec<_> = self.live.all_watchers().collect();
         for id in live {
-            self.hold(id, hold, self.revision + 1);
+            self.hold_for_watcher(id, hold, self.revision + 1);
         }
     }
 
@@ -266,9 +275,12 @@ impl WatchHub {
         if revision <= self.revision {
             return;
         }
-        let next = std::mem::replace(&mut self.revision, revision) + 1;
+        let first_missed = self.revision + 1;
+        self.revision = revision;
         let live: Vec<_> = self.live.all_watchers().collect();
-        live.into_iter().for_each(|id| self.place(id, next));
+        for id in live {
+            self.place(id, first_missed);
+        }
         self.start_early();
     }
 
@@ -278,14 +290,17 @@ impl WatchHub {
         if self.watchers.is_empty() {
             return false;
         }
-        if self.live_total < self.watchers.len() || batch.is_spilled {
+        let are_all_live = self.live_total >= self.watchers.len();
+        if !are_all_live || batch.is_spilled || batch.events.len() > LOOKUPS_MAX {
             return true;
         }
-        batch.events.len() > LOOKUPS_MAX
-            || batch.events.iter().any(|event| {
-                self.live.find(&event.key, &mut self.found);
-                !self.found.is_empty()
-            })
+        for event in &batch.events {
+            self.live.find(&event.key, &mut self.found);
+            if !self.found.is_empty() {
+                return true;
+            }
+        }
+        false
     }
 
     /// The previous versions in the batch whose values live watchers need from the store.
@@ -314,41 +329,49 @@ impl WatchHub {
         }
         // A hub that was made while the member was running may have the first of these events
         // already.
-        let known = std::mem::replace(&mut self.revision, batch.revision);
+        let previous_revision = self.revision;
+        self.revision = batch.revision;
         let deliveries = if batch.is_spilled {
+            // The events are too many for memory, so their watchers read them from the event log.
             for id in self.live.watchers_where(|range| batch.footprint.overlaps(range)) {
-                self.hold(id, &batch.hold, known + 1);
-                self.lag(id, known + 1);
+                self.hold_for_watcher(id, &batch.hold, previous_revision + 1);
+                self.lag(id, previous_revision + 1);
             }
             Vec::new()
         } else {
-            self.match_live(batch, known)
+            self.match_live(batch, previous_revision)
         };
         self.start_early();
         deliveries
     }
 
-    /// The deliveries of the events after the revision `known`.
-    fn match_live<'b>(&mut self, batch: &'b EventBatch, known: i64) -> Vec<Delivery<'b>> {
+    /// The deliveries of the events after the revision `previous_revision`.
+    fn match_live<'b>(
+        &mut self,
+        batch: &'b EventBatch,
+        previous_revision: i64,
+    ) -> Vec<Delivery<'b>> {
         let starts = self.start_early_within_batch();
-        let mut deliveries = self.find_live(batch, known);
+        let mut deliveries = self.find_live(batch, previous_revision);
         if !starts.is_empty() {
             deliveries = deliveries.iter().flat_map(|it| it.split_by_start(&starts)).collect();
         }
-        let (heavy, light): (Vec<_>, Vec<_>) =
+        let (too_large, deliverable): (Vec<_>, Vec<_>) =
             deliveries.into_iter().partition(|delivery| self.has_too_many_previous_bytes(delivery));
-        for Delivery { watchers, events, .. } in heavy {
+        for Delivery { watchers, events, .. } in too_large {
             let next = events.first().map_or(batch.revision, |event| event.at.main);
             for id in watchers {
-                self.hold(id, &batch.hold, known + 1);
+                self.hold_for_watcher(id, &batch.hold, previous_revision + 1);
                 self.lag(id, next);
             }
         }
-        if !light.is_empty() && is_large_delete(&batch.events) {
-            let watchers = light.iter().flat_map(|delivery| &delivery.watchers);
-            watchers.for_each(|id| self.hold(*id, &batch.hold, known + 1));
+        if !deliverable.is_empty() && is_large_delete(&batch.events) {
+            // These events may fill the buffers of the streams, whose watchers would then lag.
+            for id in deliverable.iter().flat_map(|delivery| &delivery.watchers) {
+                self.hold_for_watcher(*id, &batch.hold, previous_revision + 1);
+            }
         }
-        light
+        deliverable
     }
 
     /// Whether the previous values of one revision are too large to deliver from memory. The
@@ -357,13 +380,18 @@ impl WatchHub {
         delivery.previous_len() > self.pass.bytes_max
     }
 
-    /// The events after the revision `known`, for each group of live watchers that wants some.
-    fn find_live<'b>(&mut self, batch: &'b EventBatch, known: i64) -> Vec<Delivery<'b>> {
+    /// The events after the revision `previous_revision`, for each group of live watchers that
+    /// wants some.
+    fn find_live<'b>(
+        &mut self,
+        batch: &'b EventBatch,
+        previous_revision: i64,
+    ) -> Vec<Delivery<'b>> {
         if self.live.is_empty() {
             return Vec::new();
         }
         let mut shares: BTreeMap<GroupId, Vec<&'b Event>> = BTreeMap::new();
-        for event in batch.events.iter().filter(|event| event.at.main > known) {
+        for event in batch.events.iter().filter(|event| event.at.main > previous_revision) {
             self.live.find(&event.key, &mut self.found);
             for id in &self.found {
                 if self.live.spec(*id).is_some_and(|spec| spec.wants(event.is_delete())) {
@@ -380,11 +408,11 @@ impl WatchHub {
     }
 
     /// Keeps the events from the revision `from` on for the stream of a watcher.
-    fn hold(&mut self, id: WatcherId, hold: &Hold, from: i64) {
+    fn hold_for_watcher(&mut self, id: WatcherId, hold: &Hold, from: i64) {
         if let Some(watcher) = self.watchers.get(&id) {
             self.holds.begin(watcher.stream, hold, from);
             // Requests a pass even if no watcher lags, because passes are what release holds.
-            self.has_fallen_behind = true;
+            self.needs_pass = true;
         }
     }
 
@@ -404,13 +432,14 @@ impl WatchHub {
             self.scan = None;
             return Ok(CaughtUp::default());
         };
+        // The scan is taken out, so each early return below makes the next pass begin a new one.
         let scan = self.scan.take().unwrap_or(Scan::new(oldest, self.revision));
         let Some(from) = self.backlog.oldest(&streams, scan.next) else {
             // The scan has passed all watchers that are ready. The next pass begins a new one.
             return Ok(CaughtUp { again: true, ..CaughtUp::default() });
         };
 
-        let (holder, hold) = self.holds.covering(from).unzip();
+        let (holding_stream, hold) = self.holds.covering(from).unzip();
         let plan = self.plan_from(streams, from, hold);
         let read = self.read(reader, &plan);
         let PassPlan { streams, hold, .. } = plan;
@@ -419,13 +448,14 @@ impl WatchHub {
             Err(Unreadable::Rejected(Rejection::Compacted { .. })) => {
                 // The events are gone, even if a hold covered them. The next pass removes the
                 // watchers that needed them.
-                if let Some(stream) = holder {
+                if let Some(stream) = holding_stream {
                     self.holds.end(stream);
                 }
                 return Ok(CaughtUp { again: true, ..CaughtUp::default() });
             }
             Err(Unreadable::Fault(fault)) => return Err(fault),
             Err(Unreadable::Rejected(_) | Unreadable::Unsortable | Unreadable::NoMemory) => {
+                // A read of events never fails in these ways.
                 return Ok(CaughtUp::default());
             }
         };
@@ -434,19 +464,38 @@ impl WatchHub {
         self.scan = scan.after(reached, self.revision);
         if reached < from {
             // The revision alone is too large: the caller reads it in slices.
-            let waiting = self.backlog.watchers(&streams, from..=from);
-            waiting.iter().for_each(|id| self.set_busy(*id));
-            let with_spec = |id| Some((self.watchers.get(&id)?.spec.clone(), id));
-            let watchers = waiting.into_iter().filter_map(with_spec).collect();
-            caught.long =
-                Some(LongRevision { events: LongEvents::new(reader, from, hold), watchers });
+            let watchers = self.detach_watchers_at(&streams, from);
+            let events = LongEvents::new(reader, from, hold);
+            caught.long = Some(LongRevision { events, watchers });
         } else if reached < self.revision {
-            streams.iter().for_each(|stream| self.backlog.advance(*stream, from, reached + 1));
+            // The watchers of the pass have advanced, but still lag.
+            for stream in &streams {
+                self.backlog.advance(*stream, from, reached + 1);
+            }
         } else {
+            // The watchers of the pass have caught up.
             caught.live = self.backlog.watchers(&streams, from..=reached);
-            caught.live.iter().for_each(|id| self.place(*id, reached + 1));
+            for id in &caught.live {
+                self.place(*id, reached + 1);
+            }
         }
         Ok(caught)
+    }
+
+    /// Detaches the watchers of `streams` that need `revision` next, and returns them.
+    fn detach_watchers_at(
+        &mut self,
+        streams: &[StreamId],
+        revision: i64,
+    ) -> Vec<(Spec, WatcherId)> {
+        let mut detached = Vec::new();
+        for id in self.backlog.watchers(streams, revision..=revision) {
+            self.detach(id);
+            if let Some(watcher) = self.watchers.get(&id) {
+                detached.push((watcher.spec.clone(), id));
+            }
+        }
+        detached
     }
 
     /// Records that the watcher has all events of `revision`, which was too large for one pass.
@@ -481,7 +530,7 @@ impl WatchHub {
     /// are omitted.
     pub fn wanted(&self, plan: &PassPlan, events: &[EventKey]) -> BTreeMap<Revision, Wanted> {
         let next_of = |id| self.next_in(plan, id);
-        let mut sharing = Sharing::new(&self.behind, &next_of);
+        let mut sharing = Sharing::new(&self.lagging, &next_of);
         let wanted = events.iter().map(|event| {
             let specs = sharing.groups(&event.key, event.at.main).map(|(_, spec)| spec);
             (event.at, Wanted::by(specs, event.is_delete))
@@ -499,7 +548,7 @@ impl WatchHub {
     /// Reads the events that the watchers of the pass need.
     fn read(&self, reader: &Reader, plan: &PassPlan) -> Result<CaughtUp, Unreadable> {
         let next_of = |id| self.next_in(plan, id);
-        let mut sharing = Sharing::new(&self.behind, &next_of);
+        let mut sharing = Sharing::new(&self.lagging, &next_of);
         let mut skipped = 0;
         let (events, revision) =
             reader.events(plan.from, plan.until, &plan.pass, plan.hold.as_ref(), &mut |event| {
@@ -525,7 +574,9 @@ impl WatchHub {
         if ended.is_empty() {
             return None;
         }
-        ended.iter().for_each(|id| self.cancel(*id));
+        for id in &ended {
+            self.cancel(*id);
+        }
         let compacted = ended.into_iter().map(|id| (id, compacted)).collect();
         Some(CaughtUp { compacted, again: true, ..CaughtUp::default() })
     }
@@ -538,6 +589,7 @@ impl WatchHub {
             && start <= self.revision
         {
             starts.insert(id, start);
+            // This also removes the watcher from `early`.
             self.place(id, self.revision + 1);
         }
         starts
@@ -548,6 +600,7 @@ impl WatchHub {
         while let Some(&(start, id)) = self.early.first()
             && start <= self.revision + 1
         {
+            // This also removes the watcher from `early`.
             self.place(id, start);
         }
     }
@@ -556,18 +609,19 @@ impl WatchHub {
     /// needs next, is before, at or after the hub's next revision.
     fn place(&mut self, id: WatcherId, next: i64) {
         let Some(watcher) = self.watchers.get(&id) else { return };
-        if matches!(watcher.state, State::Behind(_)) && next <= self.revision {
+        if matches!(watcher.state, State::Lagging(_)) && next <= self.revision {
+            // The watcher keeps lagging, so only its position changes.
             self.backlog.remove(id);
             self.backlog.add(id, watcher.stream, next);
             return;
         }
-        self.set_busy(id);
+        self.detach(id);
         let Some(Watcher { spec, stream, state, .. }) = self.watchers.get_mut(&id) else { return };
         if next <= self.revision {
-            *state = State::Behind(self.behind.add(spec, id));
+            *state = State::Lagging(self.lagging.add(spec, id));
             self.backlog.add(id, *stream, next);
             self.holds.record_lagging(*stream, id);
-            self.has_fallen_behind = true;
+            self.needs_pass = true;
         } else if next == self.revision + 1 {
             *state = State::Live(self.live.add(spec, id));
             *self.live_counts.entry(*stream).or_default() += 1;
@@ -581,14 +635,15 @@ impl WatchHub {
     }
 
     /// Takes a watcher out of the indexes of its state. It gets no events, and counts as lagging.
-    fn set_busy(&mut self, id: WatcherId) {
+    fn detach(&mut self, id: WatcherId) {
         let Some(Watcher { stream, state, .. }) = self.watchers.get_mut(&id) else { return };
-        match std::mem::replace(state, State::Busy) {
+        match std::mem::replace(state, State::Detached) {
             State::Live(group) => {
                 self.live.remove(group, id);
                 self.live_total -= 1;
                 // Decrements the stream's count. A count that reaches 0 stays removed.
-                if let Some(count @ 2..) = self.live_counts.remove(stream) {
+                let count = self.live_counts.remove(stream).unwrap_or(0);
+                if count > 1 {
                     self.live_counts.insert(*stream, count - 1);
                 }
                 self.status.lagging_watchers.fetch_add(1, Ordering::Relaxed);
@@ -596,11 +651,11 @@ impl WatchHub {
             State::Early(start) => {
                 self.early.remove(&(start, id));
             }
-            State::Behind(group) => {
-                self.behind.remove(group, id);
+            State::Lagging(group) => {
+                self.lagging.remove(group, id);
                 self.backlog.remove(id);
             }
-            State::Busy => {}
+            State::Detached => {}
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use metastore_domain::command::{Command, KeyChange, Operation, Txn};
 use metastore_domain::kv::key::successor;
 use metastore_domain::mvcc::end_bytes;
@@ -57,6 +58,7 @@ fn of_changes(store: &Store, changes: &[KeyChange], bytes_max: u64) -> Result<Op
             }
             KeyChange::DeleteLeased { lease, count } => {
                 let fitting = of_lease(store, lease, bytes_max - bytes, &|| {})?;
+                // The change deletes only `count` keys of the lease, so only these have to fit.
                 (fitting.is_all || fitting.keys >= count).then_some(fitting.bytes)
             }
         };
@@ -66,6 +68,7 @@ fn of_changes(store: &Store, changes: &[KeyChange], bytes_max: u64) -> Result<Op
     Ok(Some(bytes))
 }
 
+/// Like [`of_command`], for a transaction.
 fn of_txn(store: &Store, txn: &Txn, bytes_max: u64) -> Result<Option<u64>, Fault> {
     let mut larger = 0;
     for branch in [&txn.success, &txn.failure] {
@@ -86,6 +89,7 @@ fn of_txn(store: &Store, txn: &Txn, bytes_max: u64) -> Result<Option<u64>, Fault
     Ok(Some(larger))
 }
 
+/// Like [`of_command`], for the deletion of a range.
 fn of_range(store: &Store, range: &KeyRange, bytes_max: u64) -> Result<Option<u64>, Fault> {
     let mut bytes = 0;
     store.newest().scan(range, Detail::Heads, &mut |row| {
@@ -112,27 +116,24 @@ pub(crate) fn of_lease(
     bytes_max: u64,
     before_read: &dyn Fn(),
 ) -> Result<Fitting, Fault> {
-    before_read();
     let mut fitting = Fitting::default();
-    let read = |from: &[u8]| store.at_one_moment(|rows| rows.lease_keys(id, from, KEYS_AT_ONCE));
-    let (mut keys, mut has_more) = read(&[])?;
+    let mut from = Bytes::new();
     loop {
-        let last = keys.last().cloned();
+        before_read();
+        let (keys, has_more) =
+            store.at_one_moment(|rows| rows.lease_keys(id, &from, KEYS_AT_ONCE))?;
         let fetched = store.prefetch(keys.clone())?;
         let rows = store.newest().with_prefetched(&fetched);
-        for key in keys {
-            let bytes = rows.live(&key)?.map_or(0, |version| end_bytes(&key, &version.fields));
+        for key in &keys {
+            let bytes = rows.live(key)?.map_or(0, |version| end_bytes(key, &version.fields));
             if fitting.bytes + bytes > bytes_max {
                 return Ok(fitting);
             }
             fitting.keys += 1;
             fitting.bytes += bytes;
         }
-        match last {
-            Some(last) if has_more => {
-                before_read();
-                (keys, has_more) = read(&successor(&last))?;
-            }
+        match keys.last() {
+            Some(last) if has_more => from = successor(last),
             _ => return Ok(Fitting { is_all: true, ..fitting }),
         }
     }
@@ -142,7 +143,6 @@ pub(crate) fn of_lease(
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use metastore_domain::command::{DeleteRange, Put};
     use metastore_domain::{Mutation, Revision, Version};
 

@@ -10,12 +10,14 @@ use metastore_domain::{Command, Fault};
 
 use crate::clock;
 use crate::replica::read::Reader;
-use crate::replica::status::quotas::{Lists, Sum};
+use crate::replica::status::quotas::{PrefixUsage, QuotaLists};
 
 /// The space that a proposal has reserved in each prefix that it writes to. Dropping the value
 /// releases the space, so keep it until the proposal has an outcome.
 #[derive(Debug, Default)]
-pub struct Reservation(Vec<(Arc<Sum>, Amount)>);
+pub struct Reservation {
+    reserved: Vec<(Arc<PrefixUsage>, Amount)>,
+}
 
 /// A quota that has no space for a command.
 #[derive(Debug, Clone, Copy)]
@@ -30,32 +32,39 @@ pub struct Refusal {
 impl Reservation {
     /// The fast path: reserves an upper bound of the command's growth without reading the store.
     /// Returns `None` if a prefix is near its limit, and the caller must then use [`Self::exact`].
-    pub fn if_ample(lists: &Lists, command: &Command) -> Option<Self> {
+    pub fn if_ample(lists: &QuotaLists, command: &Command) -> Option<Self> {
         let mut reservation = Self::default();
         let mut is_ample = true;
         quota::growth_at_most(command, &lists.enforced, &mut |position, at_most| {
             if is_ample && let Some(quota) = lists.enforced.get(position) {
-                is_ample = reservation
-                    .try_reserve(&quota.sum, at_most, |it| it.is_ample(quota.limit, at_most));
+                let verdict = reservation.reserve_if_fits(&quota.usage, at_most, |balance| {
+                    if balance.is_ample(quota.limit, at_most) {
+                        Verdict::Fits
+                    } else {
+                        Verdict::Wait
+                    }
+                });
+                is_ample = verdict == Verdict::Fits;
             }
         });
         is_ample.then_some(reservation)
     }
 
-    /// Reads the rows that the command replaces or deletes, and reserves the difference.
+    /// Reads the rows that the command replaces or deletes, and reserves the difference. The outer
+    /// error is a failed read, and the inner error is the refusal of a quota. A full quota takes
+    /// precedence over one that refuses only temporarily.
     pub fn exact(
         reader: &Reader,
-        lists: &Lists,
+        lists: &QuotaLists,
         command: &Command,
     ) -> Result<Result<Self, Refusal>, Fault> {
         let mut reservation = Self::default();
         let mut temporary_refusal = None;
         for (position, growth) in reader.growth(command, &lists.enforced)? {
             let Some(quota) = lists.enforced.get(position) else { continue };
-            let mut verdict = Verdict::Fits;
-            reservation.try_reserve(&quota.sum, growth.added, |balance| {
-                verdict = balance.verdict(quota.limit, quota.observe(balance.used), growth);
-                verdict == Verdict::Fits
+            let verdict = reservation.reserve_if_fits(&quota.usage, growth.added, |balance| {
+                let ceiling = quota.update_allowance(balance.used);
+                balance.verdict(quota.limit, ceiling, growth)
             });
             match verdict {
                 Verdict::Fits => {}
@@ -69,40 +78,41 @@ impl Reservation {
         }
     }
 
-    /// Reserves `amount` in `sum` if `fits` accepts the current balance, and returns whether it
-    /// did. If the prefix is not measured yet, reserves nothing and returns `true`.
-    fn try_reserve(
+    /// Calls `judge` with the current balance of `usage`, reserves `amount` if the verdict is
+    /// `Fits`, and returns the verdict. If the prefix is not measured yet, reserves nothing and
+    /// returns `Fits`.
+    fn reserve_if_fits(
         &mut self,
-        sum: &Arc<Sum>,
+        usage: &Arc<PrefixUsage>,
         amount: Amount,
-        fits: impl FnOnce(&Balance) -> bool,
-    ) -> bool {
-        let reserve = |balance: &mut Balance| {
-            let fits = fits(balance);
-            if fits {
+        judge: impl FnOnce(&Balance) -> Verdict,
+    ) -> Verdict {
+        let verdict = usage.with_balance(|balance| {
+            let verdict = judge(balance);
+            if verdict == Verdict::Fits {
                 balance.reserved += amount;
-                self.0.push((Arc::clone(sum), amount));
+                self.reserved.push((Arc::clone(usage), amount));
             }
-            fits
-        };
-        sum.with_balance(reserve).unwrap_or(true)
+            verdict
+        });
+        verdict.unwrap_or(Verdict::Fits)
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        for (sum, amount) in &self.0 {
-            sum.with_balance(|balance| balance.reserved -= *amount);
+        for (usage, amount) in &self.reserved {
+            usage.with_balance(|balance| balance.reserved -= *amount);
         }
     }
 }
 
 impl Refusal {
     /// Counts and logs that the client gets this refusal.
-    pub fn record(self, lists: &Lists) {
-        if let Some(quota) = lists.enforced.get(self.position)
-            && quota.refusals.note(clock::monotonic_ms())
-        {
+    pub fn record(self, lists: &QuotaLists) {
+        let Some(quota) = lists.enforced.get(self.position) else { return };
+        let should_log = quota.refusals.note(clock::monotonic_ms());
+        if should_log {
             tracing::warn!(
                 prefix = quota.name,
                 refused = quota.refusals.count(),
@@ -114,25 +124,31 @@ impl Refusal {
 }
 
 /// Whether a trial quota may have no space for the command. Reads nothing.
-pub fn is_near_trial(lists: &Lists, command: &Command) -> bool {
+pub fn is_near_trial(lists: &QuotaLists, command: &Command) -> bool {
+    // One total is kept for all quotas. It can only overestimate the growth of each.
     let mut at_most = Amount::ZERO;
     let mut is_near = false;
     quota::growth_at_most(command, &lists.trial, &mut |position, more| {
         at_most += more;
         let Some(quota) = lists.trial.get(position) else { return };
-        is_near |= quota.sum.used().is_some_and(|used| !quota.limit.allows(used, at_most));
+        is_near |= quota.usage.used().is_some_and(|used| !quota.limit.allows(used, at_most));
     });
     is_near
 }
 
 /// Records a refusal for each trial quota that would refuse the command.
-pub fn count_for_trial(reader: &Reader, lists: &Lists, command: &Command) -> Result<(), Fault> {
+pub fn count_for_trial(
+    reader: &Reader,
+    lists: &QuotaLists,
+    command: &Command,
+) -> Result<(), Fault> {
     for (position, growth) in reader.growth(command, &lists.trial)? {
         let Some(quota) = lists.trial.get(position) else { continue };
-        let verdict = |balance: &mut Balance| {
-            balance.verdict(quota.limit, quota.observe(balance.used), growth)
-        };
-        if quota.sum.with_balance(verdict) == Some(Verdict::Full) {
+        let verdict = quota.usage.with_balance(|balance| {
+            let ceiling = quota.update_allowance(balance.used);
+            balance.verdict(quota.limit, ceiling, growth)
+        });
+        if verdict == Some(Verdict::Full) {
             quota.refusals.note(clock::monotonic_ms());
         }
     }

@@ -48,7 +48,7 @@ pub struct Quota {
     status: Arc<MemberStatus>,
     ballast: Arc<Ballast>,
     store: Store,
-    share: ArcSwap<Share>,
+    limits: ArcSwap<DiskLimits>,
     /// Bytes of the store's files at the last measurement.
     physical: AtomicI64,
     /// Bytes of scratch files. They count against this member's share of the volume.
@@ -59,7 +59,7 @@ pub struct Quota {
 
 /// The limits that are derived from the settings, which may change while core runs.
 #[derive(Debug)]
-struct Share {
+struct DiskLimits {
     disk: DiskShare,
     /// In bytes; negative: none.
     quota: i64,
@@ -67,7 +67,27 @@ struct Share {
     keep_free_bytes: u64,
 }
 
-impl From<DiskShare> for Share {
+impl DiskLimits {
+    /// Space is ample if more than this is free besides `keep_free_bytes`. The margin keeps an
+    /// alarm that was just cleared from being raised again at once.
+    fn ample_margin(&self) -> u64 {
+        self.keep_free_bytes / 2
+    }
+
+    /// The amount from which the thresholds for deleting the ballast are derived. Unlike
+    /// `keep_free_bytes`, it does not grow with a large volume.
+    fn ballast_threshold_base(&self) -> u64 {
+        self.keep_free_bytes.min(KEEP_FREE_MIN)
+    }
+}
+
+/// What the file system reports as free.
+struct FreeOnVolume {
+    bytes: u64,
+    inodes: Inodes,
+}
+
+impl From<DiskShare> for DiskLimits {
     fn from(disk: DiskShare) -> Self {
         Self { quota: disk.quota(), keep_free_bytes: disk.keep_free_bytes(), disk }
     }
@@ -91,14 +111,14 @@ impl Quota {
         store: Store,
         disk: DiskShare,
     ) -> Self {
-        let share = Share::from(disk);
-        status.set_quota(share.quota);
+        let limits = DiskLimits::from(disk);
+        status.set_quota(limits.quota);
         Self {
             member,
             status,
             ballast,
             store,
-            share: ArcSwap::from_pointee(share),
+            limits: ArcSwap::from_pointee(limits),
             physical: AtomicI64::new(0),
             scratch: AtomicU64::new(0),
             is_proposing_alarm: AtomicBool::new(false),
@@ -108,21 +128,21 @@ impl Quota {
 
     /// Applies new settings.
     pub fn change(&self, quota_backend_bytes: i64, capacity_bytes: u64) {
-        let directory = self.share.load().disk.directory.clone();
-        let share = Share::from(DiskShare { directory, quota_backend_bytes, capacity_bytes });
-        self.status.set_quota(share.quota);
-        self.share.store(Arc::new(share));
+        let directory = self.limits.load().disk.directory.clone();
+        let limits = DiskLimits::from(DiskShare { directory, quota_backend_bytes, capacity_bytes });
+        self.status.set_quota(limits.quota);
+        self.limits.store(Arc::new(limits));
     }
 
     /// Raises the default quota if the volume has grown. A smaller volume size is ignored, because
     /// some file systems report a smaller size when their storage pool fills.
     pub fn follow_volume(&self) {
-        let old = self.share.load_full();
-        let new = Share::from(old.disk.clone());
+        let old = self.limits.load_full();
+        let new = DiskLimits::from(old.disk.clone());
         if new.quota > old.quota {
             // If the settings have changed meanwhile, the swap fails and the new settings stay.
-            self.share.compare_and_swap(&old, Arc::new(new));
-            self.status.set_quota(self.share.load().quota);
+            self.limits.compare_and_swap(&old, Arc::new(new));
+            self.status.set_quota(self.limits.load().quota);
         }
     }
 
@@ -133,7 +153,7 @@ impl Quota {
         let kind = AlarmKind::NoSpace;
         let cause = AlarmCause::Quota;
         let is_raised = self.status.alarms().contains(&Alarm { member, kind, cause });
-        let quota = self.share.load().quota;
+        let quota = self.limits.load().quota;
         let fits = quota < 0 || self.status.logical_bytes() < quota;
         (is_raised && fits).then_some(Command::ClearAlarm { member, kind, cause })
     }
@@ -144,18 +164,21 @@ impl Quota {
         if !command.grows() {
             return Ok(());
         }
-        let fits = || self.status.space.reserve_growth(command.disk_bytes());
-        if !fits() {
+        let space = &self.status.space;
+        let mut is_reserved = space.reserve_growth(command.disk_bytes());
+        if !is_reserved {
             // The last measurement may be a second old, and the reserved bytes are an upper bound.
             self.measure();
-            if !fits() {
-                self.status.space.note_full();
-                return Err(AlarmCause::Disk);
-            }
+            is_reserved = space.reserve_growth(command.disk_bytes());
         }
+        if !is_reserved {
+            space.note_full();
+            return Err(AlarmCause::Disk);
+        }
+        // If the quota refuses the command, the next measurement ends the reservation.
         let bytes = i64::try_from(command.charged_bytes()).unwrap_or(i64::MAX);
         let used = self.status.logical_bytes().saturating_add(bytes);
-        let quota = self.share.load().quota;
+        let quota = self.limits.load().quota;
         if quota < 0 || used <= quota { Ok(()) } else { Err(AlarmCause::Quota) }
     }
 
@@ -166,7 +189,7 @@ impl Quota {
         self.measure_store();
         self.measure();
         let space = &self.status.space;
-        let left = space.left_for_growth().saturating_sub(self.share.load().keep_free_bytes / 2);
+        let left = space.left_for_growth().saturating_sub(self.limits.load().ample_margin());
         if bytes > left || !space.reserve_growth(bytes) {
             return Err(left);
         }
@@ -189,6 +212,7 @@ impl Quota {
         if let Some(bytes) = count()? {
             return Ok(Some(bytes));
         }
+        // The last measurement may be outdated, so a refusal requires a new one.
         self.measure();
         count()
     }
@@ -208,8 +232,9 @@ impl Quota {
         true
     }
 
+    /// Whether so little is free that the ballast must be deleted before the next write.
     fn is_nearly_full(&self, free: u64) -> bool {
-        free < self.share.load().keep_free_bytes.min(KEEP_FREE_MIN) / 2
+        free < self.limits.load().ballast_threshold_base() / 2
     }
 
     /// The alarm to propose after a refusal; `None` if it is raised already, or if another request
@@ -218,7 +243,8 @@ impl Quota {
         if self.status.has_alarm(AlarmKind::NoSpace) {
             return None;
         }
-        if self.is_proposing_alarm.swap(true, Ordering::Relaxed) {
+        let is_proposed_by_another = self.is_proposing_alarm.swap(true, Ordering::Relaxed);
+        if is_proposed_by_another {
             return None;
         }
         let member = self.member;
@@ -231,7 +257,7 @@ impl Quota {
     /// this each second.
     pub fn check_disk(&self) {
         let physical = self.measure_store();
-        let (inodes, free) = self.measure();
+        let FreeOnVolume { bytes: free, inodes } = self.measure();
         let lacks_inodes = inodes != Inodes::Enough;
         let lacked_inodes = self.lacks_inodes.swap(lacks_inodes, Ordering::Relaxed);
         if lacks_inodes && !lacked_inodes {
@@ -239,8 +265,8 @@ impl Quota {
                 "the volume has too few free inodes, and counts as full; delete files that are not core's"
             );
         }
-        let share = self.share.load();
-        let is_writable = is_writable(&share.disk.directory);
+        let limits = self.limits.load();
+        let is_writable = is_writable(&limits.disk.directory);
         self.status.update(|state| state.is_writable = is_writable);
         self.ballast.set_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
         if inodes == Inodes::Enough && self.has_space_for_ballast(free, physical) {
@@ -249,7 +275,7 @@ impl Quota {
         let ballast_bytes = self.ballast.bytes();
         self.status.update(|state| {
             state.ballast_bytes = ballast_bytes;
-            state.keep_free_bytes = share.keep_free_bytes;
+            state.keep_free_bytes = limits.keep_free_bytes;
         });
     }
 
@@ -258,8 +284,9 @@ impl Quota {
     pub fn make_space(&self) {
         // Measure first: the volume may have filled a moment ago. After the ballast is freed, a
         // measurement would find enough space, and the alarm would not be raised.
-        let (_inodes, free) = self.measure();
-        if free < self.share.load().keep_free_bytes.min(KEEP_FREE_MIN) * 2 {
+        let free = self.measure().bytes;
+        // The threshold is higher than in `is_nearly_full`, because whole files are written next.
+        if free < self.limits.load().ballast_threshold_base() * 2 {
             self.ballast.set_due(true);
         }
         self.ballast.before_write();
@@ -278,57 +305,60 @@ impl Quota {
 
     /// Measures the free inodes and bytes, publishes them, and returns both. So the disk's alarm
     /// level and the decision about the ballast use the same measurement.
-    fn measure(&self) -> (Inodes, u64) {
-        let share = self.share.load();
-        let inodes = share.disk.inodes();
+    fn measure(&self) -> FreeOnVolume {
+        let limits = self.limits.load();
+        let inodes = limits.disk.inodes();
+        // The disk must be read within the callback, so that concurrent deletes are accounted for.
         let mut free = 0;
         self.status.space.measure(|| {
             // Rows that are not flushed yet will need disk space. They are counted before the free
             // space is measured, so a concurrent flush can make them count twice, but never makes
             // them missing.
             let unflushed = self.store.engine().unflushed_bytes();
-            free = free_bytes(&share.disk.directory);
+            free = free_bytes(&limits.disk.directory);
             self.divide(free.saturating_sub(unflushed), inodes)
         });
-        (inodes, free)
+        FreeOnVolume { bytes: free, inodes }
     }
 
     /// Divides the free bytes between growth and deletes.
     fn divide(&self, free: u64, inodes: Inodes) -> Measured {
-        let share = self.share.load();
+        let limits = self.limits.load();
         let used = self.physical_bytes().cast_unsigned().saturating_add(self.ballast.bytes());
         let used = used.saturating_add(self.scratch.load(Ordering::Relaxed));
         let left = match inodes {
-            Inodes::Enough => share.disk.left(free, used),
+            Inodes::Enough => limits.disk.left(free, used),
             Inodes::Few | Inodes::Gone => 0,
         };
-        let for_growth = left.saturating_sub(share.keep_free_bytes);
+        let for_growth = left.saturating_sub(limits.keep_free_bytes);
         let level = match for_growth {
             0 => Level::Low,
-            bytes if bytes > share.keep_free_bytes / 2 => Level::Ample,
+            bytes if bytes > limits.ample_margin() => Level::Ample,
             _ => Level::Between,
         };
+        // Deletes are limited only by the volume, and not by this member's share of it.
         let for_deletes = free.saturating_add(self.ballast.bytes());
         Measured {
             level,
             for_growth,
-            for_following: left.saturating_sub(share.keep_free_bytes / 2),
+            // A spare member takes entries until half of its reserve is used.
+            for_following: left.saturating_sub(limits.keep_free_bytes / 2),
             for_deletes,
-            for_rewriting: rewriting_bytes(share.keep_free_bytes),
+            for_rewriting: rewriting_bytes(limits.keep_free_bytes),
         }
     }
 
     /// Whether ballast is missing, and the disk would still have plenty of space after it is
-    /// written.
+    /// written: as much again as was written, and more than twice `keep_free_bytes`.
     fn has_space_for_ballast(&self, free: u64, physical: u64) -> bool {
         let missing = self.ballast.missing();
         if missing == 0 || self.status.has_alarm(AlarmKind::NoSpace) {
             return false;
         }
         let used = physical.saturating_add(self.ballast.bytes());
-        let share = self.share.load();
-        let left = share.disk.left(free, used).saturating_sub(missing);
-        left >= missing && left > share.keep_free_bytes * 2
+        let limits = self.limits.load();
+        let left = limits.disk.left(free, used).saturating_sub(missing);
+        left >= missing && left > limits.keep_free_bytes * 2
     }
 }
 

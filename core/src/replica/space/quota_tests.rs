@@ -32,10 +32,10 @@ fn fixture(change: impl FnOnce(&mut DiskShare)) -> Fixture {
 
 /// Sets the bytes that must stay free.
 fn keep_free(quota: &Quota, keep_free_bytes: u64) {
-    let Share { disk, quota: bytes, .. } = &**quota.share.load();
+    let DiskLimits { disk, quota: bytes, .. } = &**quota.limits.load();
     let DiskShare { quota_backend_bytes, capacity_bytes, .. } = *disk;
     let disk = DiskShare { directory: disk.directory.clone(), quota_backend_bytes, capacity_bytes };
-    quota.share.store(Arc::new(Share { disk, quota: *bytes, keep_free_bytes }));
+    quota.limits.store(Arc::new(DiskLimits { disk, quota: *bytes, keep_free_bytes }));
 }
 
 fn put(bytes: usize) -> Command {

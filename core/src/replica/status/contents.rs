@@ -34,7 +34,7 @@ impl MemberStatus {
     /// Whether the disk has space for the history that deleting all keys would write. If so, the
     /// space that an individual delete needs is not computed.
     pub fn has_space_to_delete_all(&self) -> bool {
-        self.space.fits_all(self.contents.end_bytes.load(Ordering::Relaxed))
+        self.space.can_delete_and_rewrite(self.contents.end_bytes.load(Ordering::Relaxed))
     }
 
     /// Bytes of history that can be read.

@@ -33,7 +33,7 @@ struct Seen {
 
 #[derive(Debug)]
 pub(crate) struct Delays {
-    own: u64,
+    own_id: u64,
     /// A member is late after this time.
     late_ms: i64,
     ticked_at: Option<i64>,
@@ -43,63 +43,83 @@ pub(crate) struct Delays {
 }
 
 impl Delays {
-    pub(crate) fn new(own: u64, heartbeat_ms: i64) -> Self {
+    pub(crate) fn new(own_id: u64, heartbeat_ms: i64) -> Self {
         let late_ms = LATE_TICKS * heartbeat_ms;
-        Self { own, late_ms, ticked_at: None, members: BTreeMap::new(), leader: 0 }
+        Self { own_id, late_ms, ticked_at: None, members: BTreeMap::new(), leader: 0 }
     }
 
     /// Records that a packet from `member` has arrived.
     pub(crate) fn record_packet(&mut self, member: u64, now_ms: i64) {
         let new = Seen { heard_at: now_ms, awaited_index: 0, awaited_since: now_ms };
-        self.members.entry(member).or_insert(new).heard_at = now_ms;
+        let seen = self.members.entry(member).or_insert(new);
+        seen.heard_at = now_ms;
     }
 
     /// Returns the members for which this member waits. `voters` has the id and the newest durable
-    /// index of each voter, which only the leader knows. `last` is the last index of the local log.
+    /// index of each voter, which only the leader knows. `last_index` is the last index of the
+    /// local log.
     pub(crate) fn tick(
         &mut self,
         now_ms: i64,
         raft_status: &RaftStatus,
         voters: impl IntoIterator<Item = (u64, u64)>,
-        last: u64,
+        last_index: u64,
     ) -> Vec<Late> {
-        if let Some(ticked_at) = self.ticked_at.replace(now_ms)
+        let previous_tick = self.ticked_at.replace(now_ms);
+        if let Some(ticked_at) = previous_tick
             && now_ms.saturating_sub(ticked_at) > self.late_ms
         {
             // This process was paused, or its thread was busy. So this member is late, and not the
             // others.
             self.members.clear();
-            return vec![Late { member: self.own, since_ms: ticked_at }];
+            return vec![Late { member: self.own_id, since_ms: ticked_at }];
         }
         if raft_status.leader != 0 {
             self.leader = raft_status.leader;
         }
-        if raft_status.role != Role::Leader {
-            // Resets the progress: after an election, a follower's position is unknown until it
-            // responds.
-            for seen in self.members.values_mut() {
-                seen.awaited_index = 0;
-                seen.awaited_since = now_ms;
-            }
-            return match self.members.get(&self.leader) {
-                Some(leader) if now_ms - leader.heard_at > self.late_ms => {
-                    vec![Late { member: self.leader, since_ms: leader.heard_at }]
-                }
-                _ => Vec::new(),
-            };
+        if raft_status.role == Role::Leader {
+            self.tick_as_leader(now_ms, voters, last_index)
+        } else {
+            self.tick_as_follower(now_ms)
         }
+    }
 
+    /// Returns the last known leader if it is silent.
+    fn tick_as_follower(&mut self, now_ms: i64) -> Vec<Late> {
+        // Resets the progress: after an election, a follower's position is unknown until it
+        // responds.
+        for seen in self.members.values_mut() {
+            seen.awaited_index = 0;
+            seen.awaited_since = now_ms;
+        }
+        match self.members.get(&self.leader) {
+            Some(leader) if now_ms - leader.heard_at > self.late_ms => {
+                vec![Late { member: self.leader, since_ms: leader.heard_at }]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the late voters for which the leader waits. See [`Self::tick`] for the parameters.
+    fn tick_as_leader(
+        &mut self,
+        now_ms: i64,
+        voters: impl IntoIterator<Item = (u64, u64)>,
+        last_index: u64,
+    ) -> Vec<Late> {
         let mut voter_count = 0;
         let mut late = Vec::new();
         for (member, durable) in voters {
             voter_count += 1;
-            let new = Seen { heard_at: now_ms, awaited_index: last, awaited_since: now_ms };
+            let new = Seen { heard_at: now_ms, awaited_index: last_index, awaited_since: now_ms };
             let seen = self.members.entry(member).or_insert(new);
-            if member == self.own {
+            if member == self.own_id {
+                // The leader sends itself no packets, and is never silent.
                 seen.heard_at = now_ms;
             }
             if durable >= seen.awaited_index {
-                seen.awaited_index = last;
+                // The voter has reached its target. The next target is the current end of the log.
+                seen.awaited_index = last_index;
                 seen.awaited_since = now_ms;
             }
             let since_ms = seen.heard_at.min(seen.awaited_since);
@@ -109,7 +129,7 @@ impl Delays {
         }
         let is_majority_on_time = 2 * (voter_count - late.len()) > voter_count;
         if is_majority_on_time {
-            late.retain(|it| it.member == self.own);
+            late.retain(|it| it.member == self.own_id);
         }
         late
     }

@@ -75,11 +75,18 @@ impl Counters {
     /// and whether this member is the one that responds to the client.
     pub(in crate::replica) fn add(&self, requests: impl IntoIterator<Item = (Tally, bool)>) {
         let mut sum = OperationCounts::default();
-        requests.into_iter().for_each(|(tally, responds)| sum.add(tally, responds));
-        let counters = [&self.ranges, &self.puts, &self.deletes, &self.txns];
-        let counts = [sum.ranges, sum.puts, sum.deletes, sum.txns];
-        for (counter, count) in counters.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
-            counter.fetch_add(count, Ordering::Relaxed);
+        for (tally, responds) in requests {
+            sum.add(tally, responds);
+        }
+        for (counter, count) in [
+            (&self.ranges, sum.ranges),
+            (&self.puts, sum.puts),
+            (&self.deletes, sum.deletes),
+            (&self.txns, sum.txns),
+        ] {
+            if count > 0 {
+                counter.fetch_add(count, Ordering::Relaxed);
+            }
         }
     }
 }
@@ -133,12 +140,14 @@ pub(super) struct Lists {
     /// The periods in which the cluster waited for a slow member, newest first, each with its end
     /// time.
     pub(super) late: VecDeque<(Late, i64)>,
+    /// The time marks: each is a steady time, and the revision that was the newest then.
     pub(super) marks: Arc<Vec<(i64, i64)>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Time {
     pub(super) steady_ms: AtomicI64,
+    /// A steady time at which the revision `settled` was already readable.
     pub(super) settled_at: AtomicI64,
     pub(super) settled: AtomicI64,
     pub(super) leader_clock: Mutex<Option<LeaderClock>>,
@@ -184,6 +193,7 @@ impl MemberStatus {
     /// The status of a member that has not opened its store.
     pub fn new() -> Self {
         let status = Self::default();
+        // As in etcd, an empty store is at revision 1, and −1 means that nothing is compacted.
         status.revisions.visible.store(1, Ordering::Relaxed);
         status.revisions.writing.store(1, Ordering::Relaxed);
         status.revisions.compacted.store(-1, Ordering::Relaxed);

@@ -1,8 +1,8 @@
 //! The quotas of key prefixes, and the current usage of each prefix. An *enforced* quota refuses
 //! writes. A *trial* quota only counts the writes that it would refuse.
 //!
-//! The usage of a prefix is a [`Sum`]: the result of one scan of a RocksDB snapshot, plus the
-//! changes of all later writes. It exists only in memory.
+//! The usage of a prefix is a [`PrefixUsage`]: the result of one scan of a RocksDB snapshot, plus
+//! the changes of all later writes. It exists only in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -15,16 +15,17 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::log_throttle::LogThrottle;
 
+/// The current quotas. Readers take no lock.
 #[derive(Debug, Default)]
 pub struct PrefixQuotas {
-    lists: ArcSwap<Lists>,
-    /// Held while a group of log entries is applied, until its changes are added to the sums. So a
-    /// scan cannot take its snapshot in the middle of a write.
+    lists: ArcSwap<QuotaLists>,
+    /// Held while a group of log entries is applied, until its changes are added to the usages. So
+    /// a scan cannot take its snapshot in the middle of a write.
     writing: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-pub struct Lists {
+pub struct QuotaLists {
     pub enforced: Prefixes<PrefixQuota>,
     pub trial: Prefixes<PrefixQuota>,
 }
@@ -36,6 +37,15 @@ pub struct Listed<'l> {
     pub is_trial: bool,
 }
 
+/// A quota as the settings define it.
+#[derive(Debug)]
+pub struct QuotaDefinition {
+    pub prefix: Bytes,
+    /// The prefix as it is written in the settings.
+    pub name: String,
+    pub limit: Limit,
+}
+
 #[derive(Debug)]
 pub struct PrefixQuota {
     /// The prefix as it is written in the settings.
@@ -43,7 +53,7 @@ pub struct PrefixQuota {
     pub limit: Limit,
     /// The usage of the prefix. An enforced and a trial quota with the same prefix share it, and it
     /// is kept when the settings are reloaded.
-    pub sum: Arc<Sum>,
+    pub usage: Arc<PrefixUsage>,
     /// The refusals are kept across reloads while the prefix stays in its list.
     pub refusals: Arc<Refusals>,
     /// The bytes by which existing keys may grow above the quota. It is kept across reloads while
@@ -51,61 +61,42 @@ pub struct PrefixQuota {
     allowance: Arc<Mutex<Allowance>>,
 }
 
+/// The writes that a quota has refused, or that a trial quota would have refused.
 #[derive(Debug, Default)]
 pub struct Refusals {
     count: AtomicU64,
     last_ms: AtomicI64,
-    lines: LogThrottle<60_000>,
+    /// Allows one log message in 60,000 ms.
+    log_throttle: LogThrottle<60_000>,
 }
 
+/// The keys and bytes that a prefix uses, and those that proposals have reserved in it.
 #[derive(Debug)]
-pub struct Sum {
+pub struct PrefixUsage {
     pub prefix: Bytes,
-    state: Mutex<SumState>,
+    state: Mutex<UsageState>,
 }
 
 #[derive(Debug, Default)]
-struct SumState {
+struct UsageState {
     /// Until the scan ends, `used` has only the changes since its snapshot.
     balance: Balance,
     is_measured: bool,
 }
 
 impl PrefixQuotas {
-    pub fn lists(&self) -> Guard<Arc<Lists>> {
+    pub fn lists(&self) -> Guard<Arc<QuotaLists>> {
         self.lists.load()
     }
 
-    /// Replaces the quotas, and carries over the state of the prefixes that stay. Each quota is
-    /// given as its prefix, its name and its limit. Calls must not overlap.
-    pub fn change(
-        &self,
-        enforced: Vec<(Bytes, String, Limit)>,
-        trial: Vec<(Bytes, String, Limit)>,
-    ) {
+    /// Replaces the quotas, and carries over the state of the prefixes that stay. Calls must not
+    /// overlap.
+    pub fn change(&self, enforced: Vec<QuotaDefinition>, trial: Vec<QuotaDefinition>) {
         let old = self.lists();
-        let mut sums: Vec<_> = old.all().map(|listed| Arc::clone(&listed.quota.sum)).collect();
-        let mut list = |quotas: Vec<(Bytes, String, Limit)>, before: &Prefixes<PrefixQuota>| {
-            let quota = |(prefix, name, limit): (Bytes, String, Limit)| {
-                let known = sums.iter().find(|sum| sum.prefix == prefix).cloned();
-                let sum = known.unwrap_or_else(|| {
-                    let sum = Arc::new(Sum { prefix: prefix.clone(), state: Mutex::default() });
-                    sums.push(Arc::clone(&sum));
-                    sum
-                });
-                let previous = before.find(&prefix);
-                let refusals =
-                    previous.map(|quota| Arc::clone(&quota.refusals)).unwrap_or_default();
-                let with_same_limit = previous.filter(|quota| quota.limit.bytes == limit.bytes);
-                let allowance =
-                    with_same_limit.map(|quota| Arc::clone(&quota.allowance)).unwrap_or_default();
-                (prefix, PrefixQuota { name, limit, sum, refusals, allowance })
-            };
-            quotas.into_iter().map(quota).collect()
-        };
-        let lists =
-            Lists { enforced: list(enforced, &old.enforced), trial: list(trial, &old.trial) };
-        self.lists.store(Arc::new(lists));
+        let mut usages: Vec<_> = old.all().map(|listed| Arc::clone(&listed.quota.usage)).collect();
+        let enforced = build_list(enforced, &old.enforced, &mut usages);
+        let trial = build_list(trial, &old.trial, &mut usages);
+        self.lists.store(Arc::new(QuotaLists { enforced, trial }));
     }
 
     /// Returns a guard that keeps scans from beginning. The caller must record its mutations in the
@@ -117,20 +108,57 @@ impl PrefixQuotas {
             return (writing, None);
         }
         let zeros = |list: &Prefixes<PrefixQuota>| vec![Amount::ZERO; list.values().count()];
-        let amounts = [zeros(&lists.enforced), zeros(&lists.trial)];
-        (writing, Some(Changes { lists: Arc::clone(&lists), amounts }))
+        let changes = Changes {
+            lists: Arc::clone(&lists),
+            enforced: zeros(&lists.enforced),
+            trial: zeros(&lists.trial),
+        };
+        (writing, Some(changes))
     }
 
-    /// Resets `sum` and calls `snapshot`, both between two writes. So `sum` accumulates exactly the
-    /// changes that the snapshot lacks.
-    pub fn begin_scan<T>(&self, sum: &Sum, snapshot: impl FnOnce() -> T) -> T {
+    /// Resets `usage` and calls `snapshot`, both between two writes. So `usage` accumulates exactly
+    /// the changes that the snapshot lacks.
+    pub fn begin_scan<T>(&self, usage: &PrefixUsage, snapshot: impl FnOnce() -> T) -> T {
         let _writing = self.writing.lock();
-        sum.state.lock().balance.used = Amount::ZERO;
+        usage.state.lock().balance.used = Amount::ZERO;
         snapshot()
     }
 }
 
-impl Lists {
+/// Builds the list that replaces `old_list`. `usages` contains the usage of every prefix that is
+/// known so far in either list, and the usages of new prefixes are added to it.
+fn build_list(
+    definitions: Vec<QuotaDefinition>,
+    old_list: &Prefixes<PrefixQuota>,
+    usages: &mut Vec<Arc<PrefixUsage>>,
+) -> Prefixes<PrefixQuota> {
+    let mut quotas = Vec::new();
+    for QuotaDefinition { prefix, name, limit } in definitions {
+        let usage = find_or_add_usage(usages, &prefix);
+        let old_quota = old_list.find(&prefix);
+        let refusals = match old_quota {
+            Some(old) => Arc::clone(&old.refusals),
+            None => Arc::default(),
+        };
+        let allowance = match old_quota {
+            Some(old) if old.limit.bytes == limit.bytes => Arc::clone(&old.allowance),
+            _ => Arc::default(),
+        };
+        quotas.push((prefix, PrefixQuota { name, limit, usage, refusals, allowance }));
+    }
+    quotas.into_iter().collect()
+}
+
+fn find_or_add_usage(usages: &mut Vec<Arc<PrefixUsage>>, prefix: &Bytes) -> Arc<PrefixUsage> {
+    if let Some(known) = usages.iter().find(|usage| usage.prefix == *prefix) {
+        return Arc::clone(known);
+    }
+    let usage = Arc::new(PrefixUsage { prefix: prefix.clone(), state: Mutex::default() });
+    usages.push(Arc::clone(&usage));
+    usage
+}
+
+impl QuotaLists {
     /// Returns the enforced quotas first.
     pub fn all(&self) -> impl Iterator<Item = Listed<'_>> {
         let enforced = self.enforced.values().map(|quota| Listed { quota, is_trial: false });
@@ -139,11 +167,23 @@ impl Lists {
 }
 
 impl PrefixQuota {
+    /// Adds a written `change` to the usage, unless `is_counted_elsewhere`, and updates the
+    /// allowance.
+    fn publish_change(&self, change: Amount, is_counted_elsewhere: bool) {
+        let mut state = self.usage.state.lock();
+        if !is_counted_elsewhere {
+            state.balance.used += change;
+        }
+        if state.is_measured {
+            self.update_allowance(state.balance.used);
+        }
+    }
+
     /// Updates the allowance with the current usage of the prefix, and returns the ceiling up to
     /// which existing keys may grow. Returns `None` if the quota has no byte limit.
-    pub fn observe(&self, used: Amount) -> Option<Ceiling> {
+    pub fn update_allowance(&self, used: Amount) -> Option<Ceiling> {
         let limit = self.limit.bytes?;
-        Some(self.allowance.lock().observe(limit, used))
+        Some(self.allowance.lock().record_usage(limit, used))
     }
 }
 
@@ -161,17 +201,17 @@ impl Refusals {
     pub fn note(&self, now_ms: i64) -> bool {
         self.last_ms.store(now_ms, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Release);
-        self.lines.allow(now_ms).is_some()
+        self.log_throttle.allow(now_ms).is_some()
     }
 }
 
-impl Sum {
+impl PrefixUsage {
     /// The usage of the prefix, or `None` until the scan has ended.
     pub fn used(&self) -> Option<Amount> {
         self.with_balance(|balance| balance.used)
     }
 
-    /// Runs `change` under the lock, unless the scan has not ended.
+    /// Runs `change` under the lock. Returns `None` without running it until the scan has ended.
     pub fn with_balance<T>(&self, change: impl FnOnce(&mut Balance) -> T) -> Option<T> {
         let mut state = self.state.lock();
         state.is_measured.then(|| change(&mut state.balance))
@@ -189,41 +229,46 @@ impl Sum {
 /// The amounts by which the next write changes the usage of each quota.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    lists: Arc<Lists>,
-    /// The changes in the enforced list, and those in the trial list.
-    amounts: [Vec<Amount>; 2],
+    lists: Arc<QuotaLists>,
+    /// The change of each quota of `lists.enforced`, in the order of that list.
+    enforced: Vec<Amount>,
+    /// The same for `lists.trial`.
+    trial: Vec<Amount>,
 }
 
 impl Changes {
     pub(crate) fn add(&mut self, mutation: &Mutation) {
         let Some((key, change)) = Amount::of_mutation(mutation) else { return };
-        let Lists { enforced, trial } = &*self.lists;
-        for (list, amounts) in [enforced, trial].into_iter().zip(&mut self.amounts) {
-            for position in list.positions(key) {
-                if let Some(amount) = amounts.get_mut(position) {
-                    *amount += change;
-                }
-            }
-        }
+        add_to_quotas_of_key(&self.lists.enforced, &mut self.enforced, key, change);
+        add_to_quotas_of_key(&self.lists.trial, &mut self.trial, key, change);
     }
 
-    /// Adds the changes to the sums, once they are written.
+    /// Adds the changes to the usages, once they are written.
     pub(crate) fn publish(self) {
-        let enforced = &self.lists.enforced;
-        let changes = self.amounts.iter().flatten();
+        let changes = self.enforced.iter().chain(&self.trial);
         for (Listed { quota, is_trial }, change) in self.lists.all().zip(changes) {
             if *change == Amount::ZERO {
                 continue;
             }
-            let mut state = quota.sum.state.lock();
-            // A trial quota shares its sum with an enforced quota of the same prefix, and the
+            // A trial quota shares its usage with an enforced quota of the same prefix, and the
             // change must be added only once.
-            if !is_trial || enforced.find(&quota.sum.prefix).is_none() {
-                state.balance.used += *change;
-            }
-            if state.is_measured {
-                quota.observe(state.balance.used);
-            }
+            let is_counted_elsewhere =
+                is_trial && self.lists.enforced.find(&quota.usage.prefix).is_some();
+            quota.publish_change(*change, is_counted_elsewhere);
+        }
+    }
+}
+
+/// Adds `change` for each quota of `list` that covers `key`. `amounts` is in the order of `list`.
+fn add_to_quotas_of_key(
+    list: &Prefixes<PrefixQuota>,
+    amounts: &mut [Amount],
+    key: &[u8],
+    change: Amount,
+) {
+    for position in list.positions(key) {
+        if let Some(amount) = amounts.get_mut(position) {
+            *amount += change;
         }
     }
 }

@@ -6,9 +6,13 @@
 //! has the space to apply it.
 //!
 //! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk
-//! fills meanwhile, a flush fails and the member exits. So unless a delete is small, it is accepted
-//! only if the space that remains free is at least [`Measured::for_rewriting`], or at least the
-//! total size of all deletes whose space is not reclaimed yet.
+//! fills meanwhile, a flush fails and the member exits. So a delete is accepted only in these
+//! cases:
+//!
+//! * The delete is small (see `SMALL_BYTES` and `ALL_SMALL_BYTES`).
+//! * After the delete, at least [`Measured::for_rewriting`] is still free.
+//! * After the delete, the free space is at least the total size of all deletes whose space is not
+//!   reclaimed yet, including this delete.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -21,7 +25,7 @@ pub(crate) const SMALL_BYTES: u64 = 256 << 10;
 /// Small deletes pass without space only until all unreclaimed deletes together take 4 MiB.
 const ALL_SMALL_BYTES: u64 = 4 << 20;
 /// How long a refusal for lack of space counts as recent.
-const REFUSAL_MS: i64 = 30_000;
+const RECENT_REFUSAL_MS: i64 = 30_000;
 
 /// The amount of free space, as far as it matters for the alarm NOSPACE. The variants are ordered
 /// from the least to the most space.
@@ -42,8 +46,8 @@ pub struct Measured {
     pub level: Level,
     /// Bytes for writes that make the store grow.
     pub for_growth: u64,
-    /// Bytes for entries from the leader, while this member is *spare*, which means that the others
-    /// form a majority without it (`replica/cluster/spares.rs`).
+    /// Bytes for entries from the leader, while this member is *spare*, which means that the other
+    /// healthy voters form a majority without it (`replica/cluster/spares.rs`).
     pub for_following: u64,
     /// Bytes for deletes. This is all free space, including `for_growth` and the ballast files,
     /// which core deletes in an emergency.
@@ -66,6 +70,7 @@ pub struct DeleteSpace {
 #[derive(Debug)]
 pub struct SpaceReservations {
     account: Mutex<Account>,
+    /// When a delete was last refused for lack of space, on the monotonic clock.
     refused_at: AtomicI64,
     is_alarm_held: AtomicBool,
 }
@@ -73,15 +78,16 @@ pub struct SpaceReservations {
 #[derive(Debug)]
 struct Account {
     measured: Measured,
-    /// Reserved bytes that the measurement may not reflect: those reserved after it, and those
-    /// reserved earlier but possibly not written in time.
-    taken: u64,
-    /// Bytes that proposals have reserved for deletes, by the number of the proposal. They are not
-    /// applied yet.
-    reserved: HashMap<u64, u64>,
-    /// The total bytes that were removed from `reserved` since the start, because their proposals
-    /// ended.
-    released: u64,
+    /// What is left of `measured.for_following`. See [`SpaceReservations::reserve_following`].
+    left_for_following: u64,
+    /// Reserved bytes that the measurement may not include, and that are therefore subtracted from
+    /// it: all reservations since the measurement, and the deletes that were pending when it began.
+    unmeasured: u64,
+    /// The bytes that each proposal has reserved for its deletes, by the number of the proposal. An
+    /// item is removed when its proposal ends.
+    pending_deletes: HashMap<u64, u64>,
+    /// The total bytes of all items that were removed from `pending_deletes` since the start.
+    ended_deletes_total: u64,
     /// Bytes that deletes have reserved since the disk had ample space, and that are not reclaimed.
     unreclaimed: u64,
 }
@@ -95,11 +101,18 @@ impl Default for SpaceReservations {
             for_deletes: u64::MAX,
             for_rewriting: 0,
         };
-        let account =
-            Account { measured, taken: 0, reserved: HashMap::new(), released: 0, unreclaimed: 0 };
+        let account = Account {
+            measured,
+            left_for_following: measured.for_following,
+            unmeasured: 0,
+            pending_deletes: HashMap::new(),
+            ended_deletes_total: 0,
+            unreclaimed: 0,
+        };
         Self {
             account: Mutex::new(account),
-            refused_at: AtomicI64::new(-REFUSAL_MS),
+            // The clock begins at 0, so this time is never recent.
+            refused_at: AtomicI64::new(-RECENT_REFUSAL_MS),
             is_alarm_held: AtomicBool::new(false),
         }
     }
@@ -107,27 +120,43 @@ impl Default for SpaceReservations {
 
 impl Account {
     fn free(&self) -> u64 {
-        self.measured.for_deletes.saturating_sub(self.taken)
+        self.measured.for_deletes.saturating_sub(self.unmeasured)
     }
 
-    /// The most that one more delete may take. Afterwards either `for_rewriting` is still free, or
-    /// as much as all deletes have taken: `free − bytes ≥ unreclaimed + bytes`.
-    fn left_for_deletes(&self) -> u64 {
-        let beside_rewriting = self.free().saturating_sub(self.measured.for_rewriting);
-        let leaving_as_much = self.free().saturating_sub(self.unreclaimed) / 2;
-        beside_rewriting.max(leaving_as_much)
+    /// The size of the largest delete that is accepted without being small.
+    fn largest_delete(&self) -> u64 {
+        // The delete leaves `for_rewriting` free.
+        let leaving_rewriting = self.free().saturating_sub(self.measured.for_rewriting);
+        // The delete leaves as much free as all unreclaimed deletes take. Its size appears on both
+        // sides of `free − size ≥ unreclaimed + size`, which explains the division by 2.
+        let leaving_unreclaimed = self.free().saturating_sub(self.unreclaimed) / 2;
+        leaving_rewriting.max(leaving_unreclaimed)
+    }
+
+    /// The margin that large work requires: half of the space of one compaction of RocksDB. That is
+    /// a quarter of the space that the volume keeps free.
+    fn large_work_margin(&self) -> u64 {
+        self.measured.for_rewriting / 2
     }
 }
 
 impl SpaceReservations {
-    /// Calls `measure` and stores its result. Holds no lock during the call, because a disk may
+    /// Calls `read_disk` and stores its result. Holds no lock during the call, because a disk may
     /// hang.
-    pub fn measure(&self, measure: impl FnOnce() -> Measured) {
-        let released = self.account.lock().released;
-        let measured = measure();
+    ///
+    /// Only the reservations of deletes outlast a measurement. Those for growth and for catching up
+    /// are not tracked by proposal, and are forgotten. The measurement includes their bytes if they
+    /// are written, and otherwise a later measurement does. Both kinds of writes stop at a margin
+    /// before the disk is full, and the writes that are still in flight use that margin.
+    pub fn measure(&self, read_disk: impl FnOnce() -> Measured) {
+        let ended_before = self.account.lock().ended_deletes_total;
+        let measured = read_disk();
         let mut account = self.account.lock();
-        // The measurement may lack rows that were written while it ran, so their bytes stay taken.
-        account.taken = account.reserved.values().sum::<u64>() + account.released - released;
+        // The measurement lacks the pending deletes, and may lack those that ended while it ran.
+        let pending: u64 = account.pending_deletes.values().sum();
+        let ended_meanwhile = account.ended_deletes_total - ended_before;
+        account.unmeasured = pending + ended_meanwhile;
+        account.left_for_following = measured.for_following;
         let was_low = account.measured.level == Level::Low;
         account.measured = measured;
         if was_low && measured.level == Level::Between {
@@ -154,10 +183,10 @@ impl SpaceReservations {
     /// Reserves bytes for a write that makes the store grow. Returns whether there were enough.
     pub fn reserve_growth(&self, bytes: u64) -> bool {
         let mut account = self.account.lock();
-        let taken = account.taken.saturating_add(bytes);
-        let fits = taken <= account.measured.for_growth;
+        let unmeasured = account.unmeasured.saturating_add(bytes);
+        let fits = unmeasured <= account.measured.for_growth;
         if fits {
-            account.taken = taken;
+            account.unmeasured = unmeasured;
         }
         fits
     }
@@ -165,28 +194,31 @@ impl SpaceReservations {
     /// Bytes that [`Self::reserve_growth`] would still grant.
     pub fn left_for_growth(&self) -> u64 {
         let account = self.account.lock();
-        account.measured.for_growth.saturating_sub(account.taken)
+        account.measured.for_growth.saturating_sub(account.unmeasured)
     }
 
-    /// Reserves bytes for entries of the leader, until the next measurement. Returns whether there
-    /// were enough.
+    /// Reserves bytes for entries of the leader on a spare member, until the next measurement.
+    /// Returns whether there were enough.
+    ///
+    /// These bytes have a budget of their own, which each measurement renews. They do not count
+    /// against the other reservations, and the other reservations do not count against them.
     pub fn reserve_following(&self, bytes: u64) -> bool {
-        let left = &mut self.account.lock().measured.for_following;
-        let fits = bytes < *left;
+        let mut account = self.account.lock();
+        // The comparison is strict, so a budget of 0 refuses even entries without data.
+        let fits = bytes < account.left_for_following;
         if fits {
-            *left -= bytes;
+            account.left_for_following -= bytes;
         }
         fits
     }
 
     /// Reserves bytes for entries that a member with a full disk has missed. Returns whether there
-    /// were enough.
+    /// were enough. A small amount is always granted.
     pub fn reserve_catching_up(&self, bytes: u64) -> bool {
         let mut account = self.account.lock();
-        let fits =
-            bytes <= SMALL_BYTES || account.free() > bytes + account.measured.for_rewriting / 2;
+        let fits = bytes <= SMALL_BYTES || account.free() > bytes + account.large_work_margin();
         if fits {
-            account.taken = account.taken.saturating_add(bytes);
+            account.unmeasured = account.unmeasured.saturating_add(bytes);
         }
         fits
     }
@@ -198,17 +230,18 @@ impl SpaceReservations {
         self.account.lock().measured.level = Level::Low;
     }
 
-    /// Whether the disk has space to delete all keys, which takes `bytes`.
-    pub fn fits_all(&self, bytes: i64) -> bool {
+    /// Whether deletes that take `bytes` would leave [`Measured::for_rewriting`] free.
+    pub fn can_delete_and_rewrite(&self, bytes: i64) -> bool {
         let bytes = u64::try_from(bytes).unwrap_or(0);
         let account = self.account.lock();
         account.free() >= bytes.saturating_add(account.measured.for_rewriting)
     }
 
+    /// The space that one more proposal may use for its deletes.
     pub fn left_for_deletes(&self) -> DeleteSpace {
         let account = self.account.lock();
-        let bytes = account.left_for_deletes();
-        DeleteSpace { bytes, is_enough: bytes >= account.measured.for_rewriting / 2 }
+        let bytes = account.largest_delete();
+        DeleteSpace { bytes, is_enough: bytes >= account.large_work_margin() }
     }
 
     /// Bytes that are free when all rows are flushed, all reserved bytes are written, and the
@@ -223,24 +256,25 @@ impl SpaceReservations {
         let mut account = self.account.lock();
         let unreclaimed = account.unreclaimed.saturating_add(bytes);
         let is_small = bytes <= SMALL_BYTES && unreclaimed <= ALL_SMALL_BYTES;
-        let fits = is_small || bytes <= account.left_for_deletes();
+        let fits = is_small || bytes <= account.largest_delete();
         if fits {
             account.unreclaimed = unreclaimed;
-            account.taken = account.taken.saturating_add(bytes);
-            account.reserved.insert(proposal, bytes);
+            account.unmeasured = account.unmeasured.saturating_add(bytes);
+            account.pending_deletes.insert(proposal, bytes);
         }
         fits
     }
 
-    /// Ends the reservations of proposals that are applied, or never will be. Their bytes still
-    /// count as taken until the next measurement.
+    /// Ends the reservations of proposals that are applied, or never will be. Their bytes are
+    /// still subtracted from the free space until the next measurement.
     pub fn release(&self, proposals: impl Iterator<Item = u64>) {
         let mut account = self.account.lock();
-        if account.reserved.is_empty() {
+        if account.pending_deletes.is_empty() {
             return;
         }
         for proposal in proposals {
-            account.released += account.reserved.remove(&proposal).unwrap_or_default();
+            account.ended_deletes_total +=
+                account.pending_deletes.remove(&proposal).unwrap_or_default();
         }
     }
 
@@ -249,7 +283,8 @@ impl SpaceReservations {
     /// against new deletes.
     pub fn note_reclaimable(&self, bytes: u64) {
         let mut account = self.account.lock();
-        account.unreclaimed = account.unreclaimed.min(bytes.saturating_add(account.taken));
+        // The caller cannot have counted the reserved bytes that may not be written yet.
+        account.unreclaimed = account.unreclaimed.min(bytes.saturating_add(account.unmeasured));
     }
 
     /// Records that a delete was refused for lack of space. The sidecar then compacts history to
@@ -260,7 +295,7 @@ impl SpaceReservations {
 
     /// Whether a delete was refused in the last 30 seconds.
     pub fn has_refused_lately(&self, now_ms: i64) -> bool {
-        now_ms - self.refused_at.load(Ordering::Relaxed) < REFUSAL_MS
+        now_ms - self.refused_at.load(Ordering::Relaxed) < RECENT_REFUSAL_MS
     }
 }
 
@@ -336,7 +371,7 @@ mod tests {
     #[test]
     fn all_fits_only_with_space_to_rewrite_files() {
         let space = space(100 * MIB);
-        assert!(space.fits_all(68 << 20) && !space.fits_all(69 << 20));
+        assert!(space.can_delete_and_rewrite(68 << 20) && !space.can_delete_and_rewrite(69 << 20));
         assert_eq!(space.left_for_deletes(), DeleteSpace { bytes: 68 * MIB, is_enough: true });
         assert!(space.reserve_deletes(1, 60 * MIB));
         assert_eq!(space.left_for_deletes(), DeleteSpace { bytes: 8 * MIB, is_enough: false });

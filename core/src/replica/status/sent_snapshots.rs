@@ -30,7 +30,9 @@ pub struct SentSnapshots {
 
 #[derive(Debug)]
 struct Report {
+    /// The lowest [`Transfer::index`] that the member knows of.
     index: u64,
+    /// When the report expires.
     until_ms: i64,
     is_from_leader: bool,
 }
@@ -61,31 +63,48 @@ impl SentSnapshots {
         }
     }
 
-    /// Records `first`, the value that [`Self::report`] has returned on another member. The value 0
-    /// means that no entries are needed, and is ignored.
-    pub(crate) fn record_report(&self, member: u64, is_from_leader: bool, first: u64, now_ms: i64) {
-        if let Some(index) = first.checked_sub(1) {
-            let until_ms = now_ms + REPORT_MS;
-            self.reports.lock().insert(member, Report { index, until_ms, is_from_leader });
+    /// Records `first_needed`, the value that [`Self::report`] has returned on another member. The
+    /// value 0 means that no entries are needed, and is ignored.
+    pub(crate) fn record_report(
+        &self,
+        member: u64,
+        is_from_leader: bool,
+        first_needed: u64,
+        now_ms: i64,
+    ) {
+        if first_needed == 0 {
+            return;
         }
+        // The snapshot ends just before the first entry that its receiver needs.
+        let index = first_needed - 1;
+        let until_ms = now_ms + REPORT_MS;
+        self.reports.lock().insert(member, Report { index, until_ms, is_from_leader });
     }
 
     /// The value to report to other members: the first entry that a receiver needs, or 0 if none is
     /// needed. Only a leader passes on the reports of others, and only reports from followers, so
     /// that no report can circulate forever.
     pub(crate) fn report(&self, leads: bool, now_ms: i64) -> u64 {
-        self.oldest(now_ms, |report| leads && !report.is_from_leader).map_or(0, |index| index + 1)
+        let is_passed_on = |report: &Report| leads && !report.is_from_leader;
+        match self.prune_and_find_oldest(now_ms, is_passed_on) {
+            Some(snapshot_index) => snapshot_index + 1,
+            None => 0,
+        }
     }
 
     /// Lowers `index`, if necessary, so that truncating the log up to the result removes no entry
     /// that a receiver needs.
     pub(crate) fn not_needed(&self, index: u64, now_ms: i64) -> u64 {
-        self.oldest(now_ms, |_report| true).map_or(index, |oldest| oldest.min(index))
+        self.prune_and_find_oldest(now_ms, |_report| true).map_or(index, |oldest| oldest.min(index))
     }
 
     /// Drops the expired transfers and reports. Then returns the lowest snapshot index among this
     /// member's transfers and the reports that `is_included` accepts.
-    fn oldest(&self, now_ms: i64, is_included: impl Fn(&Report) -> bool) -> Option<u64> {
+    fn prune_and_find_oldest(
+        &self,
+        now_ms: i64,
+        is_included: impl Fn(&Report) -> bool,
+    ) -> Option<u64> {
         let mut own = self.own.lock();
         let mut reports = self.reports.lock();
         own.retain(|transfer| transfer.until_ms.is_none_or(|until_ms| now_ms < until_ms));

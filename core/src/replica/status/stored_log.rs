@@ -19,7 +19,7 @@ const PRESENT_MS: i64 = 1500;
 #[derive(Debug, Default)]
 pub struct StoredLog {
     /// Entries are kept until this time. 0: the sidecar has not called yet.
-    until_ms: AtomicI64,
+    keep_until_ms: AtomicI64,
     /// The newest entry that the object store contains.
     stored_index: AtomicU64,
     /// The newest checkpoint for a backup has the entries up to here.
@@ -28,36 +28,48 @@ pub struct StoredLog {
     backups: AtomicU64,
     /// Until when the sidecar may still be uploading the entries after a finished backup.
     catch_up_until_ms: AtomicI64,
+    /// See [`Self::is_holding`].
     is_holding: AtomicBool,
-    /// The object store's clock minus the monotonic clock, according to the previous and the latest
-    /// report. 0 means that it is not known.
-    store_offsets_ms: [AtomicI64; 2],
+    /// The object store's clock minus the monotonic clock, according to the latest report. 0 means
+    /// that it is not known.
+    latest_offset_ms: AtomicI64,
+    /// The same according to the report before the latest.
+    previous_offset_ms: AtomicI64,
     /// A stopping core waits for the sidecar until this time.
     present_until_ms: AtomicI64,
     /// Whether core is stopping, and has begun to wait for the sidecar.
     is_waiting: AtomicBool,
 }
 
+/// The indexes up to which the raft log may be truncated.
+pub(in crate::replica) struct TruncationLimits {
+    /// The preferred limit, which leaves no gap in the stored log.
+    pub(in crate::replica) without_gap: u64,
+    /// The limit that only leaves no gap after the newest backup.
+    pub(in crate::replica) without_gap_after_backup: u64,
+}
+
 impl StoredLog {
     /// Records the newest stored entry, as the sidecar has reported it.
     pub fn report(&self, stored_index: u64, now_ms: i64) {
         self.stored_index.store(stored_index, Ordering::Relaxed);
-        self.until_ms.store(now_ms + SILENCE_MS_MAX, Ordering::Relaxed);
+        self.keep_until_ms.store(now_ms + SILENCE_MS_MAX, Ordering::Relaxed);
     }
 
     /// Records the object store's clock, as the sidecar has reported it.
     pub fn report_clock(&self, store_unix_ms: i64, now_ms: i64) {
-        let [before, last] = &self.store_offsets_ms;
         let offset_ms = store_unix_ms.saturating_sub(now_ms);
-        before.store(last.swap(offset_ms, Ordering::Relaxed), Ordering::Relaxed);
+        let previous_ms = self.latest_offset_ms.swap(offset_ms, Ordering::Relaxed);
+        self.previous_offset_ms.store(previous_ms, Ordering::Relaxed);
     }
 
     /// The wall-clock reading to record in new entries, or `None` if the log is not being stored.
     pub(in crate::replica) fn time_of_day(&self, unix_ms: i64, now_ms: i64) -> Option<Reading> {
         // A delayed report makes the object store's clock seem behind, so the larger of the last
         // two offsets is used.
-        let [before, last] = self.store_offsets_ms.each_ref().map(|it| it.load(Ordering::Relaxed));
-        let store_ms = (last != 0).then(|| before.max(last).saturating_add(now_ms));
+        let previous_ms = self.previous_offset_ms.load(Ordering::Relaxed);
+        let latest_ms = self.latest_offset_ms.load(Ordering::Relaxed);
+        let store_ms = (latest_ms != 0).then(|| previous_ms.max(latest_ms).saturating_add(now_ms));
         self.is_enabled(now_ms).then(|| Reading::of(unix_ms, store_ms))
     }
 
@@ -76,14 +88,15 @@ impl StoredLog {
         now_ms < self.present_until_ms.load(Ordering::Relaxed)
     }
 
-    /// Keeps all entries until the sidecar's first report. Call this at the start if the log was
-    /// being stored before.
+    /// Keeps all entries until the sidecar's first report, but at most for [`SILENCE_MS_MAX`]. Call
+    /// this at the start if the log was being stored before.
     pub(in crate::replica) fn resume(&self) {
-        self.until_ms.fetch_max(SILENCE_MS_MAX, Ordering::Relaxed);
+        // The monotonic clock begins at 0 with the process, so the duration is also a time.
+        self.keep_until_ms.fetch_max(SILENCE_MS_MAX, Ordering::Relaxed);
     }
 
     pub fn is_enabled(&self, now_ms: i64) -> bool {
-        now_ms < self.until_ms.load(Ordering::Relaxed)
+        now_ms < self.keep_until_ms.load(Ordering::Relaxed)
     }
 
     /// Records that a new backup's checkpoint includes at least the entry `index`.
@@ -111,14 +124,16 @@ impl StoredLog {
             || now_ms < self.catch_up_until_ms.load(Ordering::Relaxed)
     }
 
-    /// Returns two indexes up to which the log may be truncated. The first is preferred, and leaves
-    /// no gap in the stored log. The second only leaves no gap after the newest backup. One more
-    /// entry is kept in each case, because the sidecar compares the last stored entry with its copy
-    /// in the object store.
-    pub(in crate::replica) fn not_needed(&self) -> [u64; 2] {
+    /// Returns how far the log may be truncated.
+    pub(in crate::replica) fn truncation_limits(&self) -> TruncationLimits {
         let stored = self.stored_index.load(Ordering::Relaxed);
         let checkpoint = self.checkpoint_index.load(Ordering::Relaxed);
-        [stored, stored.max(checkpoint)].map(|index| index.saturating_sub(1))
+        // One more entry is kept in each case, because the sidecar compares the last stored entry
+        // with its copy in the object store.
+        TruncationLimits {
+            without_gap: stored.saturating_sub(1),
+            without_gap_after_backup: stored.max(checkpoint).saturating_sub(1),
+        }
     }
 
     /// Whether the last truncation kept entries only for backups. If so, the truncation has to be
@@ -154,7 +169,8 @@ mod tests {
         log.report(7, 1000);
         assert!(log.is_enabled(SILENCE_MS_MAX) && !log.is_enabled(SILENCE_MS_MAX + 1000));
         log.set_checkpoint(20);
-        assert_eq!(log.not_needed(), [6, 19]);
+        let limits = log.truncation_limits();
+        assert_eq!((limits.without_gap, limits.without_gap_after_backup), (6, 19));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use metastore_domain::{Command, Fault, Machine, Mutation};
 
 use super::job::{Applier, Job};
 use super::replica::Replica;
-use crate::raft::ProposalId;
+use crate::raft::{ProposalId, TraceContext};
 use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Hold, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::timing::stages::WriteTimes;
@@ -71,7 +71,12 @@ impl Replica {
 
         // A change of members waits until the log has durably recorded that it is committed.
         let change = group.iter().rfind(|entry| entry.has_command(Command::concerns_members));
-        if change.is_some_and(|entry| !self.driver.sync_commit(entry.position.index)) {
+        let may_apply = match change {
+            // If the commit index is not durable, this call also requests its sync.
+            Some(entry) => self.driver.sync_commit(entry.position.index),
+            None => true,
+        };
+        if !may_apply {
             self.backlog.put_back(group.into_iter());
             self.next_group = prefetched;
             self.applier = Some(applier);
@@ -116,6 +121,7 @@ impl Replica {
         self.applier = Some(applier);
         self.publish_group(decisions, outputs);
         self.truncate_log()?;
+        // If the job has counted the keys of expired leases, the result is used at once.
         self.is_expiry_due |= counts.is_requested();
         self.revoke_expired(&counts);
         Ok(())
@@ -173,6 +179,7 @@ impl Replica {
         let is_own = |id: &ProposalId| id.member == member && id.boot == boot;
         let own = entries.iter().map(|entry| entry.id).filter(is_own);
         self.status.space.release(own.map(|id| id.counter));
+        // Entries that are replayed after a start are not counted in the metrics.
         if self.is_recovered() {
             self.status.counters.add(entries.iter().map(|entry| (entry.tally, is_own(&entry.id))));
         }
@@ -185,18 +192,8 @@ impl Replica {
         }
 
         for Decided { id, trace, result, revision, .. } in entries {
-            // A replay applies old entries again. Their traces have ended.
-            if let Some(trace) = trace
-                && self.is_recovered()
-            {
-                // The other members may commit an entry before this member has synced it.
-                let is_synced = times.synced > 0;
-                let traced =
-                    if is_synced { &mut outputs.traced } else { &mut self.unsynced_traces };
-                traced.push((trace, times));
-                if self.leads() && !self.is_alone() {
-                    self.replications.track(self.applied.index, trace, times.appended);
-                }
+            if let Some(trace) = trace {
+                self.record_trace(trace, times, outputs);
             }
             if is_own(&id) {
                 self.expiry.proposal_ended(id.counter);
@@ -208,7 +205,8 @@ impl Replica {
 
         let timeout = self.timeout();
         for ProposalId { counter, .. } in no_ops.into_iter().filter(is_own) {
-            if self.own.handle_no_op(counter, timeout) {
+            let is_dropped = self.own.handle_no_op(counter, timeout);
+            if is_dropped {
                 self.give_up(counter, Unavailable::TimedOut, outputs);
             }
         }
@@ -223,8 +221,27 @@ impl Replica {
             let hold = Hold::new(&self.store, &self.status);
             let changes =
                 Arc::new(EventBatch { events, entry_bytes, revision, is_spilled, footprint, hold });
+            // The rows of the next group may have been read before these changes.
             self.next_group = self.next_group.take().and_then(|group| group.with_changes(&changes));
             outputs.events.push(changes);
+        }
+    }
+
+    /// Records the times of a traced command that was applied.
+    fn record_trace(&mut self, trace: TraceContext, times: WriteTimes, outputs: &mut Outputs) {
+        // A replay applies old entries again. Their traces have ended.
+        if !self.is_recovered() {
+            return;
+        }
+        // The other members may commit an entry before this member has synced it.
+        let is_synced = times.synced > 0;
+        if is_synced {
+            outputs.traced.push((trace, times));
+        } else {
+            self.unsynced_traces.push((trace, times));
+        }
+        if self.leads() && !self.is_alone() {
+            self.replications.track(self.applied.index, trace, times.appended);
         }
     }
 
@@ -241,6 +258,7 @@ impl Replica {
                 }
                 self.set_time();
             }
+            // Every change of users or roles also writes the row `Switch`.
             Mutation::Auth(row) => outputs.changed_rights |= matches!(**row, Row::Switch(_)),
             Mutation::SetTakeOver(_)
             | Mutation::SetHandOver(_)

@@ -1,6 +1,6 @@
-//! Handles full disks in a cluster. A member is *spare* if the others form a majority without it. A
-//! spare member with a full disk refuses clients, instead of raising the alarm NOSPACE for the
-//! whole cluster. The rules are in `replica/cluster/spares.rs`.
+//! Handles full disks in a cluster. A member is *spare* if the other healthy voters form a
+//! majority without it. A spare member with a full disk refuses clients, instead of raising the
+//! alarm NOSPACE for the whole cluster. The rules are in `replica/cluster/spares.rs`.
 
 use metastore_messages::peer::{Message, Packet};
 
@@ -45,7 +45,8 @@ impl Replica {
             && let Some(survey) = self.survey(raft_status.term)
             && let Some(next) = self.best_successor(&survey.successors())
         {
-            self.driver.transfer(next, 0);
+            let repeats = 0;
+            self.driver.transfer(next, repeats);
         }
     }
 
@@ -103,7 +104,11 @@ impl Replica {
         let was_missed =
             message.index.saturating_add(message.entries.len() as u64) <= message.commit;
         let lacks_space = self.spares.lacks_space(self.config.member) == Some(true);
-        if !lacks_space || !was_missed || self.status.space.reserve_catching_up(bytes) {
+        if !lacks_space || !was_missed {
+            return true;
+        }
+        let is_reserved = self.status.space.reserve_catching_up(bytes);
+        if is_reserved {
             return true;
         }
         let has_dropped_before = self.spares.record_drop(self.now_ms);
@@ -131,16 +136,21 @@ impl Replica {
         {
             self.propose_internal(command);
         }
-        if !self.leads() {
-            return;
+        if self.leads() {
+            self.clear_alarms_of_spares(raft_status.term, followers);
         }
+    }
+
+    /// On the leader of `term`: proposes to clear the disk alarms of spare members.
+    fn clear_alarms_of_spares(&mut self, term: u64, followers: &[Follower]) {
+        let Some(survey) = self.survey(term) else { return };
+        let own = self.config.member;
         // An active member that has not reported its space runs an earlier release. Its alarm is
         // left alone, because it would raise the alarm again.
         let stays_cleared =
             |it: &&Follower| !it.is_active || self.spares.lacks_space(it.id).is_some();
         let members = followers.iter().filter(stays_cleared).map(|it| it.id).chain([own]);
-        let survey = self.survey(raft_status.term);
-        let spare = members.filter(|id| survey.is_some_and(|survey| survey.is_spare(*id)));
+        let spare = members.filter(|id| survey.is_spare(*id));
         let cleared: Vec<_> =
             spare.filter_map(|id| alarms::clear_command_for_disk(id, &self.alarms)).collect();
         for command in cleared {

@@ -45,7 +45,9 @@ impl Replica {
         }
 
         for message in std::mem::take(&mut packet.messages) {
-            if !self.reserve_space_for(&message) {
+            let has_space = self.reserve_space_for(&message);
+            if !has_space {
+                // The leader sends the entries again.
                 continue;
             }
             let term = message.term;
@@ -64,35 +66,48 @@ impl Replica {
             }
         }
 
+        self.handle_packet_fields(from, is_member, packet, outputs);
+        Ok(())
+    }
+
+    /// Handles the fields of a packet other than its raft messages.
+    fn handle_packet_fields(
+        &mut self,
+        from: u64,
+        is_member: bool,
+        packet: Packet,
+        outputs: &mut Outputs,
+    ) {
         if let Some(ReadIndex { question, index }) = packet.read_index {
             // This member sent the request as a follower, so only its own reads wait for the
             // response.
             self.read_index.complete(question, index);
         }
         let raft_status = self.driver.raft_status();
+        let is_leader = raft_status.role == Role::Leader;
+        let is_from_leader = raft_status.leader == from;
         if is_member {
             let first = packet.keep_for_snapshot;
-            let is_from_leader = raft_status.leader == from;
             self.status.sent_snapshots.record_report(from, is_from_leader, first, self.now_ms);
         }
-        if raft_status.role != Role::Leader {
-            if raft_status.leader == from {
-                if packet.different_at > 0 && is_member {
-                    self.handle_difference(from, packet.different_at, outputs);
-                }
-                if let Some(is_spare) = packet.is_spare {
-                    self.spares.record_verdict(raft_status.term, is_spare);
-                }
-                self.handle_leader_packet(from, packet, outputs);
+        if is_leader {
+            if is_member {
+                self.handle_follower_packet(from, packet, &raft_status, outputs);
+            } else if !packet.forwarded.is_empty() {
+                // The sender may have been added by an entry that is not applied here yet. Closing
+                // the connection makes it resend its proposals when it reconnects.
+                refuse(from, "proposal", "the sender is not a member yet", outputs);
             }
-        } else if is_member {
-            self.handle_follower_packet(from, packet, &raft_status, outputs);
-        } else if !packet.forwarded.is_empty() {
-            // The sender may have been added by an entry that is not applied here yet. Closing the
-            // connection makes it resend its proposals when it reconnects.
-            refuse(from, "proposal", "the sender is not a member yet", outputs);
+        } else if is_from_leader {
+            // The leader may be missing from the member list of a follower that lags.
+            if packet.different_at > 0 && is_member {
+                self.handle_difference(from, packet.different_at, outputs);
+            }
+            if let Some(is_spare) = packet.is_spare {
+                self.spares.record_verdict(raft_status.term, is_spare);
+            }
+            self.handle_leader_packet(from, packet, outputs);
         }
-        Ok(())
     }
 
     /// Notes the reading of the leader's clock that has come with a message of `term`.
@@ -112,7 +127,8 @@ impl Replica {
             self.status.update(|state| state.has_diverged = true);
             outputs.is_different = true;
         }
-        if self.other_histories.insert(from) {
+        let is_first_report = self.other_histories.insert(from);
+        if is_first_report {
             tracing::error!(
                 member = format!("{from:x}"),
                 "another member has a different history, as after a restore of copies from different moments; the \
@@ -121,6 +137,7 @@ impl Replica {
         }
     }
 
+    /// On a follower: handles what the leader reports and requests.
     fn handle_leader_packet(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {
         let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
         self.status.set_leader_commit(commit);
@@ -128,6 +145,7 @@ impl Replica {
             self.own.resend(first);
         }
         if !progress.is_empty() {
+            // The sender must not decide how much memory the list takes.
             progress.truncate(self.membership.members.len());
             self.status.set_progress(progress);
         }
@@ -151,6 +169,7 @@ impl Replica {
         }
     }
 
+    /// On the leader: handles the proposals, the ReadIndex request and the checksums of a member.
     fn handle_follower_packet(
         &mut self,
         from: u64,
@@ -215,6 +234,7 @@ fn check_entry(entry: &Entry) -> Result<(), Fault> {
     if entry.data.is_empty() {
         return Ok(());
     }
+    // The kind 0 is raft's `EntryNormal`. The other kinds change the configuration.
     let changes_members = entry.kind != 0;
     let payload = entry.data.clone();
     payload::read(&EntryData { changes_members, payload }).map(drop)

@@ -12,11 +12,24 @@ impl Replica {
     /// Updates leadership, recovery and the right to renew leases, from the role and the applied
     /// index after an iteration.
     pub(super) fn follow_iteration(&mut self, raft_status: &RaftStatus) {
-        let leads_with_commit = raft_status.leads_with_commit;
         let has_applied_all = self.applied.index >= self.replay_until.max(raft_status.commit);
+        self.update_leadership(raft_status, has_applied_all);
+        self.update_commit_progress(raft_status);
+        // A sole voter knows all committed entries only after it has committed one in its new term.
+        let knows_commit = raft_status.leads_with_commit || !raft_status.is_sole_voter;
+        self.is_recovered |= has_applied_all && knows_commit;
+        self.update_lease_renewal(raft_status);
+        if self.is_recovered {
+            self.alarm_log.log_changes(&self.alarms, &self.membership);
+        }
+    }
+
+    /// Drops the leader's state if this member does not lead. Otherwise records whether the leader
+    /// has caught up in its term.
+    fn update_leadership(&mut self, raft_status: &RaftStatus, has_applied_all: bool) {
         if raft_status.role != Role::Leader {
             self.leadership = None;
-        } else if !leads_with_commit {
+        } else if !raft_status.leads_with_commit {
             self.leadership.get_or_insert_default().caught_up_in = None;
         } else if has_applied_all && self.leads_in() != Some(raft_status.term) {
             self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
@@ -24,26 +37,32 @@ impl Replica {
             // tick.
             self.publish_followers(&self.driver.followers());
         }
+    }
 
+    /// Advances `commit_moved_at`, unless this member leads and its pending entries are stuck.
+    fn update_commit_progress(&mut self, raft_status: &RaftStatus) {
         let is_all_committed = self.driver.last_index() == raft_status.commit;
         let has_advanced = self.last_commit < raft_status.commit;
-        if !leads_with_commit || is_all_committed || has_advanced {
+        if !raft_status.leads_with_commit || is_all_committed || has_advanced {
             self.commit_moved_at = Some(self.now_ms);
         }
         self.last_commit = raft_status.commit;
-        self.is_recovered |= has_applied_all && (leads_with_commit || !raft_status.is_sole_voter);
+    }
 
+    /// Decides whether, and until when, this member may renew leases.
+    fn update_lease_renewal(&mut self, raft_status: &RaftStatus) {
         // A new leader does not know how much time each lease has left. So it restarts all
         // deadlines as soon as clients can renew their leases.
         if self.leads() && !self.leases.is_kept_here() {
             self.leases.restart_deadlines(self.now_ms, self.config.election_timeout_ms);
             self.leases.set_led_term(raft_status.term);
         }
-        // The right to renew leases is granted for this time, and each iteration extends it.
+        // The right to renew leases is granted for this time, and each iteration extends it. The
+        // time is well below the election timeout, after which another member may be elected.
         let renewal_span_ms = self.config.election_timeout_ms / 3;
         let was_paused = self.now_ms - self.iteration_ended_at > renewal_span_ms;
         self.iteration_ended_at = self.now_ms;
-        if leads_with_commit && was_paused {
+        if raft_status.leads_with_commit && was_paused {
             // After a pause another member may lead. No lease is renewed until a quorum confirms
             // the leadership.
             self.read_index.confirm_leadership();
@@ -58,10 +77,6 @@ impl Replica {
             Renewal::Until(self.now_ms + renewal_span_ms)
         };
         self.leases.set_renewal(renewal, self.now_ms, renewal_span_ms);
-
-        if self.is_recovered {
-            self.alarm_log.log_changes(&self.alarms, &self.membership);
-        }
     }
 
     /// On the leader: publishes the progress of the other members, also for the ranking of voters.
@@ -102,6 +117,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Publishes the role, the term, the leader and the indexes to the other threads.
     pub(super) fn publish(&self, raft_status: &RaftStatus) {
         // Another member may apply a committed entry, and respond to its client, before this leader
         // does. Even a sole voter must allow for that, because of learners and of members that were
@@ -114,7 +130,7 @@ impl Replica {
         self.status.set_indexes(raft_status, self.applied, self.leads() && is_ahead_of_all);
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
         let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
-        let own = self.membership.members.get(&self.config.member);
+        let own_member = self.membership.members.get(&self.config.member);
         self.status.update(|state| {
             if raft_status.leader != 0 && raft_status.leader != state.leader {
                 state.leader_changes += 1;
@@ -129,11 +145,12 @@ impl Replica {
             state.term = raft_status.term;
             state.has_current_members = leads && !self.driver.is_changing_members();
             state.has_other_voters = !raft_status.is_sole_voter;
-            state.is_joining = own.is_some_and(|member| member.is_joining);
+            state.is_joining = own_member.is_some_and(|member| member.is_joining);
             state.is_behind = self.behind.is_confirmed(self.now_ms);
         });
     }
 
+    /// Publishes the steady time, and the newest revision.
     pub(super) fn set_time(&self) {
         self.status.set_time(self.time.now_ms(), self.revision);
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use metastore_domain::alarm::Alarms;
 use metastore_domain::cluster::membership::Membership;
-use metastore_messages::peer::Progress;
+use metastore_messages::peer::{Message as WireMessage, Progress};
 
 use super::job::Applier;
 use super::stored_log;
@@ -97,6 +97,7 @@ pub struct Replica {
     pub(super) alarm_log: AlarmLog,
 
     // Proposals and reads.
+    /// The proposals of this member that have no outcome yet.
     pub(super) own: OwnProposals,
     /// Whether the last iteration appended no proposals because the log was not ready for another
     /// sync.
@@ -139,6 +140,7 @@ pub struct Replica {
     pub(super) replications: ReplicationTimes,
 
     // The stages of writes.
+    /// When recent entries were appended, synced and committed.
     pub(super) written: ReadyTimes,
     /// The traces of commands that this member has applied, but has not synced yet.
     pub(super) unsynced_traces: Vec<(TraceContext, WriteTimes)>,
@@ -198,7 +200,7 @@ impl Replica {
             is_paced: false,
             forwards_to: None,
             leader_clock: None,
-            read_index: ReadIndexQueue::new(config.boot >> 1, config.election_timeout_ms / 2),
+            read_index: new_read_index_queue(&config),
             status,
             leases,
             internal_counters: InternalCounters::default(),
@@ -276,7 +278,7 @@ impl Replica {
         let raft_status = self.driver.raft_status();
         self.submit_proposals(&raft_status, outputs);
         self.request_read_index(&raft_status, outputs);
-        let taken = (self.config.clock)();
+        let append_began = (self.config.clock)();
         self.status.enter(Operation::LogAppend);
         self.driver.withhold_committed(self.is_backlog_full());
         let iteration = self.driver.begin()?;
@@ -288,7 +290,7 @@ impl Replica {
         self.status.leave();
 
         let Some(iteration) = iteration else { return Ok(false) };
-        self.written.record_append(self.driver.last_index(), taken, (self.config.clock)());
+        self.written.record_append(self.driver.last_index(), append_began, (self.config.clock)());
         for (number, index) in iteration.reads {
             for (member, read_index) in self.read_index.complete(number, index) {
                 outputs.packet_to(member).read_index = Some(read_index);
@@ -301,8 +303,20 @@ impl Replica {
             self.backlog.extend(iteration.committed);
         }
 
+        self.fill_packets(iteration.messages, &raft_status, outputs);
+        Ok(true)
+    }
+
+    /// Adds raft's `messages`, each given with its receiver, to the outgoing packets, together with
+    /// the reports that accompany them. `raft_status` is from the start of the iteration.
+    fn fill_packets(
+        &mut self,
+        messages: Vec<(u64, WireMessage)>,
+        raft_status: &RaftStatus,
+        outputs: &mut Outputs,
+    ) {
         let mut progress = Vec::new();
-        if !iteration.messages.is_empty() {
+        if !messages.is_empty() {
             // Publish the role before the messages leave. They may let another member lead, and
             // then no reader may still treat this member as the sole voter.
             self.publish(&self.driver.raft_status());
@@ -314,7 +328,7 @@ impl Replica {
         for member in self.driver.take_behind() {
             outputs.packet_to(member).is_behind = true;
         }
-        for (to, mut message) in iteration.messages {
+        for (to, mut message) in messages {
             message.leader_clock = (raft_status.role == Role::Leader).then_some(self.now_ms);
             let packet = outputs.packet_to(to);
             // The packet may still have the progress of an earlier iteration.
@@ -323,13 +337,12 @@ impl Replica {
             }
             packet.messages.push(message);
             packet.keep_for_snapshot = self.status.sent_snapshots.report(self.leads(), self.now_ms);
-            self.add_space_report(&raft_status, to, packet);
+            self.add_space_report(raft_status, to, packet);
             if self.leads() {
                 packet.keep_from = self.keep_from.unwrap_or_default();
                 packet.commit = self.last_commit;
             }
         }
-        Ok(true)
     }
 
     /// Marks the committed entries as applied, before they are. Only the simulator calls it, as a
@@ -353,6 +366,7 @@ impl Replica {
         if self.driver.needs_sync() {
             return self.driver.sync_delay();
         }
+        // Otherwise only proposals can be due, which wait until the log is ready for another sync.
         let delay = self.driver.sync_delay()?;
         let proposals_may_wait = self.leads() && (self.is_paced || !delay.is_zero());
         proposals_may_wait.then_some(delay)
@@ -377,23 +391,9 @@ impl Replica {
             self.status.set_synced_term(self.driver.synced_term());
         }
         if let Some(took_us) = sync_took_us {
-            self.status.set_sync(took_us);
-            let synced = (self.config.clock)();
-            self.written.record_sync(self.driver.durable(), synced);
-            for (trace, times) in self.unsynced_traces.drain(..) {
-                outputs.traced.push((trace, WriteTimes { synced, ..times }));
-            }
-            outputs.synced = true;
+            self.record_sync(took_us, outputs);
         }
-
-        let stages = self.driver.rollover_stages();
-        let has_rolled = std::mem::replace(&mut self.rollover_stages, stages) != stages;
-        if !self.driver.is_syncing() {
-            self.syncing_since = None;
-        } else if has_synced || has_rolled || self.syncing_since.is_none() {
-            self.syncing_since = Some(self.now_ms);
-        }
-        self.status.set_syncing(self.syncing_since);
+        self.update_syncing_since(has_synced);
 
         self.driver.applied_to(self.applied.index);
         let raft_status = self.driver.raft_status();
@@ -408,6 +408,30 @@ impl Replica {
         self.publish(&raft_status);
         self.read_index.take_ready(self.applied.index, &mut outputs.reads);
         Ok(has_synced || self.driver.owes_commit())
+    }
+
+    /// Records that a sync of the log has ended, and completes the traces that waited for it.
+    fn record_sync(&mut self, took_us: u64, outputs: &mut Outputs) {
+        self.status.set_sync(took_us);
+        let synced = (self.config.clock)();
+        self.written.record_sync(self.driver.durable(), synced);
+        for (trace, times) in self.unsynced_traces.drain(..) {
+            outputs.traced.push((trace, WriteTimes { synced, ..times }));
+        }
+        outputs.synced = true;
+    }
+
+    /// Updates and publishes since when the log has been syncing without any sign of progress.
+    fn update_syncing_since(&mut self, has_synced: bool) {
+        let stages = self.driver.rollover_stages();
+        let has_rolled = stages != self.rollover_stages;
+        self.rollover_stages = stages;
+        if !self.driver.is_syncing() {
+            self.syncing_since = None;
+        } else if has_synced || has_rolled || self.syncing_since.is_none() {
+            self.syncing_since = Some(self.now_ms);
+        }
+        self.status.set_syncing(self.syncing_since);
     }
 
     /// Whether this member leads, and has applied the entries of earlier terms.
@@ -460,6 +484,14 @@ impl Replica {
             outputs.packet_to(raft_status.leader).question = request;
         }
     }
+}
+
+fn new_read_index_queue(config: &ReplicaConfig) -> ReadIndexQueue {
+    // The boot id is random, so the request numbers differ at each start. Halving it leaves room to
+    // count upwards without an overflow.
+    let number_base = config.boot >> 1;
+    let retry_after_ms = config.election_timeout_ms / 2;
+    ReadIndexQueue::new(number_base, retry_after_ms)
 }
 
 /// The state that only a leader has. It is created at its first use after an election, and dropped

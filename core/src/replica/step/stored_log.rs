@@ -33,7 +33,9 @@ pub(super) fn truncate(
         let is_ample = status.space.level() == Level::Ample;
         let follows_backup = is_ample && status.stored_log.follows_backup(now_ms);
         // The second attempt gives up the entries before the newest backup.
-        let [stored, backed_up] = status.stored_log.not_needed();
+        let limits = status.stored_log.truncation_limits();
+        let stored = limits.without_gap;
+        let backed_up = limits.without_gap_after_backup;
         for (not_needed, may_be_long) in [(stored, false), (backed_up, follows_backup)] {
             driver.truncate(index.min(not_needed), keep)?;
             if index <= not_needed || may_be_long || driver.log_bytes() <= config.log_bytes_max {

@@ -41,24 +41,40 @@ impl Replica {
         }
 
         if raft_status.role == Role::Leader {
-            self.append_second_entry_of_term();
-            self.is_paced = self.driver.sync_delay() != Some(Duration::ZERO);
-            // Proposals wait until the log is ready for another sync, so that they share that sync.
-            // A new leader first applies the entries of earlier terms, so that the time with which
-            // it stamps proposals continues from the newest time that the log has recorded.
-            if self.leads_in() == Some(raft_status.term)
-                && !self.is_paced
-                && !self.has_too_much_unapplied()
-                && !self.driver.is_transferring()
-                && self.is_worth_a_group(raft_status)
-            {
-                self.append_proposals(raft_status);
-            }
-            return;
+            self.submit_as_leader(raft_status);
+        } else {
+            self.forward_to_leader(raft_status, timeout, outputs);
         }
+    }
 
+    /// Appends the waiting proposals, unless they have to wait longer.
+    fn submit_as_leader(&mut self, raft_status: &RaftStatus) {
+        self.append_second_entry_of_term();
+        // Proposals wait until the log is ready for another sync, so that they share that sync.
+        self.is_paced = self.driver.sync_delay() != Some(Duration::ZERO);
+        // A new leader first applies the entries of earlier terms, so that the time with which it
+        // stamps proposals continues from the newest time that the log has recorded.
+        let has_caught_up = self.leads_in() == Some(raft_status.term);
+        if has_caught_up
+            && !self.is_paced
+            && !self.has_too_much_unapplied()
+            && !self.driver.is_transferring()
+            && self.is_worth_a_group(raft_status)
+        {
+            self.append_proposals(raft_status);
+        }
+    }
+
+    /// Sends the waiting proposals to the leader, if there is one.
+    fn forward_to_leader(
+        &mut self,
+        raft_status: &RaftStatus,
+        timeout: Timeout,
+        outputs: &mut Outputs,
+    ) {
         let RaftStatus { term, leader, .. } = *raft_status;
-        if self.forwards_to.replace((term, leader)) != Some((term, leader)) {
+        if self.forwards_to != Some((term, leader)) {
+            self.forwards_to = Some((term, leader));
             self.own.resend_all(term);
         }
         if leader == 0 {
@@ -149,7 +165,10 @@ impl Replica {
                 Ok(()) => self.own.mark_given(own, raft_status.term),
                 // The forwarded proposals wait too, because they must not overtake this member's
                 // revocation of an expired lease.
-                Err(NotAppended) => return self.own.put_back(own),
+                Err(NotAppended) => {
+                    self.own.put_back(own);
+                    return;
+                }
             }
         }
 
@@ -159,7 +178,8 @@ impl Replica {
         // them at once.
         while !foreign.is_empty() {
             let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
-            if append(driver, leases, foreign.iter().map(entry).collect()) == Err(NotAppended) {
+            let appended = append(driver, leases, foreign.iter().map(entry).collect());
+            if appended == Err(NotAppended) {
                 foreign.extend(rest);
                 leadership.foreign.put_back(foreign);
                 break;

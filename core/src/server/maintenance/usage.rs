@@ -19,7 +19,7 @@ use metastore_messages::admin::UsageReport;
 use crate::api::usage::{Activity, OwnScan, Pending, report};
 use crate::api::{Context, Worker};
 use crate::clock;
-use crate::replica::{Phase, Sum};
+use crate::replica::{Phase, PrefixUsage};
 use crate::server::threads::spawn;
 use crate::store::Store;
 use crate::store::read::usage::{Scanned, UsageScan, scan_prefix};
@@ -241,10 +241,10 @@ impl QuotaScans {
             return;
         }
         let lists = Arc::clone(&context.replica.status.quotas.lists());
-        for quota in lists.all().map(|it| it.quota).filter(|it| it.sum.used().is_none()) {
+        for quota in lists.all().map(|it| it.quota).filter(|it| it.usage.used().is_none()) {
             let prefix = quota.name.as_str();
             let began = Instant::now();
-            match scan(context, store, &quota.sum) {
+            match scan(context, store, &quota.usage) {
                 Ok(true) => {
                     let took_ms = began.elapsed().as_millis() as u64;
                     tracing::info!(prefix, took_ms, "the prefix of a quota is measured");
@@ -261,9 +261,9 @@ impl QuotaScans {
 
 /// Measures the prefix of one quota, and stores the result in `sum`. Returns `false` if core stops,
 /// or if the quota was removed meanwhile.
-fn scan(context: &Context, store: &Store, sum: &Arc<Sum>) -> Result<bool, Fault> {
+fn scan(context: &Context, store: &Store, sum: &Arc<PrefixUsage>) -> Result<bool, Fault> {
     let quotas = &context.replica.status.quotas;
-    let quota_exists = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.sum, sum));
+    let quota_exists = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.usage, sum));
     let mut pending = Pending::default();
     let mut began = Instant::now();
     // Pauses for as long as the last slice took, and returns whether the scan should continue.

@@ -17,18 +17,18 @@ use super::port::{Port, Side};
 use super::self_signed::SelfSigned;
 
 /// In Kubernetes, this many pods of the StatefulSet are assumed to be members or about to join.
-const ORDINALS: u32 = 9;
+const ASSUMED_MEMBER_PODS: u32 = 9;
 
 pub struct Reloader {
     pub port: Arc<Port>,
     /// The paths of the files, and the port's other TLS settings.
-    files: PortTlsSettings,
-    settings: TlsSettings,
+    port_settings: PortTlsSettings,
+    tls_settings: TlsSettings,
     self_signed: Option<SelfSigned>,
     /// The contents of the files that are in effect.
-    used: Files,
-    /// The contents or the error that the last poll has read, if they differ from `used`.
-    seen: Option<Result<Files, String>>,
+    in_effect: Files,
+    /// The contents or the error that the last poll has read, if they differ from `in_effect`.
+    candidate: Option<Result<Files, String>>,
 }
 
 impl Reloader {
@@ -39,20 +39,21 @@ impl Reloader {
     /// a warning here, because the member can still serve its other port, and clients that do not
     /// verify certificates.
     pub fn open(side: Side, settings: &Settings, runtime: Handle) -> Result<Self, String> {
-        let mut files = match side {
+        let mut port_settings = match side {
             Side::Client => settings.tls.client.clone(),
             Side::Peer => settings.tls.peer.clone(),
         };
-        let self_signed = files.auto_tls.then(|| self_signed(side, settings));
-        if let Some(own) = &self_signed {
-            own.renew(UnixTime::now())?;
-            files.cert_file = Some(own.cert.clone());
-            files.key_file = Some(own.key.clone());
+        let self_signed = port_settings.auto_tls.then(|| self_signed(side, settings));
+        if let Some(generated) = &self_signed {
+            generated.renew(UnixTime::now())?;
+            port_settings.cert_file = Some(generated.cert.clone());
+            port_settings.key_file = Some(generated.key.clone());
         }
-        let used = Files::read(&files).map_err(|error| error.to_string())?;
-        let credentials = Credentials::new(&used, &files, &settings.tls, side == Side::Peer)
-            .map_err(|error| error.to_string())?;
-        if let Err(error) = used.check_new_leaves(None, UnixTime::now()) {
+        let in_effect = Files::read(&port_settings).map_err(|error| error.to_string())?;
+        let credentials =
+            Credentials::new(&in_effect, &port_settings, &settings.tls, side == Side::Peer)
+                .map_err(|error| error.to_string())?;
+        if let Err(error) = in_effect.check_new_leaves(None, UnixTime::now()) {
             tracing::warn!(
                 port = side.name(),
                 reason = error.to_string(),
@@ -65,12 +66,21 @@ impl Reloader {
             handshake_failures: AtomicU64::new(0),
             credentials: ArcSwap::from_pointee(credentials),
             reload_failure: Mutex::default(),
-            names_users: files.client_cert_auth,
-            addresses: files.checks_address.then(|| AddressCheck::new(member_hosts(settings))),
+            names_users: port_settings.client_cert_auth,
+            addresses: port_settings
+                .checks_address
+                .then(|| AddressCheck::new(member_hosts(settings))),
             server_name: server_name(settings),
             verified: Mutex::default(),
         });
-        Ok(Self { port, files, settings: settings.tls.clone(), self_signed, used, seen: None })
+        Ok(Self {
+            port,
+            port_settings,
+            tls_settings: settings.tls.clone(),
+            self_signed,
+            in_effect,
+            candidate: None,
+        })
     }
 
     /// Reads the files, and puts changed files into effect once two consecutive polls have read the
@@ -78,36 +88,44 @@ impl Reloader {
     /// open connections, which would then be ended. This function blocks.
     pub fn poll(&mut self) {
         let now = UnixTime::now();
-        let renewed = match &self.self_signed {
-            Some(self_signed) => self_signed.renew(now),
-            None => Ok(()),
-        };
-        let read = renewed.and_then(|()| Files::read(&self.files).map_err(|it| it.to_string()));
-        let last = self.seen.take();
-        if read.as_ref() == Ok(&self.used) {
-            return self.report(None);
-        }
-        if last.as_ref() != Some(&read) {
-            self.seen = Some(read);
+        let this_read = self.renew_and_read(now);
+        let previous_read = self.candidate.take();
+        if this_read.as_ref() == Ok(&self.in_effect) {
+            self.report(None);
             return;
         }
-        let reloaded =
-            read.and_then(|files| self.put_into_effect(files, now).map_err(|it| it.to_string()));
+        if previous_read.as_ref() != Some(&this_read) {
+            self.candidate = Some(this_read);
+            return;
+        }
+
+        let reloaded = match this_read {
+            Ok(files) => self.put_into_effect(files, now).map_err(|error| error.to_string()),
+            Err(unreadable) => Err(unreadable),
+        };
         if reloaded.is_err() {
             // The next poll tries the same files again.
-            self.seen = last;
+            self.candidate = previous_read;
         }
         self.report(reloaded.err());
+    }
+
+    /// Renews a self-signed certificate if that is due, and then reads the files.
+    fn renew_and_read(&self, now: UnixTime) -> Result<Files, String> {
+        if let Some(self_signed) = &self.self_signed {
+            self_signed.renew(now)?;
+        }
+        Files::read(&self.port_settings).map_err(|error| error.to_string())
     }
 
     fn put_into_effect(&mut self, files: Files, now: UnixTime) -> Result<(), Box<Finding>> {
         let side = self.port.side;
         let credentials =
-            Credentials::new(&files, &self.files, &self.settings, side == Side::Peer)?;
-        files.check_new_leaves(Some(&self.used), now)?;
+            Credentials::new(&files, &self.port_settings, &self.tls_settings, side == Side::Peer)?;
+        files.check_new_leaves(Some(&self.in_effect), now)?;
         tracing::info!(port = side.name(), "core uses the changed TLS files");
         self.port.replace(credentials);
-        self.used = files;
+        self.in_effect = files;
         Ok(())
     }
 
@@ -171,8 +189,9 @@ pub(super) fn server_name(settings: &Settings) -> Option<String> {
     Some(discovery.domain.trim_end_matches('.').to_owned())
 }
 
+/// Returns the hosts in the peer URLs of the configured members, or of the assumed member pods.
 fn member_hosts(settings: &Settings) -> Vec<String> {
-    let pods = settings.pod.as_ref().map(|pod| pod.first_members(ORDINALS));
+    let pods = settings.pod.as_ref().map(|pod| pod.first_members(ASSUMED_MEMBER_PODS));
     let members = pods.as_ref().unwrap_or(&settings.member.cluster);
     members.iter().flat_map(|member| &member.peer_urls).filter_map(|url| host(url)).collect()
 }

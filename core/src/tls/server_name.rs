@@ -22,6 +22,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 const CHANGE_CIPHER_SPEC: u8 = 20;
 const HANDSHAKE: u8 = 22;
 const CLIENT_HELLO: u8 = 1;
+/// The header of a record consists of its type, two bytes of version, and two bytes of length.
 const HEADER_BYTES: usize = 5;
 const RECORD_BYTES_MAX: u16 = 1 << 14;
 const SERVER_NAME: [u8; 2] = [0, 0];
@@ -58,16 +59,18 @@ fn extension(messages: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
     }
 }
 
-/// Masks the server name if rustls would refuse it. Returns `None` if the hello is left unchanged.
-fn mask(hello: &mut [u8]) -> Option<()> {
-    let (at, content) = extension(hello, SERVER_NAME)?;
+/// Masks the server name if rustls would refuse it. Returns whether the hello was changed.
+fn mask_invalid_name(hello: &mut [u8]) -> bool {
+    let Some((at, content)) = extension(hello, SERVER_NAME) else { return false };
     // Skip the length of the list, and the type and the length of its only name.
-    let name = content.get(5..)?;
+    let Some(name) = content.get(5..) else { return false };
+    // If the client itself has sent the type `MASKED`, the masking could not be undone reliably.
     if ServerName::try_from(name).is_ok() || extension(hello, MASKED).is_some() {
-        return None;
+        return false;
     }
-    hello.get_mut(at..at + 2)?.copy_from_slice(&MASKED);
-    Some(())
+    let Some(extension_type) = hello.get_mut(at..at + 2) else { return false };
+    extension_type.copy_from_slice(&MASKED);
+    true
 }
 
 /// Returns the handshake messages as the client has sent them, with the masking undone.
@@ -88,21 +91,21 @@ pub fn unmasked(messages: &[u8]) -> Cow<'_, [u8]> {
 pub struct Hellos {
     record: Vec<u8>,
     /// The record is whole, and is being passed on.
-    is_ready: bool,
+    is_passing_on: bool,
     /// No further record has to be filtered after this one.
-    is_last: bool,
+    is_last_record: bool,
     pub has_masked: bool,
 }
 
 impl Hellos {
     /// Whether all further bytes can bypass this filter.
     pub fn is_done(&self) -> bool {
-        self.is_last && !self.is_ready
+        self.is_last_record && !self.is_passing_on
     }
 
     /// The number of bytes that the record still lacks. A record of another type, or an oversized
     /// record, counts as complete after its header, and is left to rustls.
-    fn missing(&self) -> usize {
+    fn missing_bytes(&self) -> usize {
         let length = match self.record.first_chunk::<HEADER_BYTES>() {
             Some(&[HANDSHAKE | CHANGE_CIPHER_SPEC, _, _, high, low]) => {
                 Some(u16::from_be_bytes([high, low])).filter(|it| *it <= RECORD_BYTES_MAX)
@@ -112,27 +115,30 @@ impl Hellos {
         HEADER_BYTES + usize::from(length.unwrap_or(0)) - self.record.len()
     }
 
+    /// Reads from `source` until a record is whole or the stream ends, and then passes on as much
+    /// of the record as fits into `buffer`.
     pub fn poll_read(
         &mut self,
         mut source: Pin<&mut (impl AsyncRead + ?Sized)>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while !self.is_ready {
+        while !self.is_passing_on {
             let mut bytes = [0; 2048];
-            let wanted = self.missing().min(bytes.len());
+            let wanted = self.missing_bytes().min(bytes.len());
             let mut part = ReadBuf::new(bytes.split_at_mut(wanted).0);
             ready!(source.as_mut().poll_read(context, &mut part))?;
             self.record.extend_from_slice(part.filled());
-            if part.filled().is_empty() || self.missing() == 0 {
+            if part.filled().is_empty() || self.missing_bytes() == 0 {
                 self.finish_record();
             }
         }
         let count = self.record.len().min(buffer.remaining());
         buffer.put_slice(self.record.drain(..count).as_slice());
         if self.record.is_empty() {
+            // Free the allocation, which `drain` has kept.
             self.record = Vec::new();
-            self.is_ready = false;
+            self.is_passing_on = false;
         }
         Poll::Ready(Ok(()))
     }
@@ -141,15 +147,19 @@ impl Hellos {
     /// That is necessary after a first hello that was masked, and after a ChangeCipherSpec, which
     /// may precede the second hello.
     fn finish_record(&mut self) {
+        // A record after the first one is filtered only if the first one was masked.
         let is_first = !self.has_masked;
         let filters_next = match self.record.as_mut_slice() {
-            [HANDSHAKE, _, _, _, _, hello @ ..] => mask(hello).is_some() && is_first,
+            [HANDSHAKE, _, _, _, _, hello @ ..] => {
+                let is_masked = mask_invalid_name(hello);
+                is_masked && is_first
+            }
             [CHANGE_CIPHER_SPEC, _, _, 0, 1, _] => !is_first,
             _ => false,
         };
         self.has_masked |= filters_next;
-        self.is_ready = true;
-        self.is_last = !filters_next;
+        self.is_passing_on = true;
+        self.is_last_record = !filters_next;
     }
 }
 

@@ -37,45 +37,52 @@ impl Constraints {
 
     /// Describes the first of these names that the constraints do not allow.
     pub(super) fn violation(&self, names: &GeneralNames) -> Option<String> {
-        let permitted = &self.permitted;
-        let excluded = &self.excluded;
-        let allows_host = |host: &String| {
-            is_domain(host) && allows_domain(&permitted.hosts, &excluded.hosts, host)
-        };
-        let allows_uri = |uri: &String| {
-            host_of(uri).is_some_and(|host| allows_domain(&permitted.uris, &excluded.uris, host))
-        };
-        let allows_mail = |text: &String| {
-            let Some(mail) = mailbox(text) else { return false };
-            // A constraint is either a whole email address, which must be equal, or a domain.
-            let matches =
-                |constraint: &String, covers: fn(&str, &str) -> bool| match mailbox(constraint) {
-                    Some(whole) => whole == mail,
-                    None => covers(constraint, &mail.domain),
-                };
-            let is_permitted = permitted.mailboxes.is_empty()
-                || permitted.mailboxes.iter().any(|it| matches(it, contains));
-            is_permitted && !excluded.mailboxes.iter().any(|it| matches(it, overlaps))
-        };
-        let allows_address = |bytes: &[u8]| {
-            let is_in = |all: &[Vec<u8>]| all.iter().any(|it| is_in_network(it, bytes));
-            (permitted.addresses.is_empty() || is_in(&permitted.addresses))
-                && !is_in(&excluded.addresses)
-        };
-        let first_refused = |what: &str, all: &[String], allows: &dyn Fn(&String) -> bool| {
-            all.iter().find(|it| !allows(it)).map(|it| format!("the {what} {}", quoted(it)))
-        };
-        first_refused("DNS name", &names.hosts, &allows_host)
-            .or_else(|| first_refused("URI", &names.uris, &allows_uri))
-            .or_else(|| first_refused("email address", &names.mailboxes, &allows_mail))
-            .or_else(|| {
-                let refused = names.addresses.iter().find(|it| !allows_address(it))?;
-                Some(match address(refused) {
-                    Some(address) => format!("the IP address {address}"),
-                    None => "a malformed IP address".to_owned(),
-                })
-            })
+        if let Some(host) = names.hosts.iter().find(|it| !self.allows_host(it)) {
+            return Some(describe_name("DNS name", host));
+        }
+        if let Some(uri) = names.uris.iter().find(|it| !self.allows_uri(it)) {
+            return Some(describe_name("URI", uri));
+        }
+        if let Some(text) = names.mailboxes.iter().find(|it| !self.allows_mailbox(it)) {
+            return Some(describe_name("email address", text));
+        }
+        let refused = names.addresses.iter().find(|it| !self.allows_address(it))?;
+        Some(match address(refused) {
+            Some(address) => format!("the IP address {address}"),
+            None => "a malformed IP address".to_owned(),
+        })
     }
+
+    fn allows_host(&self, host: &str) -> bool {
+        is_domain(host) && allows_domain(&self.permitted.hosts, &self.excluded.hosts, host)
+    }
+
+    fn allows_uri(&self, uri: &str) -> bool {
+        let Some(host) = host_of(uri) else { return false };
+        allows_domain(&self.permitted.uris, &self.excluded.uris, host)
+    }
+
+    fn allows_mailbox(&self, text: &str) -> bool {
+        let Some(mail) = mailbox(text) else { return false };
+        // A constraint is either a whole email address, which must be equal, or a domain.
+        let matches = |constraint: &str, covers: fn(&str, &str) -> bool| match mailbox(constraint) {
+            Some(whole) => whole == mail,
+            None => covers(constraint, &mail.domain),
+        };
+        let permitted = &self.permitted.mailboxes;
+        let is_permitted = permitted.is_empty() || permitted.iter().any(|it| matches(it, contains));
+        is_permitted && !self.excluded.mailboxes.iter().any(|it| matches(it, overlaps))
+    }
+
+    fn allows_address(&self, bytes: &[u8]) -> bool {
+        let is_in = |networks: &[Vec<u8>]| networks.iter().any(|it| is_in_network(it, bytes));
+        (self.permitted.addresses.is_empty() || is_in(&self.permitted.addresses))
+            && !is_in(&self.excluded.addresses)
+    }
+}
+
+fn describe_name(what: &str, name: &str) -> String {
+    format!("the {what} {}", quoted(name))
 }
 
 /// Whether `domain` is permitted and not excluded. An empty list `permitted` permits every domain.

@@ -34,6 +34,15 @@ pub(super) struct Extensions {
     pub policies: Policies,
 }
 
+/// How much of an extension core enforces.
+#[derive(PartialEq, Eq)]
+enum Enforcement {
+    Complete,
+    /// Core ignores all or a part of the extension. If the extension is critical, the certificate
+    /// is invalid.
+    Incomplete,
+}
+
 impl Extensions {
     /// Parses the extensions of a certificate. An error is the end of a sentence that begins with
     /// "the certificate …".
@@ -45,10 +54,10 @@ impl Extensions {
             if !seen.insert(extension.oid.as_bytes()) {
                 return Err(format!("contains the extension {} twice", name()));
             }
-            let is_understood = extensions
+            let enforcement = extensions
                 .add(extension)
                 .ok_or_else(|| format!("contains a malformed extension, {}", name()))?;
-            if extension.critical && !is_understood {
+            if extension.critical && enforcement == Enforcement::Incomplete {
                 return Err(format!(
                     "contains a critical extension that core cannot enforce, {}",
                     name()
@@ -58,9 +67,8 @@ impl Extensions {
         Ok(extensions)
     }
 
-    /// Records one extension. Returns `None` if it is malformed, and otherwise whether core
-    /// enforces all of it. A critical extension that is not enforced makes the certificate invalid.
-    fn add(&mut self, extension: &X509Extension<'_>) -> Option<bool> {
+    /// Records one extension. Returns `None` if it is malformed.
+    fn add(&mut self, extension: &X509Extension<'_>) -> Option<Enforcement> {
         let bytes = |oid: &Oid<'_>| oid.as_bytes().to_vec();
         match (known_name(&extension.oid), extension.parsed_extension()) {
             (Some(name), _) if !syntax::is_extension(name, extension.value) => return None,
@@ -68,23 +76,28 @@ impl Extensions {
                 None
                 | Some("subjectKeyIdentifier" | "authorityKeyIdentifier" | "authorityInfoAccess"),
                 _,
-            ) => return Some(false),
+            ) => return Some(Enforcement::Incomplete),
             // Core fetches no revocation lists, but like Go it accepts this extension even if it is
             // critical.
             (Some("cRLDistributionPoints"), _) => {}
             (Some("subjectAltName"), _) => {
                 self.alternative_names = alternative_names(extension.value)?;
-                return Some(self.alternative_names.count() > 0);
+                if self.alternative_names.count() == 0 {
+                    return Some(Enforcement::Incomplete);
+                }
             }
             (Some("nameConstraints"), _) => {
                 let read = self.constraints.insert(constraints(extension.value)?);
-                return Some(!read.permitted.has_others && !read.excluded.has_others);
+                if read.permitted.has_others || read.excluded.has_others {
+                    return Some(Enforcement::Incomplete);
+                }
             }
             (_, ParsedExtension::BasicConstraints(basic)) => {
                 self.is_ca = Some(basic.ca);
                 self.path_length = basic.path_len_constraint;
             }
             (_, ParsedExtension::KeyUsage(usage)) => {
+                // A key usage without any bit restricts nothing, as in Go.
                 self.forbids_issuing = usage.flags != 0 && !usage.key_cert_sign();
             }
             (_, ParsedExtension::ExtendedKeyUsage(usage)) => {
@@ -118,7 +131,7 @@ impl Extensions {
             }
             _ => return None,
         }
-        Some(true)
+        Some(Enforcement::Complete)
     }
 }
 
@@ -157,7 +170,9 @@ fn name_of(oid: &Oid<'_>) -> String {
 
 fn alternative_names(der: &[u8]) -> Option<GeneralNames> {
     let mut names = GeneralNames::default();
-    sequence(der)?.iter().try_for_each(|name| names.add(name))?;
+    for name in sequence(der)? {
+        names.add(&name)?;
+    }
     let are_addresses_valid = names.addresses.iter().all(|bytes| address(bytes).is_some());
     (are_addresses_valid && names.uris.iter().all(|it| is_uri(it))).then_some(names)
 }
@@ -173,7 +188,9 @@ fn constraints(der: &[u8]) -> Option<Constraints> {
             _ => return None,
         };
         for subtree in elements(list.data)? {
-            names.add(elements(subtree.data)?.first()?)?;
+            // The first field of a subtree is its name. The minimum and the maximum are ignored.
+            let fields = elements(subtree.data)?;
+            names.add(fields.first()?)?;
         }
     }
     let has_any = read.count() > 0 || read.permitted.has_others || read.excluded.has_others;

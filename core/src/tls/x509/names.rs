@@ -47,35 +47,42 @@ pub(super) fn address(bytes: &[u8]) -> Option<IpAddr> {
 /// Whether Go accepts the text as a URI. Go is strict only about control characters, percent
 /// escapes, the scheme, the host and the port.
 pub(super) fn is_uri(text: &str) -> bool {
-    let consists_of = |part: &str, signs: &str| {
-        part.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
-    };
-    let is_scheme = |it: &str| it.starts_with(char::is_alphabetic) && consists_of(it, "+-.");
     if text.contains(char::is_control) {
         return false;
     }
     let target = text.split(['?', '#']).next().unwrap_or_default();
     let rest = match target.split_once(':').filter(|(scheme, _)| !scheme.contains('/')) {
         Some((scheme, rest)) if is_scheme(scheme) && rest.starts_with('/') => rest,
+        // In an opaque URI, such as `urn:x`, nothing after the scheme is checked.
         Some((scheme, _opaque)) => return is_scheme(scheme),
         None => target,
     };
     let is_escape = |it: &str| it.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let authority = rest.strip_prefix("//").and_then(|it| it.split('/').next()?.rsplit('@').next());
-    let is_host_and_port = |server: &str| {
-        let (host, port) = match server.rsplit_once(':') {
-            // The colons inside a bracketed IPv6 address do not introduce a port.
-            Some(parts) if !server.ends_with(']') => parts,
-            _ => (server, ""),
-        };
-        let is_in_brackets = host.starts_with('[') && host.ends_with(']');
-        let is_host = is_in_brackets || consists_of(host, "-._~!$&'()*+,;=:<>\"%]");
-        is_host
-            && port.bytes().all(|byte| byte.is_ascii_digit())
-            && !server.split('.').any(str::is_empty)
-    };
     rest.split('%').skip(1).all(is_escape)
         && authority.is_none_or(|it| it.is_empty() || is_host_and_port(it))
+}
+
+fn is_scheme(text: &str) -> bool {
+    text.starts_with(char::is_alphabetic) && is_alphanumeric_or(text, "+-.")
+}
+
+/// Whether `server` is a host, optionally followed by a colon and a port.
+fn is_host_and_port(server: &str) -> bool {
+    let (host, port) = match server.rsplit_once(':') {
+        // The colons inside a bracketed IPv6 address do not introduce a port.
+        Some(parts) if !server.ends_with(']') => parts,
+        _ => (server, ""),
+    };
+    let is_in_brackets = host.starts_with('[') && host.ends_with(']');
+    let is_host = is_in_brackets || is_alphanumeric_or(host, "-._~!$&'()*+,;=:<>\"%]");
+    let has_empty_label = server.split('.').any(str::is_empty);
+    is_host && port.bytes().all(|byte| byte.is_ascii_digit()) && !has_empty_label
+}
+
+/// Whether `text` consists of ASCII letters, digits and the characters in `punctuation`.
+fn is_alphanumeric_or(text: &str, punctuation: &str) -> bool {
+    text.chars().all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it))
 }
 
 /// Returns the CommonName, or an empty string if there is none. If there are several, the last one
@@ -101,6 +108,7 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let (pairs, []) = value.data.as_chunks::<2>() else { return None };
+            // A terminating NUL is not part of the text.
             let pairs = pairs.strip_suffix(&[[0_u8; 2]]).unwrap_or(pairs);
             pairs.iter().map(|pair| char::from_u32(u16::from_be_bytes(*pair).into())).collect()
         }
@@ -131,6 +139,7 @@ impl Names {
         if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             return self.addresses.contains(&address.to_canonical());
         }
+        // A trailing dot in `host` is ignored, but a name with the same dot matches too.
         let written = host.to_ascii_lowercase();
         let host = written.trim_end_matches('.');
         let is_wildcard_for_host = |name: &str| match host.split_once('.') {

@@ -27,12 +27,14 @@ pub(crate) fn ancestors<'c>(
 ) -> Vec<&'c Certificate> {
     let mut rest: Vec<_> = others.into_iter().collect();
     let mut found: Vec<&Certificate> = Vec::new();
+    // `found` is also the queue of the certificates whose issuers are still to be looked up.
     let mut wanted = Some(leaf.issuer.as_slice());
-    let mut next = 0;
+    let mut queue_position = 0;
     while let Some(name) = wanted {
-        found.extend(rest.extract_if(.., |it| it.subject == name));
-        wanted = found.get(next).copied().map(|it| it.issuer.as_slice());
-        next += 1;
+        let issuers = rest.extract_if(.., |it| it.subject == name);
+        found.extend(issuers);
+        wanted = found.get(queue_position).copied().map(|it| it.issuer.as_slice());
+        queue_position += 1;
     }
     found
 }
@@ -54,32 +56,46 @@ pub(super) fn verify(
     }
 
     let mut seen = HashSet::new();
-    let mut sent = ancestors(leaf, sent);
-    sent.retain(|&it| !is_trusted(it) && seen.insert(&it.der));
-    let issuers: HashSet<_> = sent.iter().chain([&leaf]).map(|it| &it.issuer).collect();
-    let mut search = Search { role, at, signatures: 0, comparisons: 0, obstacle: None };
-    let anchors = trusted.iter().filter(|it| issuers.contains(&it.subject));
-    let mut paths: Vec<Vec<&Certificate>> =
-        anchors.filter(|it| search.check_may_issue(it, true)).map(|it| vec![*it]).collect();
+    let mut intermediates = Vec::new();
+    for ca in ancestors(leaf, sent) {
+        if is_trusted(ca) {
+            continue;
+        }
+        let is_new = seen.insert(&ca.der);
+        if is_new {
+            intermediates.push(ca);
+        }
+    }
+
+    // Each path begins with an anchor: a trusted CA that the chain names as an issuer.
+    let issuers: HashSet<_> = intermediates.iter().chain([&leaf]).map(|it| &it.issuer).collect();
+    let mut search = Search { role, at, signature_checks: 0, name_comparisons: 0, obstacle: None };
+    let mut paths: Vec<Vec<&Certificate>> = Vec::new();
+    for &anchor in trusted.iter().filter(|it| issuers.contains(&it.subject)) {
+        match anchor.check_issuing(true) {
+            Ok(()) => paths.push(vec![anchor]),
+            Err(refusal) => search.record_obstacle(refusal),
+        }
+    }
     let has_anchor = !paths.is_empty();
 
     let mut first_refusal = None;
     while !paths.is_empty() {
         for path in &paths {
             if search.check_issued(path, leaf)? {
-                match search.check(path, leaf) {
+                match search.check_path(path, leaf) {
                     Ok(()) => return Ok(()),
                     Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
                 }
             }
         }
-        paths = search.extend_paths(&paths, &sent)?;
+        paths = search.extend_paths(&paths, &intermediates)?;
     }
     // Report the most specific reason: why a complete path was invalid, or else why a path could
     // not be extended, or else that no path exists.
     Err(first_refusal
         .or(search.obstacle)
-        .unwrap_or_else(|| untrusted_refusal(leaf, &sent, has_anchor)))
+        .unwrap_or_else(|| untrusted_refusal(leaf, &intermediates, has_anchor)))
 }
 
 /// Builds the refusal for a leaf without a path. `has_anchor` says whether a trusted CA has the
@@ -98,26 +114,16 @@ fn untrusted_refusal(leaf: &Certificate, sent: &[&Certificate], has_anchor: bool
 struct Search {
     role: Role,
     at: UnixTime,
-    signatures: usize,
-    comparisons: usize,
+    signature_checks: usize,
+    name_comparisons: usize,
     /// The first reason why a path could not be continued.
     obstacle: Option<Refusal>,
 }
 
 impl Search {
-    /// Converts `result` to an option, and records the first refusal in `obstacle`.
-    fn record_obstacle<T>(&mut self, result: Result<T, Refusal>) -> Option<T> {
-        match result {
-            Ok(value) => Some(value),
-            Err(refusal) => {
-                self.obstacle.get_or_insert(refusal);
-                None
-            }
-        }
-    }
-
-    fn check_may_issue(&mut self, ca: &Certificate, is_trusted: bool) -> bool {
-        self.record_obstacle(ca.check_issuing(is_trusted)).is_some()
+    /// Records why a path could not be continued, unless an earlier reason is recorded.
+    fn record_obstacle(&mut self, refusal: Refusal) {
+        self.obstacle.get_or_insert(refusal);
     }
 
     /// Checks whether the last CA of `path` has issued `child`. Returns an error, which ends the
@@ -130,13 +136,19 @@ impl Search {
         let Some(issuer) = path.last().filter(|it| it.subject == child.issuer) else {
             return Ok(false);
         };
-        self.signatures += 1;
-        if self.signatures > SIGNATURES_MAX {
+        self.signature_checks += 1;
+        if self.signature_checks > SIGNATURES_MAX {
             return Err(Refusal::bad(format!(
                 "no valid chain was found within {SIGNATURES_MAX} signature checks"
             )));
         }
-        Ok(self.record_obstacle(child.is_signed_by(issuer)) == Some(true))
+        match child.is_signed_by(issuer) {
+            Ok(is_signed) => Ok(is_signed),
+            Err(refusal) => {
+                self.record_obstacle(refusal);
+                Ok(false)
+            }
+        }
     }
 
     /// Returns every path that extends one of `paths` by one CA from `sent`.
@@ -152,11 +164,16 @@ impl Search {
                 // certificate, because it would form a loop.
                 let is_same =
                     |it: &&Certificate| it.subject == ca.subject && it.key.der == ca.key.der;
-                if !path.iter().any(is_same)
-                    && self.check_issued(path, ca)?
-                    && self.check_may_issue(ca, false)
-                {
-                    longer.push([path.as_slice(), &[ca]].concat());
+                if path.iter().any(is_same) {
+                    continue;
+                }
+                let is_issued = self.check_issued(path, ca)?;
+                if !is_issued {
+                    continue;
+                }
+                match ca.check_issuing(false) {
+                    Ok(()) => longer.push([path.as_slice(), &[ca]].concat()),
+                    Err(refusal) => self.record_obstacle(refusal),
                 }
             }
         }
@@ -164,7 +181,7 @@ impl Search {
     }
 
     /// Checks a path whose signatures are valid. `cas` begins with the trusted CA.
-    fn check(&mut self, cas: &[&Certificate], leaf: &Certificate) -> Result<(), Refusal> {
+    fn check_path(&mut self, cas: &[&Certificate], leaf: &Certificate) -> Result<(), Refusal> {
         let mut rest = cas;
         while let [ca, below @ ..] = rest {
             ca.check(self.role, self.at)?;
@@ -173,7 +190,9 @@ impl Search {
                     "{ca} limits the path length to {most}, and the chain has more CAs below it"
                 )));
             }
-            below.iter().chain([&leaf]).try_for_each(|it| self.check_names(ca, it))?;
+            for certificate in below.iter().chain([&leaf]) {
+                self.check_names(ca, certificate)?;
+            }
             rest = below;
         }
         let between: Vec<_> = cas.iter().skip(1).map(|it| &it.extensions.policies).collect();
@@ -188,8 +207,8 @@ impl Search {
     fn check_names(&mut self, ca: &Certificate, below: &Certificate) -> Result<(), Refusal> {
         let Some(constraints) = &ca.extensions.constraints else { return Ok(()) };
         let names = &below.extensions.alternative_names;
-        self.comparisons += constraints.count() * names.count();
-        if self.comparisons > COMPARISONS_MAX {
+        self.name_comparisons += constraints.count() * names.count();
+        if self.name_comparisons > COMPARISONS_MAX {
             return Err(Refusal::bad(format!(
                 "{below} has too many names to compare with the name constraints of {ca}"
             )));

@@ -43,8 +43,12 @@ pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
             for (from, _) in &ca.mappings {
                 level.remove(from.as_slice());
             }
-        } else if has_tree && !apply_mappings(&mut level, ca) {
-            return false;
+        } else if has_tree {
+            // RFC 5280, section 6.1.4 (a), forbids a mapping from or to anyPolicy.
+            if ca.mappings.iter().any(|(from, to)| from == ANY || to == ANY) {
+                return false;
+            }
+            apply_mappings(&mut level, ca);
         }
         let lowered = |left: u32, limit: Option<u32>| {
             let left = if ca.is_self_issued { left } else { left.saturating_sub(1) };
@@ -54,7 +58,9 @@ pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
         until_no_mapping = lowered(until_no_mapping, ca.inhibit_mapping);
         until_no_any = lowered(until_no_any, ca.inhibit_any);
     }
-    let is_required = until_explicit <= 1 || leaf.require_explicit == Some(0);
+    // The leaf counts towards this limit too (RFC 5280, section 6.1.5 (a)).
+    until_explicit = until_explicit.saturating_sub(1);
+    let is_required = until_explicit == 0 || leaf.require_explicit == Some(0);
     !is_required || !next_level(&level, leaf, until_no_any > 0).is_empty()
 }
 
@@ -74,17 +80,13 @@ fn next_level<'a>(above: &Level<'a>, certificate: &'a Policies, allows_any: bool
     valid.into_iter().map(|policy| (policy, vec![policy])).collect()
 }
 
-/// Applies the mappings of a CA. Returns false if one of them names anyPolicy, which is forbidden.
-fn apply_mappings<'a>(level: &mut Level<'a>, ca: &'a Policies) -> bool {
+/// Applies the mappings of a CA: each mapped policy is continued by its equivalents.
+fn apply_mappings<'a>(level: &mut Level<'a>, ca: &'a Policies) {
     let mut mapped = Level::new();
     for (from, to) in &ca.mappings {
-        if from == ANY || to == ANY {
-            return false;
-        }
         if level.contains_key(from.as_slice()) || level.contains_key(ANY) {
             mapped.entry(from.as_slice()).or_default().push(to.as_slice());
         }
     }
     level.extend(mapped);
-    true
 }

@@ -20,14 +20,13 @@ const HINT_BYTES_MAX: usize = 30_000;
 #[derive(Debug, Default)]
 pub struct Trust {
     pub trusted: Vec<Certificate>,
-    revoked: Vec<Revoked>,
+    revocation_lists: Vec<RevocationList>,
     pub allowed_cn: Vec<String>,
     pub allowed_hostname: Vec<String>,
 }
 
-/// A revocation list.
 #[derive(Debug)]
-struct Revoked {
+struct RevocationList {
     /// The indices of the trusted CAs whose key has signed the list. The list applies to the
     /// certificates that these CAs have issued. If no trusted CA has signed it, its serial numbers
     /// are revoked for every issuer, as in etcd. The issuer's name in the list is not compared,
@@ -56,7 +55,8 @@ impl Trust {
         let has_signed = |it: &Certificate| it.key.has_signed(ALGORITHMS.all, message, signature);
         let signers = (0..).zip(&self.trusted).filter(|(_, it)| has_signed(it)).map(|(at, _)| at);
         let serials = list.iter_revoked_certificates().map(|it| it.serial().to_bytes_be());
-        self.revoked.push(Revoked { signers: signers.collect(), serials: serials.collect() });
+        self.revocation_lists
+            .push(RevocationList { signers: signers.collect(), serials: serials.collect() });
         Ok(list.next_update().map(|time| time.timestamp()))
     }
 
@@ -73,6 +73,7 @@ impl Trust {
                 names.insert(&certificate.issuer);
             }
         }
+        // TLS prefixes each name with two bytes of length.
         if names.iter().map(|name| 2 + name.len()).sum::<usize>() > HINT_BYTES_MAX {
             return Vec::new();
         }
@@ -138,9 +139,11 @@ impl Trust {
         let has_issued = |ca: &Certificate| {
             ca.subject == certificate.issuer || certificate.is_signed_by(ca) == Ok(true)
         };
-        self.revoked.iter().filter(|list| list.serials.contains(&certificate.serial)).any(|list| {
+        let applies = |list: &RevocationList| {
             let mut signers = list.signers.iter().filter_map(|at| self.trusted.get(*at));
             list.signers.is_empty() || signers.any(has_issued)
-        })
+        };
+        let mut lists = self.revocation_lists.iter();
+        lists.any(|list| list.serials.contains(&certificate.serial) && applies(list))
     }
 }

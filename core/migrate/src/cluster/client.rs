@@ -55,8 +55,8 @@ impl Client {
                 access.login.clone_from(&login);
                 match runtime.block_on(connect_to(name, &url, &access)) {
                     Ok(client) => return Ok(Self { client, runtime }),
-                    Err(cause) => first_cause.get_or_insert(cause),
-                };
+                    Err(cause) => first_cause = first_cause.or(Some(cause)),
+                }
             }
             causes.extend(first_cause);
         }
@@ -75,9 +75,13 @@ impl Client {
         let mut urls: Vec<_> = given.split_terminator(',').map(with_scheme).collect();
         urls.extend(Self::own_urls(service));
         urls.extend(service.settings.member.advertise_client_urls.iter().cloned());
-        let mut known = std::collections::BTreeSet::new();
-        urls.retain(|url| url.starts_with("http") && known.insert(url.clone()));
-        urls
+        let mut distinct = Vec::new();
+        for url in urls {
+            if url.starts_with("http") && !distinct.contains(&url) {
+                distinct.push(url);
+            }
+        }
+        distinct
     }
 
     /// The TCP URLs at which the member listens for clients.
@@ -162,48 +166,83 @@ fn login() -> Result<Option<Login>> {
     Ok(Some(Login { user: user.to_owned(), password: Password::Text(password.into()) }))
 }
 
+/// A client certificate and its private key.
+struct Identity {
+    cert: TlsFile,
+    key: TlsFile,
+}
+
+impl Identity {
+    /// Returns `None` unless both files are named.
+    fn of(cert: Option<TlsFile>, key: Option<TlsFile>) -> Option<Self> {
+        Some(Self { cert: cert?, key: key? })
+    }
+}
+
 /// The combinations of CA and client certificate to try for `url`. Unless etcdctl's variables name
 /// files, these are the member's own certificates, which are often valid for clients too.
 fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
     if !url.starts_with("https://") {
         return vec![PortTlsSettings::default()];
     }
-    let tls = &service.settings.tls;
-    let given = |name, label| {
-        etcdctl_variable(name).map(|path| TlsFile { variable: label, path: path.into() })
-    };
-    let own = |file: &Option<TlsFile>| service.absolute_tls_file(file.as_ref());
-    let skips_verification = tls.client.auto_tls
+    let skips_verification = service.settings.tls.client.auto_tls
         || etcdctl_variable("INSECURE_SKIP_TLS_VERIFY")
             .is_some_and(|value| value == "true" || value == "1");
+    let authorities = if skips_verification {
+        vec![None]
+    } else {
+        authorities(service).into_iter().map(Some).collect()
+    };
+    let identities = identities(service);
 
-    let mut authorities = match given("CACERT", "ETCDCTL_CACERT") {
-        _ if skips_verification => vec![None],
-        Some(file) => vec![Some(file)],
-        None => vec![own(&tls.client.trusted_ca_file), own(&tls.client.cert_file)],
-    };
-    authorities.retain(|file| file.is_some() || skips_verification);
-    let identities = match given("CERT", "ETCDCTL_CERT").zip(given("KEY", "ETCDCTL_KEY")) {
-        Some(pair) => vec![Some(pair)],
-        None if tls.client.trusted_ca_file.is_none() && !tls.client.client_cert_auth => vec![None],
-        None => [&tls.client, &tls.peer]
-            .map(|port| own(&port.cert_file).zip(own(&port.key_file)))
-            .into(),
-    };
-
-    let choice = |authority: &Option<TlsFile>, identity: &Option<(TlsFile, TlsFile)>| {
-        let (client_cert_file, client_key_file) = identity.clone().unzip();
-        PortTlsSettings {
-            trusted_ca_file: authority.clone(),
-            client_cert_file,
-            client_key_file,
-            auto_tls: skips_verification,
-            ..PortTlsSettings::default()
-        }
-    };
     let mut choices = Vec::new();
     for authority in &authorities {
-        choices.extend(identities.iter().map(|identity| choice(authority, identity)));
+        for identity in &identities {
+            choices.push(PortTlsSettings {
+                trusted_ca_file: authority.clone(),
+                client_cert_file: identity.as_ref().map(|it| it.cert.clone()),
+                client_key_file: identity.as_ref().map(|it| it.key.clone()),
+                // For a client, this setting turns off the verification of the server.
+                auto_tls: skips_verification,
+                ..PortTlsSettings::default()
+            });
+        }
     }
     choices
+}
+
+/// The files with which the member's certificate may be verified. That certificate is itself a
+/// candidate, because it may be self-signed.
+fn authorities(service: &Service) -> Vec<TlsFile> {
+    if let Some(given) = etcdctl_file("CACERT", "ETCDCTL_CACERT") {
+        return vec![given];
+    }
+    let port = &service.settings.tls.client;
+    let candidates = [port.trusted_ca_file.as_ref(), port.cert_file.as_ref()];
+    candidates.into_iter().filter_map(|file| service.absolute_tls_file(file)).collect()
+}
+
+/// The client certificates to try. `None` stands for a connection without one.
+fn identities(service: &Service) -> Vec<Option<Identity>> {
+    let given =
+        Identity::of(etcdctl_file("CERT", "ETCDCTL_CERT"), etcdctl_file("KEY", "ETCDCTL_KEY"));
+    if given.is_some() {
+        return vec![given];
+    }
+    let tls = &service.settings.tls;
+    let requires_certificate = tls.client.trusted_ca_file.is_some() || tls.client.client_cert_auth;
+    if !requires_certificate {
+        return vec![None];
+    }
+    let identity_of = |port: &PortTlsSettings| {
+        let cert = service.absolute_tls_file(port.cert_file.as_ref());
+        let key = service.absolute_tls_file(port.key_file.as_ref());
+        Identity::of(cert, key)
+    };
+    vec![identity_of(&tls.client), identity_of(&tls.peer)]
+}
+
+/// The file that etcdctl's variable `name` names. `full_name` identifies it in error messages.
+fn etcdctl_file(name: &str, full_name: &'static str) -> Option<TlsFile> {
+    etcdctl_variable(name).map(|path| TlsFile { variable: full_name, path: path.into() })
 }

@@ -16,7 +16,10 @@ use super::runtime::runtime;
 use crate::host::Service;
 use crate::rules::{Member, Other, Seen, Server};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the TLS handshake and the response together.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How much of a response is read in order to recognise the server.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// An HTTP/2 server begins with a frame of this type. metastore's peer port speaks only HTTP/2.
 const SETTINGS_FRAME: u8 = 4;
@@ -100,20 +103,23 @@ pub(crate) fn etcd_cluster_ids(members: &[&Member], services: &[&Service]) -> Ve
 
 /// Whether the host of `url` accepts a connection, at `port` if that is given.
 pub(crate) fn look_at_port(url: &str, port: Option<u16>) -> Seen {
-    let connected = addresses(url).and_then(|(_url, mut addresses)| {
+    let mut addresses = match resolve(url) {
+        Ok((_parsed, addresses)) => addresses,
+        Err(cause) => return Seen::Unknown(cause),
+    };
+    if let Some(port) = port {
         for address in &mut addresses {
-            address.set_port(port.unwrap_or(address.port()));
+            address.set_port(port);
         }
-        connect(&addresses)
-    });
-    match connected {
+    }
+    match connect(&addresses) {
         Ok(Some(_stream)) => Seen::Open,
         Ok(None) => Seen::Stopped,
         Err(cause) => Seen::Unknown(cause),
     }
 }
 
-fn addresses(url: &str) -> Result<(Url, Vec<SocketAddr>), String> {
+fn resolve(url: &str) -> Result<(Url, Vec<SocketAddr>), String> {
     let parsed = Url::parse(url).map_err(|error| format!("{url} is not a URL: {error}"))?;
     let found = parsed.socket_addrs(|| None);
     Ok((parsed, found.map_err(|error| format!("{url} does not resolve: {error}"))?))
@@ -124,42 +130,35 @@ fn addresses(url: &str) -> Result<(Url, Vec<SocketAddr>), String> {
 /// because the server may still be running.
 fn connect(addresses: &[SocketAddr]) -> Result<Option<TcpStream>, String> {
     let mut is_refused = false;
-    let mut unusable = None;
-    let mut failure = None;
+    let mut unreachable = None;
+    let mut other_failure = None;
     for address in addresses {
-        let error = match TcpStream::connect_timeout(address, TIMEOUT) {
+        let error = match TcpStream::connect_timeout(address, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(Some(stream)),
             Err(error) => error,
         };
         let cause = Some(format!("cannot connect to {address}: {error}"));
         match error.kind() {
             ErrorKind::ConnectionRefused => is_refused = true,
-            ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => unusable = cause,
-            _ => failure = cause,
+            ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => unreachable = cause,
+            _ => other_failure = cause,
         }
     }
-    match failure {
+    match other_failure {
         Some(cause) => Err(cause),
         None if is_refused => Ok(None),
-        None => Err(unusable.unwrap_or_else(|| "its name has no address".to_owned())),
+        None => Err(unreachable.unwrap_or_else(|| "its name has no address".to_owned())),
     }
 }
 
 /// Connects to a peer URL, and identifies the server that responds.
 fn probe(url: &str, services: &[&Service], owner: Owner) -> Result<Response, String> {
-    let (parsed, addresses) = addresses(url)?;
+    let (parsed, addresses) = resolve(url)?;
     let is_loopback = |address: &SocketAddr| address.ip().to_canonical().is_loopback();
     if owner == Owner::OtherHost && addresses.iter().any(is_loopback) {
         return Err(format!("{url} leads to this host, and not to that member"));
     }
-    let attempt = |service: Option<&Service>| {
-        let Some(stream) = connect(&addresses)? else { return Ok(Response::Refused) };
-        let tls = if parsed.scheme() == "https" { Some(peer_tls(service)?) } else { None };
-        runtime().map_err(|refusal| refusal.reason)?.block_on(async {
-            let identified = tokio::time::timeout(2 * TIMEOUT, identify(stream, &parsed, tls));
-            identified.await.unwrap_or_else(|_late| Err("timeout".to_owned()))
-        })
-    };
+    let attempt = |service: Option<&Service>| connect_and_identify(&parsed, &addresses, service);
     // There are at most two services: this host's etcd and its metastore. The peer may accept the
     // certificates of either, so a failure over TLS is retried with the second service. If both
     // fail, the first error is reported.
@@ -168,6 +167,21 @@ fn probe(url: &str, services: &[&Service], owner: Owner) -> Result<Response, Str
         outcome = attempt(services.last().copied()).or(outcome);
     }
     outcome.map_err(|cause| format!("{url}: {cause}"))
+}
+
+/// Makes one attempt to identify the server, with the peer certificates of `service`.
+fn connect_and_identify(
+    url: &Url,
+    addresses: &[SocketAddr],
+    service: Option<&Service>,
+) -> Result<Response, String> {
+    let Some(stream) = connect(addresses)? else { return Ok(Response::Refused) };
+    let tls = if url.scheme() == "https" { Some(peer_tls(service)?) } else { None };
+    let runtime = runtime().map_err(|refusal| refusal.reason)?;
+    runtime.block_on(async {
+        let identified = tokio::time::timeout(IDENTIFY_TIMEOUT, identify(stream, url, tls));
+        identified.await.unwrap_or_else(|_late| Err("timeout".to_owned()))
+    })
 }
 
 fn peer_tls(service: Option<&Service>) -> Result<Outgoing, String> {
@@ -200,7 +214,11 @@ async fn identify(stream: TcpStream, url: &Url, tls: Option<Outgoing>) -> Result
     connection.write_all(request.as_bytes()).await.map_err(failed)?;
     connection.flush().await.map_err(failed)?;
     let mut head = Vec::new();
-    while head.len() < HEAD_BYTES_MAX && connection.read_buf(&mut head).await.map_err(failed)? > 0 {
+    while head.len() < HEAD_BYTES_MAX {
+        let read_bytes = connection.read_buf(&mut head).await.map_err(failed)?;
+        if read_bytes == 0 {
+            break;
+        }
         if let Some(response) = recognised(&head) {
             return Ok(response);
         }

@@ -20,7 +20,9 @@ pub(crate) struct Host {
     pub route: Route,
     /// Core's container image, if the record of the migration names one.
     image: Option<String>,
+    /// The settings in etcd's unit or manifest, whichever server runs there.
     etcd: OnceCell<Result<Service>>,
+    /// The settings in core's own unit.
     own_units: OnceCell<Result<Service>>,
 }
 
@@ -36,21 +38,23 @@ impl Host {
         if let Some(record) = record.filter(|record| record.is_under_way()) {
             return Self::new(record.route, image);
         }
-        let own = Self::new(Route::OwnUnits, image.clone());
+        let with_own_units = Self::new(Route::OwnUnits, image.clone());
         // If systemd cannot be asked, metastore is assumed not to run in its own units.
-        let local = own.local(Server::Metastore).unwrap_or_default();
-        if local.runs {
-            own
+        let in_own_units = with_own_units.local(Server::Metastore).unwrap_or_default();
+        // A running server is the strongest evidence. A drop-in then outweighs data that is merely
+        // present in the directory of the own units.
+        if in_own_units.runs {
+            with_own_units
         } else if Path::new(DROP_IN).exists() {
             Self::new(Route::EtcdUnit, image)
-        } else if local.has_data {
-            own
+        } else if in_own_units.has_data {
+            with_own_units
         } else if manifest::path(manifest::ETCD).is_some() {
             Self::new(Route::Kubeadm, image)
         } else if let Some(record) = record {
             Self::new(record.route, image)
         } else {
-            own
+            with_own_units
         }
     }
 
@@ -78,7 +82,7 @@ impl Host {
 
     /// Whether a manifest runs core rather than etcd. An image with an unknown name counts as core
     /// if the manifest is the active one, and the data directory contains metastore's store.
-    pub(crate) fn is_cores(&self, manifest: &Manifest) -> bool {
+    pub(crate) fn runs_core(&self, manifest: &Manifest) -> bool {
         let image = &manifest.container.image;
         let name = image.rsplit('/').next().unwrap_or_default();
         if self.image.as_ref() == Some(image) || name.contains("metastore") {
@@ -92,28 +96,42 @@ impl Host {
     /// The state of a server on this host. If its settings cannot be read, it counts as having no
     /// data.
     pub(crate) fn local(&self, server: Server) -> Result<Local> {
-        let has_data = self.service(server).is_ok_and(|service| match server {
-            Server::Metastore => has_store(&service.data),
-            Server::Etcd => {
-                has_database(&service.member_directory())
-                    || (self.route != Route::OwnUnits
-                        && has_database(&service.data.join(OLD_MEMBER)))
-            }
-        });
+        let has_data = self.has_data(server);
         // This drop-in prevents `etcd.service` from starting.
         let is_retired = Path::new(RETIRED).exists();
-        let (runs, may_start) = match (self.route, server) {
+        // Without metastore's own units, both servers share a unit or Pod, and one occupies it.
+        if self.route != Route::OwnUnits && self.occupant()? != server {
+            return Ok(Local { runs: false, may_start: false, has_data });
+        }
+        match (self.route, server) {
             (Route::OwnUnits, Server::Metastore) => {
-                (systemd::is_running(CORE)?, systemd::is_enabled(CORE)?)
+                let runs = systemd::is_running(CORE)?;
+                let may_start = systemd::is_enabled(CORE)?;
+                Ok(Local { runs, may_start, has_data })
             }
-            (Route::OwnUnits, Server::Etcd) => (systemd::is_running(ETCD)?, !is_retired),
-            _ if self.occupant()? != server => (false, false),
-            (Route::EtcdUnit, _) => (systemd::is_running(ETCD)?, !is_retired),
+            (Route::OwnUnits, Server::Etcd) | (Route::EtcdUnit, _) => {
+                let runs = systemd::is_running(ETCD)?;
+                Ok(Local { runs, may_start: !is_retired, has_data })
+            }
             (Route::Kubeadm, _) => {
-                (pods::is_running(manifest::ETCD)?, manifest::active_path(manifest::ETCD).exists())
+                let runs = pods::is_running(manifest::ETCD)?;
+                let may_start = manifest::active_path(manifest::ETCD).exists();
+                Ok(Local { runs, may_start, has_data })
             }
-        };
-        Ok(Local { runs, may_start, has_data })
+        }
+    }
+
+    fn has_data(&self, server: Server) -> bool {
+        let Ok(service) = self.service(server) else { return false };
+        match server {
+            Server::Metastore => has_store(&service.data),
+            Server::Etcd => {
+                // If both servers use one data directory, etcd's `member` may have been renamed.
+                let shares_directory = self.route != Route::OwnUnits;
+                has_database(&service.member_directory())
+                    || (shares_directory && has_database(&service.data.join(OLD_MEMBER)))
+            }
+        }
     }
 
     /// The server that runs on this host. If both run, it is metastore.
@@ -129,7 +147,7 @@ impl Host {
     /// The server that runs, or would run, in etcd's unit or Pod.
     fn occupant(&self) -> Result<Server> {
         let is_core = if self.route == Route::Kubeadm {
-            self.is_cores(&Manifest::of(manifest::ETCD)?)
+            self.runs_core(&Manifest::of(manifest::ETCD)?)
         } else {
             // The running program takes precedence, because the drop-in may have been written while
             // etcd was still running.

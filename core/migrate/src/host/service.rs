@@ -32,6 +32,7 @@ impl Invocation {
 
     pub(crate) fn of_this_process() -> Self {
         Self {
+            // The first two words are the program and `COMMAND`.
             arguments: std::env::args_os().skip(2).collect(),
             variables: std::env::vars_os().collect(),
             directory: std::env::current_dir().unwrap_or_else(|_gone| "/".into()),
@@ -83,8 +84,8 @@ impl Service {
                 "{name} runs {program}, whose settings are unknown; make its ExecStart= name etcd"
             );
         }
-        let own = std::env::current_exe().on("find", "metastore-migrate")?;
-        let mut command = unit.command(&own, Sandbox::Without)?;
+        let this_program = std::env::current_exe().on("find", "metastore-migrate")?;
+        let mut command = unit.command(&this_program, Sandbox::Without)?;
         let printed = output(command.arg(Invocation::COMMAND).args(&unit.arguments))?;
         let invocation = serde_json::from_str(&printed).on("read the settings of", name)?;
         Self::new(name.to_owned(), Some(unit), invocation)
@@ -121,6 +122,7 @@ impl Service {
         Ok(Self { label, unit, settings, errors, warnings, data, invocation })
     }
 
+    /// Resolves a path from the settings against the service's working directory.
     pub(crate) fn absolute(&self, path: impl AsRef<Path>) -> PathBuf {
         self.invocation.directory.join(path)
     }
@@ -155,6 +157,7 @@ impl Service {
         Ok(command)
     }
 
+    /// Runs `metastore-core validate` with this service's settings.
     pub(crate) fn validate(&self) -> Result<Validation> {
         let mut command = self.core()?;
         command.args(["validate", "--json"]);
@@ -172,16 +175,17 @@ impl Service {
         Ok(validation)
     }
 
+    /// Creates a directory that only this service's user can access, unless it already exists.
     pub(crate) fn create_directory(&self, path: &Path) -> Result<()> {
         if !path.is_dir() {
             output(programs::command("install", &["-d", "-m", "700"])?.arg(path))?;
-            self.give(path)?;
+            self.take_ownership(path)?;
         }
         Ok(())
     }
 
     /// Makes this service's user the owner of `path`, and of all below it.
-    pub(crate) fn give(&self, path: &Path) -> Result<()> {
+    pub(crate) fn take_ownership(&self, path: &Path) -> Result<()> {
         let owner = match &self.unit {
             Some(unit) => format!("{}:{}", unit.user, output_of("id", &["-g", &unit.user])?.trim()),
             None => format!("--reference={}", self.data.display()),

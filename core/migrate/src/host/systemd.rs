@@ -102,6 +102,7 @@ impl Unit {
         }
 
         // Read `ExecStart=` over D-Bus, because `systemctl show` does not delimit the arguments.
+        // In an object path, these characters are written as `_` and their hexadecimal code.
         let escaped = name.replace('-', "_2d").replace('.', "_2e");
         let object = format!("/org/freedesktop/systemd1/unit/{escaped}");
         let bus = "org.freedesktop.systemd1";
@@ -146,6 +147,7 @@ impl Unit {
     }
 
     /// The text of a drop-in that makes this unit run the program `core` with the same arguments.
+    /// The exit codes 64 and 65 mean wrong settings and damaged data, which a restart cannot fix.
     pub(crate) fn drop_in(&self, core: &Path) -> String {
         let words = [core.display().to_string()].into_iter().chain(self.arguments.iter().cloned());
         let line = words.map(|word| unit_quoted(&word)).collect::<Vec<_>>().join(" ");
@@ -168,20 +170,24 @@ fn sandbox(files: &str, known: &str) -> Vec<String> {
         known.lines().any(|line| line.starts_with(&start))
     };
     let joined = files.replace("\\\n", " ");
-    let assignments = joined.lines().filter_map(|line| line.split_once('='));
-    let chosen = assignments.filter(|(name, value)| {
-        SANDBOX.iter().any(|start| name.trim().starts_with(start))
-            && name.trim() != "BindsTo"
-            && !value.contains('%')
-            && is_known(name.trim())
-    });
-    chosen.map(|(name, value)| format!("{}={}", name.trim(), value.trim())).collect()
+    let mut directives = Vec::new();
+    for line in joined.lines() {
+        let Some((name, value)) = line.split_once('=') else { continue };
+        let name = name.trim();
+        // `BindsTo` begins with `Bind`, but is a dependency and not a restriction.
+        let restricts = SANDBOX.iter().any(|start| name.starts_with(start)) && name != "BindsTo";
+        if restricts && !value.contains('%') && is_known(name) {
+            directives.push(format!("{name}={}", value.trim()));
+        }
+    }
+    directives
 }
 
 /// The strings in the output of `busctl`, which quotes them as C does.
 fn quoted_words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut bytes = text.bytes();
+    // `any` consumes the bytes up to and including the next opening quote.
     while bytes.any(|byte| byte == b'"') {
         let mut word = Vec::new();
         while let Some(byte) = bytes.next().filter(|byte| *byte != b'"') {
@@ -198,6 +204,7 @@ fn unescaped(rest: &mut impl Iterator<Item = u8>) -> u8 {
         b'n' => b'\n',
         b'r' => b'\r',
         b't' => b'\t',
+        // Three octal digits.
         first @ b'0'..=b'3' => {
             rest.take(2).fold(first - b'0', |octal, digit| (octal << 3) | (digit & 7))
         }

@@ -14,7 +14,8 @@ use super::step::{Hosts, Refusal, Step};
 /// Decides `move-out cancel`, which starts metastore again.
 ///
 /// A host refuses if its etcd has stored an entry since the restore. A write that etcd has
-/// acknowledged is stored on a quorum of hosts, so metastore cannot regain a quorum and lose it.
+/// acknowledged is stored on a quorum of hosts, which all refuse. metastore therefore cannot regain
+/// a quorum without that write.
 pub(super) fn cancel(facts: &Facts) -> Decision {
     let start = Action::Start(Server::Metastore);
     // A host that still has the record of its finished move in may cancel too, because the other
@@ -30,24 +31,26 @@ pub(super) fn cancel(facts: &Facts) -> Decision {
         return Err(Refusal::new("etcd has already had a quorum, and may have new writes")
             .then(Step::Start(Direction::Out), Hosts::This));
     }
-    let was_stopped = record.direction == Direction::Out && record.has_begun();
-    if !was_stopped && !facts.metastore.runs {
-        require_no_etcd(facts)?;
-    }
-    if was_stopped {
+    let is_stopped_by_move_out = record.direction == Direction::Out && record.has_begun();
+    if is_stopped_by_move_out {
         require_not_undone(record, facts)?;
+    } else if !facts.metastore.runs {
+        require_no_etcd(facts)?;
     }
     require_cancelled_converter(record, facts)?;
 
     if record.direction == Direction::In {
         return Ok(vec![Action::Record(Stage::Started), start]);
     }
-    if !was_stopped {
+    if !is_stopped_by_move_out {
         return Ok(vec![Action::Record(Stage::Idle), start]);
     }
     let mut actions = Vec::new();
     if record.stage >= Stage::Switching {
+        // etcd is checked again after its stop, because it may have had a quorum until then.
         actions.extend([Action::Stop(Server::Etcd), Action::RequireUnusedEtcd]);
+        // The stage returns to `Switching` first. At `Started`, a repeated cancel would check
+        // etcd's log again, and would count a missing log as one with new writes.
         actions.extend([Action::Record(Stage::Switching), Action::SwitchBack]);
     }
     actions.extend([Action::Record(Stage::Cancelling), Action::SetExportAside, start]);
@@ -135,6 +138,7 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
     }
     require_known(members)?;
 
+    // The step that starts metastore again, if the operator decides against the undo.
     let resume = match record.direction {
         Direction::In => Step::Start(Direction::In),
         Direction::Out => Step::Cancel,
@@ -150,6 +154,7 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
         )));
     }
     require_same_etcd(facts)?;
+    // An undo that was interrupted has already passed this check.
     if record.stage != Stage::Undoing && !facts.discards_writes {
         require_no_writes(record, facts, resume)?;
     }

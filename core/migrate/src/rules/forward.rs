@@ -19,48 +19,60 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
     if let Some(record) = &facts.record {
         let is_same = record.direction == direction;
         if is_same && record.stage >= Stage::Prepared && has_any_stopped(record, facts) {
-            return Ok(actions);
+            return Ok(Vec::new());
         }
         if record.is_in_outage() {
             return Err(unfinished(record));
         }
+        // The earlier rehearsal no longer counts, so the host is not prepared if this one fails.
         if record.stage == Stage::Prepared && is_same {
             actions.push(Action::Record(Stage::Idle));
         }
     }
 
-    // A host is left behind if the others have moved out without it, and its metastore has lost its
-    // quorum. It may then prepare although its metastore is stopped. The others cannot skip the
-    // converter, unless the members have changed since its record was written. A different cluster
-    // id of the running etcd shows that.
-    let may_be_skipped = |record: &Record| {
-        own_position(record) != Position::Converter || facts.is_undone_elsewhere == Some(false)
-    };
-    let running_members = running(&facts.sources, source).len() + 1;
-    let lacks_quorum = running_members < quorum(facts.sources.len() + 1);
-    let is_left_behind = direction == Direction::Out
-        && facts.metastore.has_data
-        && facts.record.as_ref().is_some_and(may_be_skipped)
-        && !running(&facts.sources, Server::Etcd).is_empty()
-        && lacks_quorum;
+    // A host that is left behind may prepare although its metastore is stopped.
+    let is_left_behind = direction == Direction::Out && is_left_behind(facts);
     if is_left_behind && facts.metastore.runs {
         return Err(Refusal::new("the other members already run etcd")
             .then(Step::UndoStop, Hosts::This)
             .then(Step::Prepare(direction), Hosts::This));
     }
     if !facts.local(source).runs && !is_left_behind {
-        let refusal = Refusal::new(format!("{source} must be running on this host"));
-        return Err(match &facts.record {
-            _ if facts.local(direction.target()).runs => refusal,
-            Some(record) if record.direction == direction => {
-                refusal.then(Step::abandon(direction), Hosts::This)
-            }
-            Some(record) => refusal.then(pending_step(record), Hosts::This),
-            None => refusal,
-        });
+        return Err(source_is_not_running(direction, facts));
     }
     actions.push(Action::Rehearse(direction));
     Ok(actions)
+}
+
+/// Whether the other hosts have moved out without this one, whose metastore has lost its quorum.
+fn is_left_behind(facts: &Facts) -> bool {
+    let Some(record) = &facts.record else { return false };
+    // The others cannot skip the converter, unless the members have changed since its record was
+    // written. A different cluster id of the running etcd shows that.
+    let has_etcd_another_id = facts.is_undone_elsewhere == Some(false);
+    let may_be_skipped = own_position(record) != Position::Converter || has_etcd_another_id;
+    let is_etcd_running = !running(&facts.sources, Server::Etcd).is_empty();
+    // `facts.sources` contains only the other members, so both numbers add this host's member.
+    let running_members = running(&facts.sources, Server::Metastore).len() + 1;
+    let lacks_quorum = running_members < quorum(facts.sources.len() + 1);
+    facts.metastore.has_data && may_be_skipped && is_etcd_running && lacks_quorum
+}
+
+/// Builds the refusal of `prepare` for a host whose source is stopped. It names a next step only if
+/// the host has a record, and the target is stopped too.
+fn source_is_not_running(direction: Direction, facts: &Facts) -> Refusal {
+    let source = direction.source();
+    let refusal = Refusal::new(format!("{source} must be running on this host"));
+    if facts.local(direction.target()).runs {
+        return refusal;
+    }
+    match &facts.record {
+        Some(record) if record.direction == direction => {
+            refusal.then(Step::abandon(direction), Hosts::This)
+        }
+        Some(record) => refusal.then(pending_step(record), Hosts::This),
+        None => refusal,
+    }
 }
 
 /// Whether a member has stopped, so that a rehearsal could no longer succeed.
@@ -98,12 +110,14 @@ pub(crate) fn obstacles(direction: Direction, view: &View, others: &[Other]) -> 
     not_voting.chain(unreachable).collect()
 }
 
+/// Decides `stop`, which stops the source on this host once it is this host's turn.
 pub(super) fn stop(record: &Record, facts: &Facts) -> Decision {
     if record.stage >= Stage::Stopped {
         return Ok(Vec::new());
     }
     let direction = record.direction;
     let local = facts.local(direction.source());
+    // An interrupted step may already have stopped the source. It has then passed the checks.
     let has_stopped = record.stage == Stage::Stopping && !local.runs && !local.may_start;
     if !has_stopped {
         require_stopped_api_servers(facts)?;
@@ -136,22 +150,22 @@ fn require_stopped_api_servers(facts: &Facts) -> Result<(), Refusal> {
 
 /// Refuses unless it is this host's turn to stop.
 ///
-/// A first member also requires that the converter and the last members still run. If the converter
-/// has stopped, it may have mistaken a restart of this member for its final stop, and so may lack
-/// the writes that were committed after the restart.
+/// The converter and the first members also require that no member other than a first one has
+/// stopped. If the converter has stopped, it may have mistaken a restart of a first member for its
+/// final stop, and so may lack the writes that were committed after the restart.
 fn require_turn(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     require_known(&facts.sources)?;
     let direction = record.direction;
     let source = direction.source();
     let order = Order::of(&record.sources);
-    let position = own_position(record);
-    let mut stopped_early = not_running(&facts.sources, source);
-    stopped_early
-        .retain(|name| position != Position::Last && order.position(name) != Position::First);
-    if !stopped_early.is_empty() {
-        let reason =
-            format!("{source} has stopped on {} before this host", stopped_early.join(", "));
-        return Err(begin_again(direction, &reason));
+    if own_position(record) != Position::Last {
+        let mut stopped_early = not_running(&facts.sources, source);
+        stopped_early.retain(|name| order.position(name) != Position::First);
+        if !stopped_early.is_empty() {
+            let reason =
+                format!("{source} has stopped on {} before this host", stopped_early.join(", "));
+            return Err(begin_again(direction, &reason));
+        }
     }
     let mut still_running = running(&facts.sources, source);
     still_running.push(record.name.clone());
@@ -202,6 +216,7 @@ fn require_stopped_sources(record: &Record, facts: &Facts) -> Result<(), Refusal
     require_known(&facts.sources)
 }
 
+/// Decides `move-in convert` and `move-out export`, which run only on the converter.
 pub(super) fn convert(record: &Record, facts: &Facts) -> Decision {
     let direction = record.direction;
     let converter = Order::of(&record.sources).converter;
@@ -221,6 +236,7 @@ pub(super) fn convert(record: &Record, facts: &Facts) -> Decision {
     Ok(vec![Action::Record(Stage::Converting), convert, Action::Record(Stage::Converted)])
 }
 
+/// Decides `start`, which switches this host to the target, and starts it.
 pub(super) fn start(record: &Record, facts: &Facts) -> Decision {
     let direction = record.direction;
     let start = Action::Start(direction.target());
@@ -252,20 +268,11 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
         return Ok(());
     }
 
-    let Order { first, converter, .. } = Order::of(&record.sources);
+    let order = Order::of(&record.sources);
+    let converter = order.converter.clone();
     if converter == record.name {
-        let is_ready = record.stage >= Stage::Converted;
-        return match direction {
-            Direction::In if is_ready && has_data => Ok(()),
-            Direction::In if is_ready => Err(begin_again(direction, "the converted data is gone")),
-            Direction::Out if is_ready && facts.has_export => Ok(()),
-            _ => {
-                Err(Refusal::new("the data is not ready")
-                    .then(Step::Convert(direction), Hosts::This))
-            }
-        };
+        return require_converted_data(record, facts);
     }
-
     if running(&facts.targets, target).is_empty() {
         require_known(&facts.targets)?;
         return Err(Refusal::new(format!("{target} must first start on {converter}"))
@@ -273,31 +280,60 @@ fn require_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
             .then(Step::Start(direction), Hosts::Named(vec![converter])));
     }
 
-    // Unlike metastore, etcd serves as soon as it has a quorum. The last members therefore wait for
-    // the first members, which can start only if they stopped in the right order. Otherwise etcd
-    // could serve an outdated export.
-    let started = running(&facts.sources, target);
-    let is_early = running(&facts.targets, target).len() <= first.len()
-        && !first.iter().all(|name| started.contains(name));
-    if direction == Direction::Out && own_position(record) == Position::Last && is_early {
-        let first = [vec![converter], first].concat();
-        return Err(Refusal::new(format!("etcd must first start on {}", first.join(", ")))
-            .then(Step::Start(direction), Hosts::Named(first)));
-    }
-
     match direction {
+        // This host copies its data from the converter, so it must not have a store yet.
         Direction::In if has_data => {
             Err(begin_again(direction, "another store has appeared in metastore's directory"))
         }
-        Direction::Out if !facts.has_export => {
-            let mut refusal = Refusal::new("the exported snapshot is not on this host");
-            if !running(&facts.sources, target).contains(&converter) {
-                refusal =
-                    refusal.then(Step::Start(direction), Hosts::Named(vec![converter.clone()]));
+        Direction::In => Ok(()),
+        Direction::Out => {
+            if own_position(record) == Position::Last {
+                require_etcd_on_first_members(order, facts)?;
             }
-            refusal.next.push(Advice { hosts: Hosts::This, task: Task::CopyExport(converter) });
-            Err(refusal.then(Step::Start(direction), Hosts::This))
+            require_copy_of_export(converter, facts)
         }
-        _ => Ok(()),
     }
+}
+
+/// Refuses on the converter unless the result of the conversion or the export is present.
+fn require_converted_data(record: &Record, facts: &Facts) -> Result<(), Refusal> {
+    let direction = record.direction;
+    let is_converted = record.stage >= Stage::Converted;
+    match direction {
+        Direction::In if is_converted && facts.metastore.has_data => Ok(()),
+        Direction::In if is_converted => Err(begin_again(direction, "the converted data is gone")),
+        Direction::Out if is_converted && facts.has_export => Ok(()),
+        _ => Err(Refusal::new("the data is not ready").then(Step::Convert(direction), Hosts::This)),
+    }
+}
+
+/// Makes a last member wait in a move out, because etcd, unlike metastore, serves as soon as it has
+/// a quorum. The first members can start only if they stopped in the right order. Without this
+/// wait, etcd could serve an outdated export.
+fn require_etcd_on_first_members(order: Order, facts: &Facts) -> Result<(), Refusal> {
+    let Order { first, converter, .. } = order;
+    let with_etcd = running(&facts.sources, Server::Etcd);
+    let have_all_started = first.iter().all(|name| with_etcd.contains(name));
+    // etcd's members may have other names than metastore's, so their number is accepted too. The
+    // converter and the first members together are one more than `first.len()`.
+    let have_enough_started = running(&facts.targets, Server::Etcd).len() > first.len();
+    if have_all_started || have_enough_started {
+        return Ok(());
+    }
+    let awaited = [vec![converter], first].concat();
+    Err(Refusal::new(format!("etcd must first start on {}", awaited.join(", ")))
+        .then(Step::Start(Direction::Out), Hosts::Named(awaited)))
+}
+
+fn require_copy_of_export(converter: String, facts: &Facts) -> Result<(), Refusal> {
+    if facts.has_export {
+        return Ok(());
+    }
+    let start = Step::Start(Direction::Out);
+    let mut refusal = Refusal::new("the exported snapshot is not on this host");
+    if !running(&facts.sources, Server::Etcd).contains(&converter) {
+        refusal = refusal.then(start, Hosts::Named(vec![converter.clone()]));
+    }
+    refusal.next.push(Advice { hosts: Hosts::This, task: Task::CopyExport(converter) });
+    Err(refusal.then(start, Hosts::This))
 }

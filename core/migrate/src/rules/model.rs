@@ -30,15 +30,18 @@ struct Host {
 }
 
 impl Host {
-    fn store(&mut self, server: Server) -> &mut Store {
+    fn store_mut(&mut self, server: Server) -> &mut Store {
         match server {
             Server::Etcd => &mut self.etcd,
             Server::Metastore => &mut self.metastore,
         }
     }
 
-    fn get(&self, server: Server) -> Store {
-        *self.clone().store(server)
+    fn store(&self, server: Server) -> Store {
+        match server {
+            Server::Etcd => self.etcd,
+            Server::Metastore => self.metastore,
+        }
     }
 
     /// Whether etcd runs on its data from before the migration, and not on a restored export.
@@ -47,12 +50,13 @@ impl Host {
     }
 
     fn seen(&self) -> Seen {
-        let running = SERVERS.into_iter().find(|server| self.get(*server).runs);
+        let running = SERVERS.into_iter().find(|server| self.store(*server).runs);
         running.map_or(Seen::Stopped, Seen::Runs)
     }
 }
 
 const SERVERS: [Server; 2] = [Server::Etcd, Server::Metastore];
+/// After this many messages, the advice is assumed to lead in a circle.
 const MESSAGES_MAX: usize = 80;
 
 #[derive(Clone, Debug)]
@@ -109,7 +113,7 @@ impl Cluster {
     }
 
     fn running(&self, server: Server) -> Vec<usize> {
-        (0..self.size()).filter(|host| self.hosts[*host].get(server).runs).collect()
+        (0..self.size()).filter(|host| self.hosts[*host].store(server).runs).collect()
     }
 
     fn serves(&self, server: Server) -> bool {
@@ -119,7 +123,7 @@ impl Cluster {
 
     /// The newest data among the running members.
     fn newest(&self, server: Server) -> Option<u32> {
-        self.running(server).iter().filter_map(|host| self.hosts[*host].get(server).writes).max()
+        self.running(server).iter().filter_map(|host| self.hosts[*host].store(server).writes).max()
     }
 
     /// Asserts that a serving store has every acknowledged write, and then makes one more write.
@@ -143,7 +147,7 @@ impl Cluster {
             // Sort the converter last, so that it misses the write if the others form a quorum.
             running.sort_by_key(|host| *host == self.converter());
             for host in running.into_iter().take(quorum(self.size())) {
-                self.hosts[host].store(server).writes = Some(self.acknowledged);
+                self.hosts[host].store_mut(server).writes = Some(self.acknowledged);
                 let is_restored = self.hosts[host].set_aside.is_some();
                 self.hosts[host].has_etcd_served = server == Server::Etcd && is_restored;
             }
@@ -155,12 +159,23 @@ impl Cluster {
         others.map(|other| Other { name: name(other), seen: self.hosts[other].seen() }).collect()
     }
 
+    fn api_servers(&self) -> Vec<Other> {
+        if self.route != Route::Kubeadm {
+            return Vec::new();
+        }
+        let api_server = |(number, host): (usize, &Host)| Other {
+            name: name(number),
+            seen: if host.has_api_server { Seen::Open } else { Seen::Stopped },
+        };
+        self.hosts.iter().enumerate().map(api_server).collect()
+    }
+
     /// Models a linearizable read, which makes the host's member catch up.
     fn read_linearizably(&mut self, host: usize, server: Server) -> Result<View, String> {
         if !self.serves(server) {
             return Err("no leader".to_owned());
         }
-        self.hosts[host].store(server).writes = self.newest(server);
+        self.hosts[host].store_mut(server).writes = self.newest(server);
         Ok(View { members: self.members(), not_voting: Vec::new() })
     }
 
@@ -172,18 +187,16 @@ impl Cluster {
             self.hosts[host].record = Some(self.new_record(host, Direction::In, Stage::Idle));
         }
         let is_serving = self.hosts[host].metastore.runs;
-        self.hosts[host].record.iter_mut().for_each(|record| record.is_halted &= !is_serving);
+        // If metastore runs again, an earlier `undo stop` no longer counts.
+        if is_serving && let Some(record) = &mut self.hosts[host].record {
+            record.is_halted = false;
+        }
         let own = &self.hosts[host];
         let local = |Store { runs, may_start, writes }| Local {
             runs,
             may_start,
             has_data: writes.is_some(),
         };
-        let api_server = |(number, host): (usize, &Host)| Other {
-            name: name(number),
-            seen: if host.has_api_server { Seen::Open } else { Seen::Stopped },
-        };
-        let api_servers = self.hosts.iter().enumerate().map(api_server);
         let mut facts = Facts {
             route: self.route,
             record: own.record.clone(),
@@ -196,7 +209,7 @@ impl Cluster {
             has_export: own.export.is_some(),
             sources: self.others(host),
             targets: self.others(host),
-            api_servers: api_servers.filter(|_| self.route == Route::Kubeadm).collect(),
+            api_servers: self.api_servers(),
             view: None,
             discards_writes: false,
             assumed_stopped: self.assumed_stopped.clone(),
@@ -228,10 +241,14 @@ impl Cluster {
         let own = &mut self.hosts[host];
         match action {
             Action::Record(stage) => own.record.as_mut().unwrap().set_stage(stage),
-            Action::RecordHalt => own.record.iter_mut().for_each(|record| record.is_halted = true),
+            Action::RecordHalt => {
+                if let Some(record) = &mut own.record {
+                    record.is_halted = true;
+                }
+            }
             Action::Rehearse(direction) => {
                 let view = View { members: self.members(), not_voting: Vec::new() };
-                if self.hosts[host].get(direction.source()).runs
+                if self.hosts[host].store(direction.source()).runs
                     && let Some(first) = obstacles(direction, &view, &self.others(host)).pop()
                 {
                     return Err(first);
@@ -240,11 +257,12 @@ impl Cluster {
                 self.hosts[host].export = None;
             }
             Action::Stop(server) => {
-                *own.store(server) = Store { runs: false, may_start: false, ..own.get(server) };
+                *own.store_mut(server) =
+                    Store { runs: false, may_start: false, ..own.store(server) };
             }
             Action::Start(server) => {
                 assert!([Seen::Stopped, Seen::Runs(server)].contains(&own.seen()), "both servers");
-                *own.store(server) = Store { runs: true, may_start: true, ..own.get(server) };
+                *own.store_mut(server) = Store { runs: true, may_start: true, ..own.store(server) };
             }
             Action::Convert(Direction::In) => {
                 own.metastore.writes = own.metastore.writes.or(own.etcd.writes);
@@ -325,7 +343,7 @@ impl Cluster {
     pub(super) fn stop_by_hand(&mut self, host: usize) {
         self.history.push(format!("{}: stopped by hand", name(host)));
         for server in SERVERS {
-            self.hosts[host].store(server).runs = false;
+            self.hosts[host].store_mut(server).runs = false;
         }
         self.let_clients_write();
     }
@@ -334,7 +352,7 @@ impl Cluster {
         self.stop_by_hand(host);
         self.history.push(format!("{}: booted", name(host)));
         for server in SERVERS {
-            self.hosts[host].store(server).runs = self.hosts[host].get(server).may_start;
+            self.hosts[host].store_mut(server).runs = self.hosts[host].store(server).may_start;
         }
         self.let_clients_write();
     }
@@ -346,6 +364,7 @@ impl Cluster {
     /// What `metastore-migrate status` advises. The operator wants to move in `direction`.
     fn status(&mut self, host: usize, direction: Direction) -> Vec<Advice> {
         let begin = vec![Advice::run(Step::Prepare(direction), Hosts::All)];
+        // Only the record is needed, so a step is chosen that makes no linearizable read.
         let Some(record) = self.facts(host, Step::UndoStop).record else { return begin };
         match advice(&record, &self.facts(host, pending_step(&record))) {
             Ok(next) if next.is_empty() && !self.is_complete(direction) => begin,

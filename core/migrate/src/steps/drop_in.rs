@@ -45,6 +45,7 @@ pub(crate) fn leave() -> Result<()> {
         if new.data.join(COPY).exists() {
             files::move_store(&new.data.join(COPY), &new.data, is_data)?;
         }
+        // The drop-in is removed last, because a repeated command resumes only while it exists.
         records::forget()?;
         remove_drop_in()?;
     } else if !is_moved(new) {
@@ -78,6 +79,7 @@ fn prepare_new_units(host: &Host, old: &Service, new: &Service) -> Result<()> {
         health::require_all_voters(host, Server::Metastore)?;
     }
     settings::copy(old, new, BTreeMap::new())?;
+    // The settings are read again, because the line above has changed them.
     let new = Service::of_unit(CORE)?;
     new.create_directory(&new.data)?;
     let validation = new.validate()?;
@@ -97,7 +99,7 @@ fn copy_store(old: &Service, new: &Service) -> Result<()> {
     let entries = files::chosen_entries(&old.data, is_data)?;
     files::require_unused(&entries)?;
     programs::run(programs::command("cp", &["-a", "-t"])?.arg(&scratch).args(entries))?;
-    new.give(&scratch)?;
+    new.take_ownership(&scratch)?;
     files::sync_volume(&scratch)?;
     files::rename(&scratch, &complete)
 }

@@ -16,6 +16,8 @@ use crate::host::{Host, Service};
 use crate::rules::{Details, Member, Route, Server};
 
 const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
+/// The last minor version of etcd 3 whose etcdctl can restore a snapshot.
+const LAST_RESTORING_ETCDCTL: u32 = 5;
 
 /// The minor version in a text such as `etcd Version: 3.5.16` or `v3.5.16-0`.
 fn minor_version(text: &str) -> Option<u32> {
@@ -40,9 +42,10 @@ pub(super) fn tool(host: &Host, details: &Details) -> Result<&'static str> {
     let Some(server) = minor_version(&version) else {
         fail!("cannot tell the version of etcd from {version:?}");
     };
-    for (tool, newest) in [("etcdutl", server), ("etcdctl", server.min(5))] {
+    for (tool, minor_max) in [("etcdutl", server), ("etcdctl", server.min(LAST_RESTORING_ETCDCTL))]
+    {
         let minor = output_of(tool, &["version"]).ok().and_then(|text| minor_version(&text));
-        if minor.is_some_and(|minor| minor <= newest) {
+        if minor.is_some_and(|minor| minor <= minor_max) {
             return Ok(tool);
         }
     }
@@ -99,14 +102,15 @@ pub(super) fn restore(tool: &str, file: &Path, etcd: &Service, all: &[Member]) -
         files::new_scratch(&etcd.data)?;
     }
     let name = &etcd.settings.member.name;
-    let own = members::named(all, name).map(|own| own.peer_urls.join(",")).unwrap_or_default();
+    let peer_urls =
+        members::named(all, name).map(|own| own.peer_urls.join(",")).unwrap_or_default();
     let checksum = files::checksum(file)?;
     // With the checksum as the token, members that restore different files cannot form a cluster.
     let token = checksum.get(..16).unwrap_or_default();
     let mut command = programs::command(tool, &["snapshot", "restore"])?;
     command.arg(file).arg("--data-dir").arg(scratch.join("data")).args(["--name", name]);
     command.args(["--initial-cluster", &members::listed(all), "--initial-cluster-token", token]);
-    command.args(["--initial-advertise-peer-urls", &own]);
+    command.args(["--initial-advertise-peer-urls", &peer_urls]);
     if let Err(failure) = programs::output(&mut command) {
         files::remove_scratch(&etcd.data)?;
         fail!("{}\n{} is unchanged", failure.reason, etcd.data.display());
@@ -119,7 +123,9 @@ pub(super) fn restore(tool: &str, file: &Path, etcd: &Service, all: &[Member]) -
 fn read_log(segment: &Path) -> Result<Tail> {
     let mut tail = Tail::after(0);
     let mut file = BufReader::new(File::open(segment).on("read", segment)?);
-    tail.read(&mut file, true).on("read", segment)?;
+    // The segment is read as the last one of its log, so it may end in a torn write.
+    let is_last = true;
+    tail.read(&mut file, is_last).on("read", segment)?;
     Ok(tail)
 }
 
@@ -156,13 +162,13 @@ pub(super) fn last_index(etcd: &Service) -> Result<Option<u64>> {
 pub(super) fn install(etcd: &Service) -> Result<Option<PathBuf>> {
     let member = etcd.member_directory();
     let log = etcd.wal_dir();
-    etcd.give(&files::scratch(&etcd.data))?;
+    etcd.take_ownership(&files::scratch(&etcd.data))?;
     files::sync_volume(&etcd.data)?;
     // Move the old log out of a separate `--wal-dir`, or etcd would apply it to the restored data.
     if let Some(log) = log.as_ref().filter(|log| log.exists()) {
         files::set_aside(log, is_log_file)?;
     }
-    let left = files::set_aside(&etcd.data, |name| is_data(name) || name == OLD_MEMBER)?;
+    let set_aside_in = files::set_aside(&etcd.data, |name| is_data(name) || name == OLD_MEMBER)?;
     files::rename(&restored_member(etcd), &member)?;
     if let Some(log) = &log {
         etcd.create_directory(log)?;
@@ -170,13 +176,13 @@ pub(super) fn install(etcd: &Service) -> Result<Option<PathBuf>> {
         for file in files::entries(&member.join("wal"))? {
             let copy = log.join(file.file_name().unwrap_or_default());
             fs::copy(&file, &copy).on("write", &copy)?;
-            etcd.give(&copy)?;
+            etcd.take_ownership(&copy)?;
         }
         files::sync_volume(log)?;
         fs::remove_dir_all(member.join("wal")).on("remove", member.join("wal"))?;
     }
     files::remove_scratch(&etcd.data)?;
-    Ok(left)
+    Ok(set_aside_in)
 }
 
 fn is_log_file(name: &OsStr) -> bool {

@@ -28,21 +28,17 @@ const ADDED: &str = "added-members";
 /// The facts of this host alone.
 pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> {
     let metastore = host.local(Server::Metastore)?;
-    // A restore leaves the marker `RESTORED`, which core removes before it first serves clients.
-    let is_unused =
-        |service: &Service| service.data.join(Name::State).join(Name::Restored).exists();
-    // The lock file shows that metastore has run here, unless an unfinished restore has created it.
-    let has_run = |service: &Service| {
-        service.data.join(Name::Lock).exists() && !service.data.join(Name::Restoring).exists()
-    };
+    let etcd = host.local(Server::Etcd)?;
+    let service = host.service(Server::Metastore).ok();
+    let has_served = metastore.has_data && !service.is_some_and(is_unused);
+    let has_begun_to_join = !metastore.has_data && service.is_some_and(has_run);
     let mut facts = Facts {
         route: host.route,
         record: None,
-        etcd: host.local(Server::Etcd)?,
+        etcd,
         metastore,
-        has_served: metastore.has_data && !host.service(Server::Metastore).is_ok_and(is_unused),
-        has_begun_to_join: !metastore.has_data
-            && host.service(Server::Metastore).is_ok_and(has_run),
+        has_served,
+        has_begun_to_join,
         has_etcd_served: stored.as_ref().is_some_and(|record| has_etcd_served(host, record)),
         is_undone_elsewhere: None,
         has_export: Path::new(EXPORT_FILE).exists(),
@@ -54,20 +50,37 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
         assumed_stopped: Vec::new(),
     };
     facts.record = current_record(host, stored, &facts);
-    if let Some(record) = &mut facts.record {
-        // If metastore runs again, an earlier `undo stop` no longer counts.
-        record.is_halted &= !metastore.runs;
+    // If metastore runs again, an earlier `undo stop` no longer counts.
+    if metastore.runs
+        && let Some(record) = &mut facts.record
+    {
+        record.is_halted = false;
     }
     Ok(facts)
+}
+
+/// Whether the store still has the marker that a restore leaves. Core removes it before it first
+/// serves clients.
+fn is_unused(metastore: &Service) -> bool {
+    metastore.data.join(Name::State).join(Name::Restored).exists()
+}
+
+/// Whether metastore has run here. Its lock file shows that, unless an unfinished restore has
+/// created the file.
+fn has_run(metastore: &Service) -> bool {
+    metastore.data.join(Name::Lock).exists() && !metastore.data.join(Name::Restoring).exists()
 }
 
 /// Whether etcd has stored an entry since a move out restored its data. If its log cannot be read,
 /// the answer is yes, which is the safe one.
 pub(super) fn has_etcd_served(host: &Host, record: &Record) -> bool {
-    let last_index = || host.service(Server::Etcd).and_then(etcd_data::last_index).ok().flatten();
-    record.direction == Direction::Out
-        && record.stage == Stage::Started
-        && last_index().is_none_or(|last| Some(last) != record.details.restored_index)
+    if record.direction != Direction::Out || record.stage != Stage::Started {
+        return false;
+    }
+    match host.service(Server::Etcd).and_then(etcd_data::last_index) {
+        Ok(Some(last)) => record.details.restored_index != Some(last),
+        Ok(None) | Err(_) => true,
+    }
 }
 
 /// Returns the stored record, unless the state of the host contradicts it. A record is built from
@@ -75,15 +88,27 @@ pub(super) fn has_etcd_served(host: &Host, record: &Record) -> bool {
 /// and etcd is stopped.
 fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<Record> {
     let has_moved = (facts.metastore.has_data || facts.metastore.runs) && !facts.etcd.runs;
-    let is_outdated = stored.as_ref().is_none_or(|record| match record.direction {
+    let records_etcd_as_server = stored.as_ref().is_none_or(|record| match record.direction {
         Direction::In => matches!(record.stage, Stage::Idle | Stage::Prepared),
         Direction::Out => record.stage == Stage::Started,
     });
-    let (stage, server) = match stored {
-        _ if has_moved && is_outdated => (Stage::Started, Server::Metastore),
-        None if facts.etcd.has_data && !facts.etcd.runs => (Stage::Idle, Server::Etcd),
-        _ => return stored,
-    };
+    if has_moved && records_etcd_as_server {
+        let details = stored.map_or_else(Details::default, |record| record.details);
+        return record_from_settings(host, Server::Metastore, Stage::Started, details);
+    }
+    if stored.is_none() && facts.etcd.has_data && !facts.etcd.runs {
+        return record_from_settings(host, Server::Etcd, Stage::Idle, Details::default());
+    }
+    stored
+}
+
+/// Builds the record of a move in, or returns `None` if the settings of `server` cannot be read.
+fn record_from_settings(
+    host: &Host,
+    server: Server,
+    stage: Stage,
+    details: Details,
+) -> Option<Record> {
     let service = host.service(server).ok()?;
     let name = &service.settings.member.name;
     Some(Record {
@@ -95,7 +120,7 @@ fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<
         sources: members::configured(service),
         target_name: name.clone(),
         targets: members::configured(service),
-        details: stored.map_or_else(Details::default, |record| record.details),
+        details,
     })
 }
 
@@ -137,25 +162,11 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
     let Some(record) = &facts.record else { return Ok(()) };
 
     let services = host.services();
-    let look = |all: &[Member], own| {
-        let others = members::without(all, own);
-        let mut seen = look_at_members(&others, &services);
-        // metastore closes its peer port if it has shrunk to one member, so the client ports are
-        // probed too. Only an undo can meet such a cluster.
-        if request.step == Step::UndoStart {
-            for (other, member) in seen.iter_mut().zip(others) {
-                if other.seen == Seen::Stopped {
-                    other.seen = look_at_client_ports(member);
-                }
-            }
-        }
-        seen
-    };
-    facts.sources = look(&record.sources, &record.name);
+    facts.sources = probe_others(&record.sources, &record.name, &services, request.step);
     facts.targets = if record.targets == record.sources {
         facts.sources.clone()
     } else {
-        look(&record.targets, &record.target_name)
+        probe_others(&record.targets, &record.target_name, &services, request.step)
     };
     if matches!(request.step, Step::UndoStart | Step::Prepare(_))
         && !facts.others_with_etcd().is_empty()
@@ -179,6 +190,22 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         facts.view = Some(view.map_err(|refusal| refusal.reason));
     }
     Ok(())
+}
+
+/// Probes all members except this host's, whose name is `own_name`.
+fn probe_others(all: &[Member], own_name: &str, services: &[&Service], step: Step) -> Vec<Other> {
+    let others = members::without(all, own_name);
+    let mut probed = look_at_members(&others, services);
+    // metastore closes its peer port if it has shrunk to one member, so the client ports are
+    // probed too. Only an undo can meet such a cluster.
+    if step == Step::UndoStart {
+        for (other, member) in probed.iter_mut().zip(others) {
+            if other.seen == Seen::Stopped {
+                other.seen = look_at_client_ports(member);
+            }
+        }
+    }
+    probed
 }
 
 /// Replaces the recorded members with the running server's list, because members may have been

@@ -32,7 +32,7 @@ pub(super) fn check_image(image: Option<&str>, host: &Host) -> Result<()> {
     let image = image.unwrap_or_default();
     image_parts(image)?;
     let current = Manifest::of(ETCD)?;
-    if current.container.image == image && !host.is_cores(&current) {
+    if current.container.image == image && !host.runs_core(&current) {
         fail!("{image} is the image of etcd; name that of core");
     }
     pods::pull(image)
@@ -49,7 +49,7 @@ pub(super) fn cores_manifest(record: &Record) -> Result<Manifest> {
 /// Saves a copy of etcd's manifest for an undo. Does nothing if the manifest already runs core.
 pub(super) fn keep_etcds_manifest(host: &Host) -> Result<()> {
     let current = Manifest::of(ETCD)?;
-    if host.is_cores(&current) {
+    if host.runs_core(&current) {
         return Ok(());
     }
     files::write(Path::new(ETCD_BEFORE), &current.text, 0o600)
@@ -58,7 +58,7 @@ pub(super) fn keep_etcds_manifest(host: &Host) -> Result<()> {
 /// Restores the saved copy of etcd's manifest if the move in has changed anything: the manifest
 /// runs core, or etcd's directory `member` was renamed to `member.old` (`has_old_member`).
 pub(super) fn put_etcds_manifest_back(host: &Host, has_old_member: bool) -> Result<()> {
-    if has_old_member || host.is_cores(&Manifest::of(ETCD)?) {
+    if has_old_member || host.runs_core(&Manifest::of(ETCD)?) {
         let before = Manifest::read(Path::new(ETCD_BEFORE))?;
         files::write(&manifest::stopped_path(ETCD), &before.text, 0o600)?;
     }
@@ -69,7 +69,7 @@ pub(super) fn put_etcds_manifest_back(host: &Host, has_old_member: bool) -> Resu
 /// core. The copy from before the move in is not used, because Kubernetes may have been upgraded
 /// since.
 pub(super) fn write_etcds_manifest(host: &Host, record: &Record) -> Result<()> {
-    if manifest::active_path(ETCD).exists() || !host.is_cores(&Manifest::of(ETCD)?) {
+    if manifest::active_path(ETCD).exists() || !host.runs_core(&Manifest::of(ETCD)?) {
         return Ok(());
     }
     let mut command = programs::command("kubeadm", &["init", "phase", "etcd", "local"])?;
@@ -133,9 +133,10 @@ fn with_etcds_image(configuration: &str, details: &Details) -> Result<String> {
 /// Whether the configuration selects core's image: its tag contains "metastore", or equals the tag
 /// of the image in `details`.
 fn names_core(configuration: &str, details: &Details) -> Result<bool> {
-    let tag = chosen_image(configuration)?.tag;
-    let is_recorded = |tag: &str| details.image.as_ref().is_some_and(|image| image.ends_with(tag));
-    Ok(tag.is_some_and(|tag| tag.contains("metastore") || is_recorded(&format!(":{tag}"))))
+    let Some(tag) = chosen_image(configuration)?.tag else { return Ok(false) };
+    let suffix = format!(":{tag}");
+    let is_recorded = details.image.as_ref().is_some_and(|image| image.ends_with(&suffix));
+    Ok(tag.contains("metastore") || is_recorded)
 }
 
 /// Copies kubeadm's choice of etcd's image to `details`, unless kubeadm already uses core's image.
@@ -153,6 +154,7 @@ pub(super) fn remember_etcds_image(details: &mut Details) -> Result<()> {
 /// available, and pulls etcd's image.
 pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> Result<()> {
     let details = &mut record.details;
+    // The manifest still names core's image. The next line needs it to recognise that image.
     details.image = Some(Manifest::of(ETCD)?.container.image);
     remember_etcds_image(details)?;
     let cluster = with_etcds_image(&cluster_configuration()?, details)?;

@@ -49,7 +49,7 @@ fn require_valid(etcd: &Service) -> Result<()> {
 
 /// Returns etcd's service. Fails if its settings are invalid, or if it does not run the program
 /// that the route requires.
-fn etcds_unit(host: &Host) -> Result<&Service> {
+fn checked_etcd_service(host: &Host) -> Result<&Service> {
     let etcd = host.service(Server::Etcd)?;
     let runs_core = etcd.unit.as_ref().is_some_and(|unit| unit.program.ends_with("metastore-core"));
     match (host.route, runs_core) {
@@ -71,25 +71,29 @@ fn etcds_unit(host: &Host) -> Result<&Service> {
 fn actual_members(host: &Host) -> Result<Option<Vec<Member>>> {
     let Some(server) = host.running_server()? else { return Ok(None) };
     let service = host.service(server)?;
-    let is_failure_expected = || {
-        let all = members::configured(service);
-        let others = members::without(&all, &service.settings.member.name);
-        let may_be_running =
-            |seen: &Seen| *seen == Seen::Runs(server) || matches!(seen, Seen::Unknown(_));
-        let looked_at = look_at_members(&others, &host.services());
-        let others_up = looked_at.iter().filter(|other| may_be_running(&other.seen)).count();
-        let lacks_quorum = others_up + 1 < quorum(all.len());
-        lacks_quorum || !health::serves(host, server)
-    };
     match Client::connect(service).and_then(|client| client.members()) {
         Ok(view) => Ok(Some(view.members)),
-        Err(_failure) if is_failure_expected() => Ok(None),
+        Err(_failure) if cannot_respond(host, server, service) => Ok(None),
         Err(failure) => fail!(
             "cannot list the members: {}.\nTo continue without this check, first stop {server} on \
              all of its members, including this one",
             failure.reason
         ),
     }
+}
+
+/// Whether too few of the configured members may be running to form a quorum, or this host's member
+/// does not serve.
+fn cannot_respond(host: &Host, server: Server, service: &Service) -> bool {
+    let all = members::configured(service);
+    let others = members::without(&all, &service.settings.member.name);
+    let may_be_running =
+        |seen: &Seen| *seen == Seen::Runs(server) || matches!(seen, Seen::Unknown(_));
+    let probed = look_at_members(&others, &host.services());
+    let others_up = probed.iter().filter(|other| may_be_running(&other.seen)).count();
+    // This host's member runs, and counts too.
+    let lacks_quorum = others_up + 1 < quorum(all.len());
+    lacks_quorum || !health::serves(host, server)
 }
 
 /// Fails unless both lists have the same length, because a list that omits members would create a
@@ -128,8 +132,9 @@ fn require_current_list(host: &Host, service: &Service, place: &str) -> Result<(
 /// member of its cluster.
 pub(crate) fn check_etcd(route: Route, alone: bool) -> Result<()> {
     let host = Host::new(route, None);
-    let etcd = etcds_unit(&host)?;
-    etcd_data::require_convertible(etcd, systemd::property(ETCD, "MainPID")? != "0")?;
+    let etcd = checked_etcd_service(&host)?;
+    let is_running = systemd::property(ETCD, "MainPID")? != "0";
+    etcd_data::require_convertible(etcd, is_running)?;
     // A separate `--wal-dir` is refused, because a script would stop etcd and then run the
     // conversion without that directory.
     if let Some(log) = etcd.wal_dir() {
@@ -204,7 +209,7 @@ pub(crate) fn check_undo() -> Result<()> {
 /// Checks that a snapshot can be restored for etcd with the members `all`. Returns the name of the
 /// program that restores it.
 fn plan_restore(host: &Host, all: &[Member]) -> Result<&'static str> {
-    let etcd = etcds_unit(host)?;
+    let etcd = checked_etcd_service(host)?;
     let tool = etcd_data::tool(host, &Details::default())?;
     if let Some(obstacle) = etcd_data::obstacles(etcd, all).first() {
         fail!("{obstacle}");
@@ -260,7 +265,8 @@ pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
     etcd_data::restore(tool, file, etcd, &all)?;
     // etcd may be running, because Debian starts an empty etcd when its package is installed.
     systemd::systemctl(&["stop", ETCD])?;
-    let aside = etcd_data::install(etcd)?.unwrap_or_else(|| etcd.data.join("left.snapshot/old"));
+    let previous_data = etcd_data::install(etcd)?;
+    let aside = previous_data.unwrap_or_else(|| etcd.data.join("left.snapshot/old"));
     // Move the snapshot next to etcd's previous data. If it stayed in place, a repeated restore
     // would overwrite newer data.
     fs::create_dir_all(&aside).on("create", &aside)?;

@@ -36,6 +36,7 @@ impl Performer<'_> {
             Action::RecordHalt => {
                 let Some(record) = &mut self.record else { return Ok(()) };
                 record.is_halted = true;
+                // `undo stop` must succeed even on a full disk, so a failure is only reported.
                 if let Err(failure) = records::save(record) {
                     say(&format!("metastore is stopped, but: {}", failure.reason));
                 }
@@ -43,7 +44,8 @@ impl Performer<'_> {
             }
             Action::Rehearse(direction) => {
                 let details = self.record.take().map(|record| record.details).unwrap_or_default();
-                records::save(&rehearsal::rehearse(self.host, direction, self.request, details)?)
+                let prepared = rehearsal::rehearse(self.host, direction, self.request, details)?;
+                records::save(&prepared)
             }
             Action::CheckDirectory(server) => checks::require_data_in_use(self.host, server),
             Action::Stop(server) => self.stop(server),
@@ -54,12 +56,7 @@ impl Performer<'_> {
             Action::SetExportAside => set_export_aside(),
             Action::Switch(Direction::In) => switch::to_metastore(self.host, self.record()?),
             Action::Switch(Direction::Out) => switch::to_etcd(self.host),
-            Action::RequireUnusedEtcd if has_etcd_served(self.host, self.record()?) => {
-                let refusal =
-                    Refusal::new("etcd has had a quorum meanwhile, and may have new writes");
-                Err(refusal.then(Step::Start(Direction::Out), Hosts::This))
-            }
-            Action::RequireUnusedEtcd => Ok(()),
+            Action::RequireUnusedEtcd => self.require_unused_etcd(),
             Action::SwitchBack => switch::back_to_metastore(self.host, self.record()?),
             Action::Revert => switch::revert(self.host),
             Action::StopApiServer => pods::stop(manifest::API_SERVER),
@@ -71,6 +68,14 @@ impl Performer<'_> {
         self.record.as_ref().ok_or_else(|| Refusal::new("this host is not prepared"))
     }
 
+    fn require_unused_etcd(&self) -> Result<()> {
+        if has_etcd_served(self.host, self.record()?) {
+            let refusal = Refusal::new("etcd has had a quorum meanwhile, and may have new writes");
+            return Err(refusal.then(Step::Start(Direction::Out), Hosts::This));
+        }
+        Ok(())
+    }
+
     fn stop(&self, server: Server) -> Result<()> {
         if self.host.route == Route::Kubeadm && server == Server::Etcd {
             kubeadm::keep_etcds_manifest(self.host)?;
@@ -79,7 +84,11 @@ impl Performer<'_> {
         if let Err(failure) = self.host.stop(server) {
             // A permanent stop writes files, which fails on a full or read-only disk. An undo must
             // stop metastore anyway, so it tries a stop that writes nothing.
-            if self.request.step == Step::UndoStop && self.host.stop_metastore_until_next_boot()? {
+            if self.request.step != Step::UndoStop {
+                return Err(failure);
+            }
+            let is_stopped = self.host.stop_metastore_until_next_boot()?;
+            if is_stopped {
                 fail!(
                     "metastore is stopped, but may start at the next boot: {}. Correct that, and \
                      repeat the command",
@@ -134,7 +143,7 @@ impl Performer<'_> {
             })?;
             say(summary.lines().next().unwrap_or_default());
         }
-        metastore.give(&metastore.data)
+        metastore.take_ownership(&metastore.data)
     }
 
     /// Writes metastore's data to an etcd snapshot file, and notes the file's checksum in the
@@ -143,7 +152,8 @@ impl Performer<'_> {
         let data = &self.host.service(Server::Metastore)?.data;
         say(&format!("Exporting {}.", data.display()));
         let mut export = programs::command("metastore-core", &["export"])?;
-        say(programs::output(export.arg(data).arg(EXPORT_FILE))?.trim_end());
+        let summary = programs::output(export.arg(data).arg(EXPORT_FILE))?;
+        say(summary.trim_end());
         if let Some(record) = &mut self.record {
             record.details.export_checksum = Some(files::checksum(Path::new(EXPORT_FILE))?);
             if record.sources.len() > 1 {
@@ -180,6 +190,7 @@ impl Performer<'_> {
         let inode = switch::identity_inode(&self.host.service(Server::Metastore)?.data);
         if let Some(record) = &mut self.record {
             record.details.restored_index = Some(restored.last_index);
+            // An interrupted attempt may have set the store aside. Its inode is then kept.
             record.details.identity_inode = inode.or(record.details.identity_inode);
         }
         Ok(())

@@ -327,7 +327,7 @@ impl Rehearsal<'_> {
         let scratch = files::new_scratch(&metastore.data)?;
         let snapshot = scratch.join("snapshot.db");
         let bytes = client.save_snapshot(&snapshot)?;
-        metastore.give(&scratch)?;
+        metastore.take_ownership(&scratch)?;
         let began = Instant::now();
         let mut restore = metastore.core()?;
         restore.args(["restore", "--bump-revision=0"]).arg(&snapshot);

@@ -127,7 +127,7 @@ impl StoredRows {
 
 /// A serving thread reads the rows for up to 8 results of a transaction itself. More go to the
 /// thread pool.
-const SHORT_RESULTS: usize = 8;
+const FEW_RESULTS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnResponse {
@@ -137,12 +137,15 @@ pub struct TxnResponse {
 }
 
 impl TxnResponse {
+    /// The most rows that any one result needs, or `Many` if there are many results.
     pub fn stored_rows(&self) -> StoredRows {
-        if self.results.len() > SHORT_RESULTS {
+        if self.results.len() > FEW_RESULTS_MAX {
             return StoredRows::Many;
         }
         let rows = self.results.iter().map(|result| match &result.response {
-            OperationResponse::Range(at) if at.query.range.as_single().is_some() => StoredRows::Few,
+            OperationResponse::Range(read) if read.query.range.as_single().is_some() => {
+                StoredRows::Few
+            }
             OperationResponse::Range(_) => StoredRows::Many,
             OperationResponse::Put { previous } => StoredRows::of_put(previous.as_ref()),
             OperationResponse::DeleteRange(deleted) => deleted.stored_rows(),
@@ -154,7 +157,7 @@ impl TxnResponse {
     fn detach_keys(&mut self) {
         for result in &mut self.results {
             match &mut result.response {
-                OperationResponse::Range(at) => at.query.range = at.query.range.detached(),
+                OperationResponse::Range(read) => read.query.range = read.query.range.detached(),
                 OperationResponse::Put { previous: Some(previous) } => {
                     previous.key = detached(&previous.key);
                 }
@@ -207,9 +210,11 @@ impl Event {
 
     /// The approximate size of the event in memory, in bytes.
     pub fn weight(&self) -> usize {
-        let fields =
+        /// The estimated size of an event without its key and its versions' fields.
+        const OVERHEAD_BYTES: usize = 128;
+        let fields_len =
             |version: &Option<Version>| version.as_ref().map_or(0, |version| version.fields.len());
-        self.key.len() + fields(&self.version) + fields(&self.previous) + 128
+        self.key.len() + fields_len(&self.version) + fields_len(&self.previous) + OVERHEAD_BYTES
     }
 }
 
@@ -242,6 +247,7 @@ pub enum Mutation {
         key: Bytes,
         born: bool,
     },
+    /// The key belongs to the lease from now on.
     Attach {
         lease: i64,
         key: Bytes,
@@ -299,9 +305,9 @@ pub enum Mutation {
 }
 
 impl Mutation {
-    /// Whether the row may be written before the rest of its change. Readers ignore events and
-    /// births until their revision is visible. An early `Attach` or `Detach` does show in the key
-    /// list of a lease a moment early, which is accepted.
+    /// Whether the row may be written before the rest of its change. Readers ignore `LogEvent` and
+    /// `LogBirth` rows until their revision is visible. An early `Attach` or `Detach` does show in
+    /// the key list of a lease a moment early, which is accepted.
     pub fn can_be_spilled(&self) -> bool {
         match self {
             Self::LogEvent(_)

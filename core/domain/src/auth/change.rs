@@ -9,10 +9,11 @@ use crate::KeyRange;
 use crate::command::{AuthChange, PasswordHash, Permission};
 use crate::rejection::AuthError;
 
+/// The rows that a change writes, or the reason why it is refused.
 type Decided = Result<Vec<Row>, AuthError>;
 
-/// Returns the rows that `change` writes, or no rows if it changes nothing. The last row is always
-/// the [`Switch`], which contains the enabled flag and the auth revision.
+/// Returns the rows that `change` writes, or no rows if it changes nothing. If there are rows, the
+/// last is the [`Switch`], which contains the enabled flag and the auth revision.
 pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
     let before = tables.switch();
     let mut switch =
@@ -43,21 +44,22 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
         AuthChange::DeleteUser { name } => rules.delete_user(&name)?,
         AuthChange::SetPassword { name, password } => rules.set_password(&name, password)?,
         AuthChange::GrantRole { user, role } => {
-            let mut changed = rules.existing_user(&user)?;
+            let mut grantee = rules.existing_user(&user)?;
             // The role root can be granted even if it was never added.
             if role != ROOT {
                 rules.existing_role(&role)?;
             }
-            if !changed.roles.insert(role) {
+            if grantee.roles.contains(&role) {
                 return Ok(Vec::new());
             }
-            user_row(&user, changed)
+            grantee.roles.insert(role);
+            user_row(&user, grantee)
         }
         AuthChange::RevokeRole { user, role } => rules.revoke_role(&user, &role)?,
         AuthChange::AddRole { name } => rules.add_role(&name)?,
         AuthChange::DeleteRole { name } => rules.delete_role(&name)?,
-        AuthChange::Grant { role, permission } => rules.grant(&role, permission)?,
-        AuthChange::Revoke { role, range } => rules.revoke(&role, &range)?,
+        AuthChange::Grant { role, permission } => rules.grant_permission(&role, permission)?,
+        AuthChange::Revoke { role, range } => rules.revoke_permission(&role, &range)?,
     };
     rows.push(Row::Switch(switch));
     Ok(rows)
@@ -137,11 +139,8 @@ impl Rules<'_> {
     fn revoke_role(&self, name: &str, role: &str) -> Decided {
         self.check_root_remains(name == ROOT && role == ROOT)?;
         let mut user = self.existing_user(name)?;
-        if user.roles.remove(role) {
-            Ok(user_row(name, user))
-        } else {
-            Err(AuthError::RoleNotGranted)
-        }
+        let was_granted = user.roles.remove(role);
+        if was_granted { Ok(user_row(name, user)) } else { Err(AuthError::RoleNotGranted) }
     }
 
     fn add_role(&self, name: &str) -> Decided {
@@ -167,7 +166,7 @@ impl Rules<'_> {
     }
 
     /// A permission for the same range is replaced, so a second grant can narrow the first.
-    fn grant(&self, name: &str, permission: Permission) -> Decided {
+    fn grant_permission(&self, name: &str, permission: Permission) -> Decided {
         let range = &permission.range;
         if range.start().is_empty() || range.is_empty() {
             return Err(AuthError::Invalid);
@@ -182,10 +181,12 @@ impl Rules<'_> {
         Ok(role_row(name, Role { permissions }))
     }
 
-    fn revoke(&self, name: &str, range: &KeyRange) -> Decided {
+    fn revoke_permission(&self, name: &str, range: &KeyRange) -> Decided {
         let Role { mut permissions } = self.existing_role(name)?;
-        let at = permissions.iter().position(|it| it.range == *range);
-        permissions.remove(at.ok_or(AuthError::PermissionNotGranted)?);
+        let Some(index) = permissions.iter().position(|it| it.range == *range) else {
+            return Err(AuthError::PermissionNotGranted);
+        };
+        permissions.remove(index);
         Ok(role_row(name, Role { permissions }))
     }
 }

@@ -25,8 +25,10 @@ impl Tables {
         request: &(impl Needs + ?Sized),
         first_key: FirstKey<'_>,
     ) -> Result<Result<(), AuthError>, Fault> {
+        if !self.is_enabled() {
+            return Ok(Ok(()));
+        }
         let name = match caller {
-            _ if !self.is_enabled() => return Ok(Ok(())),
             Caller::Member => return Ok(Ok(())),
             Caller::Anonymous => return Ok(Err(AuthError::UserEmpty)),
             Caller::User { name, .. } => name,
@@ -63,13 +65,11 @@ impl Tables {
     /// Whether nothing that affects the user `name` has changed since the `earlier` tables. If so,
     /// every range check that passed for that user still passes.
     pub fn is_same_for(&self, name: &str, earlier: &Self) -> bool {
-        let facts = |tables: &Self| {
-            // A change that affects a user allocates a new `Account`, so comparing addresses
-            // suffices.
-            let account = tables.account(name).map(std::ptr::from_ref);
-            (tables.is_enabled(), tables.switch().disabled_at, account)
-        };
-        facts(self) == facts(earlier)
+        // A change that affects a user allocates a new `Account`, so comparing addresses suffices.
+        let account_address = |tables: &Self| tables.account(name).map(std::ptr::from_ref);
+        self.is_enabled() == earlier.is_enabled()
+            && self.switch().disabled_at == earlier.switch().disabled_at
+            && account_address(self) == account_address(earlier)
     }
 
     fn is_token_outdated(&self, caller: &Caller, account: Option<&Account>) -> bool {
@@ -92,23 +92,25 @@ impl Account {
         // Leases are collected here and checked last, once each, because their keys must be read
         // from the store.
         let mut leases = BTreeSet::<(Access, i64)>::new();
-        let check_or_defer = |need: &Need<'_>| match *need {
-            Need::User => true,
-            Need::Key(access, key) => self.keys(access).all(|set| set.find(key).is_some()),
-            Need::Range(access, range) => self.keys(access).all(|set| set.covers(range)),
-            Need::Lease(access, id) => {
-                leases.insert((access, id));
-                true
+        for need in needs {
+            let is_satisfied = match *need {
+                Need::User => true,
+                Need::Key(access, key) => self.key_sets(access).all(|set| set.find(key).is_some()),
+                Need::Range(access, range) => self.key_sets(access).all(|set| set.covers(range)),
+                Need::Lease(access, id) => {
+                    leases.insert((access, id));
+                    continue;
+                }
+                Need::Root => false,
+                Need::RootOrUser(user) => user == name,
+                Need::RootOrRole(role) => self.user.roles.contains(role),
+            };
+            if !is_satisfied {
+                return Ok(false);
             }
-            Need::Root => false,
-            Need::RootOrUser(user) => user == name,
-            Need::RootOrRole(role) => self.user.roles.contains(role),
-        };
-        if !needs.iter().all(check_or_defer) {
-            return Ok(false);
         }
         for (access, id) in leases {
-            for set in self.keys(access) {
+            for set in self.key_sets(access) {
                 if !covers_lease_keys(set, id, first_key)? {
                     return Ok(false);
                 }
@@ -125,6 +127,7 @@ fn covers_lease_keys(set: &Intervals, lease: i64, first_key: FirstKey<'_>) -> Re
     if set.covers_all() {
         return Ok(true);
     }
+    // This becomes `None` after an interval without an end, which covers all remaining keys.
     let mut from: Option<&[u8]> = Some(&[]);
     while let Some(start) = from
         && let Some(key) = first_key(lease, start)?

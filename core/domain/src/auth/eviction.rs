@@ -19,15 +19,18 @@ use crate::command::TokenHash;
 /// logins, which is less than the distance between the soft and the hard limits.
 pub const LOGINS_IN_FLIGHT_MAX: usize = 64;
 /// If a user has more tokens than this, a login evicts the excess.
-pub(super) const OF_USER_MAX: usize = 9_500;
-/// While the cluster has more tokens than this, each login of a user with more than
-/// [`OF_USER_WHEN_FULL`] tokens evicts up to two of them. The value leaves room for the rows of up
-/// to 10,000 ended tokens, which also count towards the hard limit.
-const ALL_MAX: usize = 88_000;
-const OF_USER_WHEN_FULL: usize = 16;
+pub(super) const USER_SOFT_LIMIT: usize = 9_500;
+/// The cluster is *full* while it has more tokens than this. The value leaves room for the rows of
+/// up to 10,000 ended tokens, which also count towards the hard limit.
+const CLUSTER_SOFT_LIMIT: usize = 88_000;
+/// While the cluster is full, a login evicts tokens if its user has more than this.
+const USER_SOFT_LIMIT_WHEN_FULL: usize = 16;
+/// The most tokens that a login evicts because the cluster is full. The login adds one token, so
+/// evicting two makes the total fall.
+const EVICTIONS_WHEN_FULL: usize = 2;
 /// The maximum number of tokens that one login evicts. The excess can be large, because an earlier
 /// release may have left a user with 10,000 tokens.
-const DUE_MAX: usize = 512;
+const EVICTIONS_PER_LOGIN_MAX: usize = 512;
 /// A token that was not used for this time is idle. This is three times the longest interval at
 /// which members report the use of a token.
 const IDLE_MS: i64 = 90_000;
@@ -62,19 +65,26 @@ pub(super) struct Candidates {
     /// For each user, the tokens of its short-lived clients by login number, so the oldest is
     /// first.
     short_lived: BTreeMap<Arc<str>, BTreeMap<u64, TokenHash>>,
-    /// For each user, the tokens that were chosen and have not ended yet. The flag says whether the
-    /// token clock has ticked since the token was chosen.
-    chosen: BTreeMap<Arc<str>, BTreeMap<TokenHash, bool>>,
+    /// For each user, the tokens that were chosen for eviction and have not ended yet.
+    evicting: BTreeMap<Arc<str>, BTreeMap<TokenHash, ChosenAt>>,
+}
+
+/// When a token was chosen, relative to the last tick of the clock by which tokens expire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ChosenAt {
+    AfterLastTick,
+    BeforeLastTick,
 }
 
 impl Candidates {
     /// Updates the candidates when the row of a token changes from `old` to `new`.
     pub(super) fn replace(&mut self, hash: TokenHash, old: Option<&Token>, new: Option<&Token>) {
+        // A row that only records the end of a token counts as a removal.
         let new = new.filter(|token| !token.is_ended());
         if let (Some(old), None) = (old, new)
-            && let Some(chosen) = self.chosen.get_mut(&old.user)
+            && let Some(evicting) = self.evicting.get_mut(&old.user)
         {
-            chosen.remove(&hash);
+            evicting.remove(&hash);
         }
         let new_if_short_lived = new.filter(|token| token.renewals < RENEWALS_MAX);
         match (old, new_if_short_lived) {
@@ -102,15 +112,14 @@ impl Candidates {
     /// Called at each tick of the token clock. If a token was chosen before the previous tick and
     /// has still not ended, its proposal is assumed to have failed, and the token can be chosen
     /// again.
-    pub(super) fn forget_chosen(&mut self) {
-        self.chosen.retain(|_, chosen| {
-            chosen.retain(|_, is_overdue| {
-                let was_overdue = *is_overdue;
-                *is_overdue = true;
-                !was_overdue
-            });
-            !chosen.is_empty()
-        });
+    pub(super) fn forget_overdue_evictions(&mut self) {
+        for tokens in self.evicting.values_mut() {
+            tokens.retain(|_, chosen_at| *chosen_at == ChosenAt::AfterLastTick);
+            for chosen_at in tokens.values_mut() {
+                *chosen_at = ChosenAt::BeforeLastTick;
+            }
+        }
+        self.evicting.retain(|_, tokens| !tokens.is_empty());
     }
 
     /// Chooses the tokens of `user` to evict, and records them as chosen. `long_lived` lists the
@@ -126,44 +135,52 @@ impl Candidates {
         long_lived: impl Iterator<Item = TokenHash>,
         idle_ms: impl Fn(&TokenHash) -> i64,
     ) -> Vec<TokenHash> {
-        let no_tokens = BTreeMap::new();
-        let no_queue = BTreeMap::new();
-        let chosen = self.chosen.get(user).unwrap_or(&no_tokens);
-        let kept = counts.of_user.saturating_sub(chosen.len());
-        let wanted_for_user = kept.saturating_sub(OF_USER_MAX).min(DUE_MAX);
-        let wanted_for_cluster = if counts.of_cluster > ALL_MAX {
-            kept.saturating_sub(OF_USER_WHEN_FULL).min(2)
-        } else {
-            0
-        };
-        let wanted = wanted_for_user.max(wanted_for_cluster);
-        if wanted == 0 {
+        let none_evicting = BTreeMap::new();
+        let evicting = self.evicting.get(user).unwrap_or(&none_evicting);
+        let kept_count = counts.of_user.saturating_sub(evicting.len());
+        let wanted_count = count_to_evict(kept_count, counts.of_cluster);
+        if wanted_count == 0 {
             return Vec::new();
         }
 
-        let queue = self.short_lived.get(user).unwrap_or(&no_queue);
-        let chosen_short =
-            chosen.keys().filter(|hash| self.login_numbers.contains_key(*hash)).count();
-        let mut unspared = queue.len().saturating_sub(chosen_short + kept / SPARED_FRACTION);
-        let mut short =
-            queue.values().copied().filter(|hash| !chosen.contains_key(hash)).peekable();
-        let mut long = long_lived.filter(|hash| !chosen.contains_key(hash)).peekable();
-        let is_idle = |hash: Option<&TokenHash>| hash.is_some_and(|it| idle_ms(it) > IDLE_MS);
-        let next = || {
-            let prefers_short = is_idle(short.peek()) || (unspared > 0 && !is_idle(long.peek()));
-            if prefers_short {
-                unspared = unspared.saturating_sub(1);
-                short.next()
-            } else {
-                long.next()
-            }
-        };
-        let due: Vec<_> = std::iter::from_fn(next).take(wanted).collect();
+        let empty_queue = BTreeMap::new();
+        let queue = self.short_lived.get(user).unwrap_or(&empty_queue);
+        let is_short_lived = |hash: &&TokenHash| self.login_numbers.contains_key(*hash);
+        let evicting_short_count = evicting.keys().filter(is_short_lived).count();
+        let spared_count = kept_count / SPARED_FRACTION;
+        let mut unspared_count = queue.len().saturating_sub(evicting_short_count + spared_count);
 
-        self.chosen
-            .entry(Arc::clone(user))
-            .or_default()
-            .extend(due.iter().map(|hash| (*hash, false)));
+        let is_kept = |hash: &TokenHash| !evicting.contains_key(hash);
+        let is_idle = |hash: &TokenHash| idle_ms(hash) > IDLE_MS;
+        let mut short_lived = queue.values().copied().filter(is_kept).peekable();
+        let mut long_lived = long_lived.filter(is_kept).peekable();
+        let mut due = Vec::new();
+        while due.len() < wanted_count {
+            let takes_short_lived = short_lived.peek().is_some_and(is_idle)
+                || (unspared_count > 0 && !long_lived.peek().is_some_and(is_idle));
+            let next = if takes_short_lived {
+                unspared_count = unspared_count.saturating_sub(1);
+                short_lived.next()
+            } else {
+                long_lived.next()
+            };
+            let Some(hash) = next else { break };
+            due.push(hash);
+        }
+
+        let evicting = self.evicting.entry(Arc::clone(user)).or_default();
+        evicting.extend(due.iter().map(|hash| (*hash, ChosenAt::AfterLastTick)));
         due
     }
+}
+
+/// How many tokens a login evicts. `user_tokens` excludes those that are already being evicted.
+fn count_to_evict(user_tokens: usize, cluster_tokens: usize) -> usize {
+    let for_user = user_tokens.saturating_sub(USER_SOFT_LIMIT).min(EVICTIONS_PER_LOGIN_MAX);
+    let for_cluster = if cluster_tokens > CLUSTER_SOFT_LIMIT {
+        user_tokens.saturating_sub(USER_SOFT_LIMIT_WHEN_FULL).min(EVICTIONS_WHEN_FULL)
+    } else {
+        0
+    };
+    for_user.max(for_cluster)
 }

@@ -8,42 +8,59 @@ use super::row::{Role, Row, Switch, User};
 use super::state::Auth;
 use super::tables::Tables;
 use crate::Rejection;
-use crate::command::{SourceUser, SourceUsers};
+use crate::command::{Permission, SourceUser, SourceUsers};
 
 impl Tables {
     /// The command that makes these tables equal to the `source`'s.
     pub fn difference(&self, source: &Self) -> SourceUsers {
-        let copied = |user: &User| SourceUser {
-            password: user.password.clone(),
-            roles: user.roles.iter().cloned().collect(),
-        };
-        let user = |tables: &Self, name: &str| tables.user(name).map(copied);
-        let role = |tables: &Self, name: &str| tables.role(name).map(|it| it.permissions.clone());
-        let users = self.users().chain(source.users()).map(|(name, _)| name);
-        let roles = self.roles().chain(source.roles()).map(|(name, _)| name);
+        let user_names = self.users().chain(source.users()).map(|(name, _)| name);
+        let role_names = self.roles().chain(source.roles()).map(|(name, _)| name);
         SourceUsers {
             after_changes: self.switch().changes,
             is_enabled: source.is_enabled(),
             revision: source.switch().revision,
-            users: changed(users, |name| user(self, name), |name| user(source, name)),
-            roles: changed(roles, |name| role(self, name), |name| role(source, name)),
+            users: self.differing_values(source, user_names, Self::copy_of_user),
+            roles: self.differing_values(source, role_names, Self::copy_of_permissions),
         }
     }
-}
 
-/// Returns each name whose old and new values differ, once, together with its new value.
-fn changed<'n, T: PartialEq>(
-    names: impl Iterator<Item = &'n Arc<str>>,
-    old_value: impl Fn(&str) -> Option<T>,
-    new_value: impl Fn(&str) -> Option<T>,
-) -> Vec<(String, Option<T>)> {
-    let names: BTreeSet<_> = names.collect();
-    let change = |name: &Arc<str>| {
-        let old = old_value(name);
-        let new = new_value(name);
-        (old != new).then(|| (name.to_string(), new))
-    };
-    names.into_iter().filter_map(change).collect()
+    /// Returns each of `names` whose value differs between these tables and `source`, once,
+    /// together with its value in `source`.
+    fn differing_values<'n, T: PartialEq>(
+        &self,
+        source: &Self,
+        names: impl Iterator<Item = &'n Arc<str>>,
+        value_in: fn(&Self, &str) -> Option<T>,
+    ) -> Vec<(String, Option<T>)> {
+        let mut differing = Vec::new();
+        for name in names.collect::<BTreeSet<_>>() {
+            let source_value = value_in(source, name);
+            if value_in(self, name) != source_value {
+                differing.push((name.to_string(), source_value));
+            }
+        }
+        differing
+    }
+
+    fn copy_of_user(&self, name: &str) -> Option<SourceUser> {
+        let User { password, roles, .. } = self.user(name)?;
+        Some(SourceUser { password: password.clone(), roles: roles.iter().cloned().collect() })
+    }
+
+    fn copy_of_permissions(&self, role: &str) -> Option<Vec<Permission>> {
+        self.role(role).map(|it| it.permissions.clone())
+    }
+
+    /// The user to store for `copied`, which the source has at the auth revision `revision`.
+    fn user_to_store(&self, name: &str, copied: SourceUser, revision: u64) -> User {
+        let SourceUser { password, roles } = copied;
+        // Tokens older than `since` are invalid, so it advances only for a new password.
+        let since = match self.user(name) {
+            Some(old) if old.password == password => old.since,
+            Some(_) | None => revision,
+        };
+        User { password, roles: roles.into_iter().collect(), since }
+    }
 }
 
 impl Auth {
@@ -57,30 +74,26 @@ impl Auth {
             return Err(Rejection::OutOfOrder);
         }
 
-        let roles = roles.into_iter().map(|(name, permissions)| {
+        let role_rows = roles.into_iter().map(|(name, permissions)| {
             Row::Role(name.into(), permissions.map(|permissions| Role { permissions }))
         });
-        let users = users.into_iter().map(|(name, user)| {
-            let user = user.map(|SourceUser { password, roles }| {
-                // Tokens older than `since` are invalid, so it advances only for a new password.
-                let old = self.tables.user(&name).filter(|old| old.password == password);
-                let since = old.map_or(revision, |old| old.since);
-                User { password, roles: roles.into_iter().collect(), since }
-            });
+        let user_rows = users.into_iter().map(|(name, copied)| {
+            let user = copied.map(|it| self.tables.user_to_store(&name, it, revision));
             Row::User(name.into(), user)
         });
         let disabled_at =
             if before.is_enabled && !is_enabled { revision } else { before.disabled_at };
         let switch = Switch { is_enabled, revision, disabled_at, changes: before.changes + 1 };
-        let mut rows: Vec<_> = roles.chain(users).chain([Row::Switch(switch)]).collect();
+        let mut rows: Vec<_> = role_rows.chain(user_rows).chain([Row::Switch(switch)]).collect();
 
-        let tables = self.tables.with(&rows)?;
+        let tables = self.tables.with_rows(&rows)?;
+        // The result must satisfy the invariants that all other commands preserve.
         if !tables.is_possible() {
             return Err(Rejection::OutOfOrder);
         }
         rows.extend(self.tokens.removals(|token| tables.is_outdated(&token.caller())));
         self.tables = Arc::new(tables);
-        self.tokens.put(&rows);
+        self.tokens.apply_rows(&rows);
         Ok(rows)
     }
 }

@@ -14,6 +14,14 @@ pub(super) struct SharedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,
 }
 
+/// Where a key is, or where it would be inserted.
+struct Location {
+    chunk_index: usize,
+    /// The index within the chunk.
+    entry_index: usize,
+    is_present: bool,
+}
+
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> Self {
         Self { chunks: Vec::new() }
@@ -40,61 +48,73 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
     /// The entries from `key` on.
     pub(super) fn iter_from(&self, key: &K) -> impl Iterator<Item = &(K, V)> + use<'_, K, V> {
-        let (chunk, position) = self.find(key);
-        let (Ok(at) | Err(at)) = position;
-        self.chunks.iter().skip(chunk).flat_map(|chunk| chunk.iter()).skip(at)
+        let Location { chunk_index, entry_index, .. } = self.locate(key);
+        self.chunks.iter().skip(chunk_index).flat_map(|chunk| chunk.iter()).skip(entry_index)
     }
 
     pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
-        let (chunk, at) = self.find(key);
-        self.chunks.get(chunk)?.get(at.ok()?).map(|(_, value)| value)
+        let Location { chunk_index, entry_index, is_present } = self.locate(key);
+        if !is_present {
+            return None;
+        }
+        let (_, value) = self.chunks.get(chunk_index)?.get(entry_index)?;
+        Some(value)
     }
 
     pub(super) fn insert(&mut self, key: K, value: V) {
-        let (chunk, at) = self.find(&key);
-        let Some(entries) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
+        let Location { chunk_index, entry_index, is_present } = self.locate(&key);
+        let Some(entries) = self.chunks.get_mut(chunk_index).map(Arc::make_mut) else {
             // The map is empty.
             self.chunks.push(Arc::new(vec![(key, value)]));
             return;
         };
-        let replaced = match at {
-            Ok(found) => found..found + 1,
-            Err(gap) => gap..gap,
-        };
-        entries.splice(replaced, [(key, value)]);
+        if is_present && let Some(entry) = entries.get_mut(entry_index) {
+            *entry = (key, value);
+            return;
+        }
+        entries.insert(entry_index, (key, value));
         if entries.len() > CHUNK_MAX {
             let upper = entries.split_off(CHUNK_MAX / 2);
             entries.shrink_to_fit();
-            self.chunks.insert(chunk + 1, Arc::new(upper));
+            self.chunks.insert(chunk_index + 1, Arc::new(upper));
         }
     }
 
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        let (chunk, at) = self.find(key);
-        let at = at.ok()?;
-        let entries = Arc::make_mut(self.chunks.get_mut(chunk)?);
-        let (_, value) = entries.remove(at);
+        let Location { chunk_index, entry_index, is_present } = self.locate(key);
+        if !is_present {
+            return None;
+        }
+        let entries = Arc::make_mut(self.chunks.get_mut(chunk_index)?);
+        let (_, value) = entries.remove(entry_index);
+        // Chunks are never merged, so a chunk releases memory once it is less than half full.
         entries.shrink_to(2 * entries.len());
         if entries.is_empty() {
-            self.chunks.remove(chunk);
+            self.chunks.remove(chunk_index);
         }
         Some(value)
     }
 
-    /// Returns the index of the chunk for `key`, and the position in that chunk at which the key is
-    /// (`Ok`) or would be inserted (`Err`).
-    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
+    /// A key belongs to the last chunk that starts at or before it. A key that precedes all chunks
+    /// belongs to the first.
+    fn locate<Q: Ord + ?Sized>(&self, key: &Q) -> Location
     where
         K: Borrow<Q>,
     {
         let order = |(other, _): &(K, V)| other.borrow().cmp(key);
-        let next_chunk =
+        let next_chunk_index =
             self.chunks.partition_point(|chunk| chunk.first().is_some_and(|it| order(it).is_le()));
-        let chunk = next_chunk.saturating_sub(1);
-        (chunk, self.chunks.get(chunk).map_or(Err(0), |entries| entries.binary_search_by(order)))
+        let chunk_index = next_chunk_index.saturating_sub(1);
+        let Some(entries) = self.chunks.get(chunk_index) else {
+            return Location { chunk_index, entry_index: 0, is_present: false };
+        };
+        match entries.binary_search_by(order) {
+            Ok(entry_index) => Location { chunk_index, entry_index, is_present: true },
+            Err(entry_index) => Location { chunk_index, entry_index, is_present: false },
+        }
     }
 }
 

@@ -33,7 +33,7 @@ impl Auth {
         if rows.is_empty() {
             return Ok(rows);
         }
-        self.tables = Arc::new(self.tables.with(&rows)?);
+        self.tables = Arc::new(self.tables.with_rows(&rows)?);
         if may_end_tokens {
             let is_outdated = |token: &Token| self.tables.is_outdated(&token.caller());
             let ended = match rows.as_slice() {
@@ -44,7 +44,7 @@ impl Auth {
                 _ => self.tokens.removals(is_outdated),
             };
             rows.extend(ended);
-            self.tokens.put(&rows);
+            self.tokens.apply_rows(&rows);
         }
         Ok(rows)
     }
@@ -65,7 +65,7 @@ impl Auth {
             TokenChange::Renew(hashes) => self.tokens.renew(&hashes),
             TokenChange::Tick { elapsed_ms, keep_ms } => self.tokens.tick(elapsed_ms, keep_ms),
         };
-        self.tokens.put(&rows);
+        self.tokens.apply_rows(&rows);
         Ok(rows)
     }
 }

@@ -53,7 +53,7 @@ struct Rights {
 impl Account {
     /// The sets that must contain a key for `access` to be allowed: the readable keys, the writable
     /// keys, or both.
-    pub(super) fn keys(&self, access: Access) -> impl Iterator<Item = &Intervals> {
+    pub(super) fn key_sets(&self, access: Access) -> impl Iterator<Item = &Intervals> {
         let Rights { readable, writable } = &*self.rights;
         let sets = [(access.reads(), readable), (access.writes(), writable)];
         sets.into_iter().filter_map(|(is_needed, set)| is_needed.then_some(set))
@@ -68,8 +68,8 @@ impl Tables {
     /// The tables that these stored rows describe.
     pub fn restore(rows: &[Row]) -> Self {
         let mut tables = Self::default();
-        let stale = tables.put(rows);
-        tables.merge(stale);
+        let affected_users = tables.apply_rows(rows);
+        tables.merge_permissions(affected_users);
         tables
     }
 
@@ -110,6 +110,7 @@ impl Tables {
 
     /// The names of the users that hold `role`, in ascending order.
     pub(super) fn holders(&self, role: &str) -> impl Iterator<Item = &Arc<str>> {
+        // The empty user name sorts first, so this starts at the first pair of the role.
         let pairs = self.holders.iter_from(&(role.into(), "".into()));
         pairs.map_while(move |((held_role, user), ())| (**held_role == *role).then_some(user))
     }
@@ -133,38 +134,40 @@ impl Tables {
 
     /// Returns new tables with `rows` applied. Permissions are merged again only for the affected
     /// users.
-    pub(super) fn with(&self, rows: &[Row]) -> Result<Self, AuthError> {
+    pub(super) fn with_rows(&self, rows: &[Row]) -> Result<Self, AuthError> {
         let mut next = self.clone();
-        let stale = next.put(rows);
+        let affected_users = next.apply_rows(rows);
+        // Tables that are already too large may still change, provided that they do not grow.
         if next.bytes > BYTES_MAX && next.bytes > self.bytes {
             return Err(AuthError::TooLarge);
         }
-        next.merge(stale);
+        next.merge_permissions(affected_users);
         Ok(next)
     }
 
     /// Applies the rows without merging permissions. Returns the users whose permissions may have
     /// changed.
-    fn put(&mut self, rows: &[Row]) -> BTreeSet<Arc<str>> {
-        let mut stale = BTreeSet::new();
+    fn apply_rows(&mut self, rows: &[Row]) -> BTreeSet<Arc<str>> {
+        let mut affected_users = BTreeSet::new();
         for row in rows {
             match row {
                 Row::Switch(switch) => self.switch = *switch,
                 Row::User(name, user) => {
                     self.put_user(name, user.as_ref());
-                    stale.insert(Arc::clone(name));
+                    affected_users.insert(Arc::clone(name));
                 }
                 Row::Role(name, role) => {
                     self.put_role(name, role.as_ref());
-                    stale.extend(self.holders(name).cloned());
+                    affected_users.extend(self.holders(name).cloned());
                 }
                 Row::Token(..) | Row::Clock(_) => {}
             }
         }
-        stale
+        affected_users
     }
 
-    /// Adds, replaces or removes a user. The user has no rights until [`Self::merge`] has run.
+    /// Adds, replaces or removes a user. The user has no rights until [`Self::merge_permissions`]
+    /// has run.
     fn put_user(&mut self, name: &Arc<str>, user: Option<&User>) {
         let holding = |role: &String| (role.as_str().into(), Arc::clone(name));
         if let Some(old) = self.accounts.remove(name) {
@@ -183,36 +186,40 @@ impl Tables {
     }
 
     fn put_role(&mut self, name: &Arc<str>, role: Option<&Role>) {
-        let holders = self.holders(name).count();
-        let bytes = |tables: &Self| {
-            // An existing role counts once for itself, in addition to once for each holder.
-            let copies = if tables.role(name).is_some() { holders + 1 } else { holders };
-            copies * tables.role_bytes(name)
-        };
-        self.bytes -= bytes(self);
-        match role {
-            Some(role) => self.roles.insert(Arc::clone(name), Arc::new(role.clone())),
-            None => _ = self.roles.remove(name),
+        let holder_count = self.holders(name).count();
+        self.bytes -= self.bytes_of_all_copies(name, holder_count);
+        if let Some(role) = role {
+            self.roles.insert(Arc::clone(name), Arc::new(role.clone()));
+        } else {
+            self.roles.remove(name);
         }
-        self.bytes += bytes(self);
+        self.bytes += self.bytes_of_all_copies(name, holder_count);
+    }
+
+    /// A role is charged once for each holder, and once more for itself if it exists.
+    fn bytes_of_all_copies(&self, role: &str, holder_count: usize) -> usize {
+        let copies = if self.role(role).is_some() { holder_count + 1 } else { holder_count };
+        copies * self.role_bytes(role)
     }
 
     /// Recomputes the readable and writable keys of `users` from their roles.
-    fn merge(&mut self, users: BTreeSet<Arc<str>>) {
-        let mut by_roles = BTreeMap::new();
+    fn merge_permissions(&mut self, users: BTreeSet<Arc<str>>) {
+        let mut rights_by_roles = BTreeMap::new();
         for name in users {
             let Some(user) = self.user(&name).cloned() else { continue };
-            let merged = |allows: fn(Access) -> bool| {
-                let granted = self.permissions(&user).filter(|it| allows(it.access));
-                Intervals::merge(granted.map(|it| &it.range))
-            };
-            let rights = by_roles.entry(user.roles.clone()).or_insert_with(|| {
-                Arc::new(Rights {
-                    readable: merged(Access::reads),
-                    writable: merged(Access::writes),
-                })
-            });
+            let rights = rights_by_roles
+                .entry(user.roles.clone())
+                .or_insert_with(|| Arc::new(self.merged_rights(&user)));
             self.accounts.insert(name, Account::new(user, Arc::clone(rights)));
+        }
+    }
+
+    fn merged_rights(&self, user: &User) -> Rights {
+        let reads = self.permissions(user).filter(|it| it.access.reads());
+        let writes = self.permissions(user).filter(|it| it.access.writes());
+        Rights {
+            readable: Intervals::merge(reads.map(|it| &it.range)),
+            writable: Intervals::merge(writes.map(|it| &it.range)),
         }
     }
 
@@ -261,7 +268,7 @@ mod tests {
     #[test]
     fn a_change_of_one_user_copies_few_others() {
         let tables = Tables::restore(&(0..3000).map(|name| user(name, [])).collect::<Vec<_>>());
-        let _next = tables.with(&[user(7, [1])]).unwrap();
+        let _next = tables.with_rows(&[user(7, [1])]).unwrap();
         let copied = tables.accounts.iter().filter(|(_, it)| Arc::strong_count(it) > 1);
         assert!(copied.count() < 300);
     }
@@ -269,7 +276,7 @@ mod tests {
     #[test]
     fn a_role_is_merged_once_for_all_its_holders() {
         let tables = Tables::restore(&(0..100).map(|name| user(name, [1])).collect::<Vec<_>>());
-        let tables = tables.with(&[role(1, 5)]).unwrap();
+        let tables = tables.with_rows(&[role(1, 5)]).unwrap();
         assert_eq!(Arc::strong_count(&tables.account("7").unwrap().rights), 100);
     }
 
@@ -286,7 +293,7 @@ mod tests {
     proptest! {
         #[test]
         fn changed_tables_are_those_that_a_restart_finds(rows in prop::collection::vec(row(), 0..30)) {
-            let tables = rows.chunks(2).fold(Tables::default(), |it, rows| it.with(rows).unwrap());
+            let tables = rows.chunks(2).fold(Tables::default(), |it, rows| it.with_rows(rows).unwrap());
             let roles = tables.roles().map(|(name, it)| Row::Role(name.clone(), Some(it.clone())));
             let users = tables.users().map(|(name, it)| Row::User(name.clone(), Some(it.clone())));
             prop_assert_eq!(&Tables::restore(&roles.chain(users).collect::<Vec<_>>()), &tables);

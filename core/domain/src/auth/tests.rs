@@ -144,8 +144,8 @@ fn a_flood_of_logins_is_bounded_and_spares_a_client_that_stays() {
     for _ in 0..2 {
         auth.change_tokens(TokenChange::Renew(vec![stays])).unwrap();
     }
-    let flood: Vec<_> = (1..2 * tokens::OF_USER_MAX).map(|it| log_in(&mut auth, it)).collect();
-    assert_eq!(auth.tokens.count(), tokens::OF_USER_MAX);
+    let flood: Vec<_> = (1..2 * tokens::USER_HARD_LIMIT).map(|it| log_in(&mut auth, it)).collect();
+    assert_eq!(auth.tokens.count(), tokens::USER_HARD_LIMIT);
     assert!(has(&mut auth, stays) && !has(&mut auth, flood[0]));
 }
 
@@ -176,15 +176,15 @@ fn a_flood_evicts_its_own_tokens_in_the_order_of_their_logins() {
     }
     let ended: Vec<_> =
         (0..25_000).flat_map(|it| log_in_and_evict(&mut auth, falling(it))).collect();
-    assert!(ended.iter().copied().eq((0..25_001 - eviction::OF_USER_MAX).map(falling)));
-    assert_eq!(auth.tokens.count(), eviction::OF_USER_MAX);
+    assert!(ended.iter().copied().eq((0..25_001 - eviction::USER_SOFT_LIMIT).map(falling)));
+    assert_eq!(auth.tokens.count(), eviction::USER_SOFT_LIMIT);
 }
 
 #[test]
 fn new_tokens_outlast_those_of_long_lived_clients_that_are_gone() {
     for (idle_ms, logins) in [(1, 1000), (100_000, 5000)] {
         let mut auth = enabled();
-        let old: Vec<_> = (0..tokens::OF_USER_MAX).map(|it| log_in(&mut auth, it)).collect();
+        let old: Vec<_> = (0..tokens::USER_HARD_LIMIT).map(|it| log_in(&mut auth, it)).collect();
         for _ in 0..2 {
             auth.change_tokens(TokenChange::Renew(old.clone())).unwrap();
         }
@@ -192,7 +192,7 @@ fn new_tokens_outlast_those_of_long_lived_clients_that_are_gone() {
         let ended: Vec<_> =
             (0..logins).flat_map(|it| log_in_and_evict(&mut auth, falling(it))).collect();
         assert!(ended.iter().all(|hash| old.binary_search(hash).is_ok()), "{idle_ms}");
-        assert_eq!(auth.tokens.count(), eviction::OF_USER_MAX);
+        assert_eq!(auth.tokens.count(), eviction::USER_SOFT_LIMIT);
     }
 }
 

@@ -6,7 +6,7 @@
 //! The hard limits in this file affect the result of a log entry, so they must never change.
 //! `eviction.rs` chooses tokens to end before these limits are reached.
 //!
-//! Methods that return rows do not change the tokens. The caller applies the rows with `put`.
+//! Methods that return rows do not change the tokens. The caller passes the rows to `apply_rows`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use super::row::{RENEWALS_MAX, Row, Token};
 use crate::command::{ENDED_USER, TokenHash};
 
 /// If a user already has this many tokens, a login removes one of them.
-pub(super) const OF_USER_MAX: usize = 10_000;
+pub(super) const USER_HARD_LIMIT: usize = 10_000;
 /// While the cluster has this many tokens (about 25 MB), the limit per user drops to
-/// [`OF_USER_WHEN_FULL`].
-const ALL_MAX: usize = 100_000;
-const OF_USER_WHEN_FULL: usize = 16;
+/// [`USER_HARD_LIMIT_WHEN_FULL`].
+const CLUSTER_HARD_LIMIT: usize = 100_000;
+const USER_HARD_LIMIT_WHEN_FULL: usize = 16;
 
 /// The order in which a user's tokens are evicted: tokens of short-lived clients first, and then
 /// the least recently used. The fields are compared in this order.
@@ -34,16 +34,18 @@ struct Rank {
 
 #[derive(Debug, Clone, Default)]
 pub struct Tokens {
+    /// The replicated clock.
     now_ms: i64,
-    all: BTreeMap<TokenHash, Token>,
-    of_user: BTreeMap<Arc<str>, BTreeSet<Rank>>,
+    by_hash: BTreeMap<TokenHash, Token>,
+    ranks_by_user: BTreeMap<Arc<str>, BTreeSet<Rank>>,
     /// Not replicated. It affects only responses, never rows.
     candidates: Candidates,
 }
 
+/// Compares only the replicated state. `ranks_by_user` is derived from `by_hash`.
 impl PartialEq for Tokens {
     fn eq(&self, other: &Self) -> bool {
-        (self.now_ms, &self.all) == (other.now_ms, &other.all)
+        self.now_ms == other.now_ms && self.by_hash == other.by_hash
     }
 }
 
@@ -60,44 +62,46 @@ impl Tokens {
         // The order of the logins is not stored. The time of the last use approximates it.
         let mut rows = rows.to_vec();
         rows.sort_by_key(|row| if let Row::Token(_, Some(it)) = row { it.used_ms } else { 0 });
-        tokens.put(&rows);
+        tokens.apply_rows(&rows);
         tokens
     }
 
     /// The number of valid tokens. An evicted token belongs to [`ENDED_USER`] until its row
     /// expires, and is not counted.
     pub fn count(&self) -> usize {
-        self.all.len() - self.of_user.get(ENDED_USER).map_or(0, BTreeSet::len)
+        self.by_hash.len() - self.ranks_by_user.get(ENDED_USER).map_or(0, BTreeSet::len)
     }
 
     /// Chooses the tokens to end after the login that wrote `rows`, and remembers the choice.
     /// Returns `None` if no limit is reached.
     pub fn choose_evictions(&mut self, rows: &[Row]) -> Option<Evictions> {
+        // `issue` puts the row of the new token last.
         let Some(Row::Token(_, Some(token))) = rows.last() else { return None };
+        // The command that ends a token has the form of a login, but evicts nothing.
         if token.is_ended() {
             return None;
         }
-        let ranks = self.of_user.get(&token.user)?;
+        let ranks = self.ranks_by_user.get(&token.user)?;
         let counts = TokenCounts { of_user: ranks.len(), of_cluster: self.count() };
         let first_long_lived = Rank { is_long_lived: true, used_ms: i64::MIN, hash: [0; 32] };
         let long_lived = ranks.range(first_long_lived..).map(|rank| rank.hash);
-        let all = &self.all;
+        let by_hash = &self.by_hash;
         let now_ms = self.now_ms;
         let idle_ms =
-            |hash: &TokenHash| all.get(hash).map_or(0, |it| now_ms.saturating_sub(it.used_ms));
+            |hash: &TokenHash| by_hash.get(hash).map_or(0, |it| now_ms.saturating_sub(it.used_ms));
         let due = self.candidates.choose(&token.user, counts, long_lived, idle_ms);
         // `issue` writes a second row only if it removes a token at a hard limit.
         let has_forced_one = rows.len() > 1;
         (has_forced_one || !due.is_empty()).then_some(Evictions { due, has_forced_one })
     }
 
-    pub(super) fn put(&mut self, rows: &[Row]) {
+    pub(super) fn apply_rows(&mut self, rows: &[Row]) {
         for row in rows {
             match row {
                 Row::Token(hash, token) => self.replace(*hash, token.clone()),
                 Row::Clock(now_ms) => {
                     self.now_ms = *now_ms;
-                    self.candidates.forget_chosen();
+                    self.candidates.forget_overdue_evictions();
                 }
                 Row::Switch(_) | Row::User(..) | Row::Role(..) => {}
             }
@@ -105,39 +109,46 @@ impl Tokens {
     }
 
     fn replace(&mut self, hash: TokenHash, token: Option<Token>) {
-        self.candidates.replace(hash, self.all.get(&hash), token.as_ref());
-        if let Some(old) = self.all.remove(&hash)
-            && let Some(ranks) = self.of_user.get_mut(&old.user)
+        self.candidates.replace(hash, self.by_hash.get(&hash), token.as_ref());
+        if let Some(old) = self.by_hash.remove(&hash)
+            && let Some(ranks) = self.ranks_by_user.get_mut(&old.user)
         {
             ranks.remove(&rank(hash, &old));
             if ranks.is_empty() {
-                self.of_user.remove(&old.user);
+                self.ranks_by_user.remove(&old.user);
             }
         }
         if let Some(token) = token {
-            self.of_user.entry(Arc::clone(&token.user)).or_default().insert(rank(hash, &token));
-            self.all.insert(hash, token);
+            self.ranks_by_user
+                .entry(Arc::clone(&token.user))
+                .or_default()
+                .insert(rank(hash, &token));
+            self.by_hash.insert(hash, token);
         }
     }
 
     /// Returns the row of a new token. If the user is at its limit, a row that removes the user's
     /// lowest-ranked token comes first.
     pub(super) fn issue(&self, hash: TokenHash, user: Arc<str>, issued_at: u64) -> Vec<Row> {
-        let limit = if self.all.len() < ALL_MAX { OF_USER_MAX } else { OF_USER_WHEN_FULL };
-        let ended = match self.of_user.get(&user) {
+        let limit = if self.by_hash.len() < CLUSTER_HARD_LIMIT {
+            USER_HARD_LIMIT
+        } else {
+            USER_HARD_LIMIT_WHEN_FULL
+        };
+        let removal = match self.ranks_by_user.get(&user) {
             Some(ranks) if ranks.len() >= limit => {
                 ranks.first().map(|rank| Row::Token(rank.hash, None))
             }
             Some(_) | None => None,
         };
         let token = Token { user, issued_at, used_ms: self.now_ms, renewals: 0 };
-        ended.into_iter().chain([Row::Token(hash, Some(token))]).collect()
+        removal.into_iter().chain([Row::Token(hash, Some(token))]).collect()
     }
 
     /// Returns the rows that record the use of these tokens. A token that has ended is not revived.
     pub(super) fn renew(&self, hashes: &[TokenHash]) -> Vec<Row> {
         let renewed = |hash: &TokenHash| {
-            let old = self.all.get(hash)?;
+            let old = self.by_hash.get(hash)?;
             let renewals = old.renewals.saturating_add(1).min(RENEWALS_MAX);
             Some(Row::Token(*hash, Some(Token { used_ms: self.now_ms, renewals, ..old.clone() })))
         };
@@ -147,7 +158,7 @@ impl Tokens {
     /// Returns the rows that advance the clock and remove the tokens that were not used for more
     /// than `keep_ms`.
     pub(super) fn tick(&self, elapsed_ms: i64, keep_ms: i64) -> Vec<Row> {
-        if self.all.is_empty() {
+        if self.by_hash.is_empty() {
             return Vec::new();
         }
         let now_ms = self.now_ms.saturating_add(elapsed_ms.max(0));
@@ -161,18 +172,18 @@ impl Tokens {
     pub(super) fn removals_of_user(
         &self,
         user: &str,
-        has_ended: impl Fn(&Token) -> bool,
+        should_remove: impl Fn(&Token) -> bool,
     ) -> Vec<Row> {
-        let Some(ranks) = self.of_user.get(user) else { return Vec::new() };
+        let Some(ranks) = self.ranks_by_user.get(user) else { return Vec::new() };
         let hashes = ranks.iter().map(|rank| &rank.hash);
-        let ended: BTreeSet<_> =
-            hashes.filter(|hash| self.all.get(*hash).is_some_and(&has_ended)).collect();
-        ended.into_iter().map(|hash| Row::Token(*hash, None)).collect()
+        let to_remove: BTreeSet<_> =
+            hashes.filter(|hash| self.by_hash.get(*hash).is_some_and(&should_remove)).collect();
+        to_remove.into_iter().map(|hash| Row::Token(*hash, None)).collect()
     }
 
-    /// Returns a row that removes each token for which `has_ended` is true, ordered by hash.
-    pub fn removals(&self, has_ended: impl Fn(&Token) -> bool) -> Vec<Row> {
-        let ended = self.all.iter().filter(|(_, token)| has_ended(token));
-        ended.map(|(hash, _)| Row::Token(*hash, None)).collect()
+    /// Returns a row that removes each token for which `should_remove` is true, ordered by hash.
+    pub fn removals(&self, should_remove: impl Fn(&Token) -> bool) -> Vec<Row> {
+        let to_remove = self.by_hash.iter().filter(|(_, token)| should_remove(token));
+        to_remove.map(|(hash, _)| Row::Token(*hash, None)).collect()
     }
 }

@@ -14,6 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::member::Member;
 use super::membership::{MemberChange, VOTERS_MAX};
 
+/// A learner may be promoted once it has this share of the committed entries, as in etcd.
+const PROMOTION_TENTHS: u64 = 9;
+
 /// The leader's knowledge of the members. It is valid only once the leader has applied the entries
 /// of all earlier terms.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +27,7 @@ pub struct Roster {
     pub connected: BTreeSet<u64>,
     /// The newest entry that each other member has.
     pub matched: BTreeMap<u64, u64>,
+    /// The leader's commit index.
     pub commit: u64,
 }
 
@@ -80,6 +84,16 @@ pub enum Refusal {
     Alive(String),
 }
 
+/// The voters that the cluster would have after a change.
+#[derive(Clone, Copy)]
+enum Voters {
+    Unchanged,
+    /// A new member is added. It has not started, and is not connected.
+    WithNewMember,
+    WithPromoted(u64),
+    Without(u64),
+}
+
 impl Roster {
     pub fn admit(&self, request: Request) -> Result<Admitted, Refusal> {
         let (id, changes) = match request {
@@ -106,36 +120,40 @@ impl Roster {
 
     fn check_addition(&self, is_learner: bool) -> Result<(), Refusal> {
         if !is_learner {
-            self.check_started(1, 0)?;
+            self.check_started(Voters::WithNewMember)?;
         }
         // As in etcd, the new member counts as a voter that does not answer, also if it is a
         // learner. A cluster with a single voter skips this check.
-        if self.voters().count() == 1 {
+        if self.voter_count(Voters::Unchanged) == 1 {
             Ok(())
         } else {
-            self.check_connected(1, |it| !it.is_learner)
+            self.check_connected(Voters::WithNewMember)
         }
     }
 
-    /// A learner may vote when it has nine tenths of the entries, as in etcd.
     fn check_promotion(&self, id: u64) -> Result<(), Refusal> {
         if !self.member(id).is_some_and(|member| member.is_learner) {
             // The change is refused when it is applied, with the reason.
             return Ok(());
         }
         let matched = self.matched.get(&id).copied().unwrap_or_default();
-        if matched.saturating_mul(10) < self.commit.saturating_mul(9) {
+        if matched.saturating_mul(10) < self.commit.saturating_mul(PROMOTION_TENTHS) {
             return Err(Refusal::LearnerBehind);
         }
-        self.check_connected(0, |it| !it.is_learner || it.id == id)
+        self.check_connected(Voters::WithPromoted(id))
     }
 
     fn check_removal(&self, id: u64) -> Result<(), Refusal> {
         let member = self.member(id).ok_or(Refusal::NotFound)?;
         if !member.is_learner {
-            let removed_started = usize::from(member.has_started());
-            self.check_started(0, removed_started)?;
-            self.check_connected(0, |it| !it.is_learner && it.id != id)?;
+            let voters_after = if member.has_started() {
+                Voters::Without(id)
+            } else {
+                // For this check, a removed voter that has not started still counts as a voter.
+                Voters::Unchanged
+            };
+            self.check_started(voters_after)?;
+            self.check_connected(Voters::Without(id))?;
         }
         if id == self.leader { Err(Refusal::RemovesLeader) } else { Ok(()) }
     }
@@ -149,8 +167,9 @@ impl Roster {
         // before it is known to have started. Its id must not be given out again.
         let is_unused = |it: &&Member| self.matched.get(&it.id).is_none_or(|matched| *matched == 0);
         let mut admitted = match applicant.announced(&self.members).filter(is_unused) {
+            // The announced member is not bound to a directory yet.
             Some(Member { id, incarnation: 0, .. }) => {
-                self.check_connected(0, |it| !it.is_learner)?;
+                self.check_connected(Voters::Unchanged)?;
                 let take = MemberChange::Take { id: *id, incarnation: applicant.incarnation };
                 Admitted { id: *id, changes: vec![take], replaces: false }
             }
@@ -182,7 +201,7 @@ impl Roster {
         if let Some(alive) = listed.iter().find(|it| self.is_connected(it)) {
             return Err(Refusal::Alive(alive.name.clone()));
         }
-        self.check_connected(0, |it| !it.is_learner)?;
+        self.check_connected(Voters::Unchanged)?;
         // The new learner is promoted automatically, unless it replaces only learners that were
         // added with `etcdctl member add --learner`.
         let is_joining =
@@ -198,32 +217,40 @@ impl Roster {
         }
         match self.members.iter().find(|it| it.is_joining) {
             Some(joining) => Err(Refusal::Busy(joining.peer_urls.join(","))),
-            None if self.voters().count() >= VOTERS_MAX => Err(Refusal::TooManyVoters),
+            None if self.voter_count(Voters::Unchanged) >= VOTERS_MAX => {
+                Err(Refusal::TooManyVoters)
+            }
             None => Ok(()),
         }
     }
 
-    /// Checks that a majority of the voters would be connected after a change. `votes` selects the
-    /// current members that vote after the change. `added` is the number of new voters, which count
-    /// as not connected.
-    fn check_connected(
-        &self,
-        added: usize,
-        votes: impl Fn(&Member) -> bool,
-    ) -> Result<(), Refusal> {
-        let voters: Vec<_> = self.members.iter().filter(|it| votes(it)).collect();
-        let connected = voters.iter().filter(|it| self.is_connected(it)).count();
-        if connected > (voters.len() + added) / 2 { Ok(()) } else { Err(Refusal::Unhealthy) }
+    /// Checks that a majority of the voters would be connected after a change.
+    fn check_connected(&self, after: Voters) -> Result<(), Refusal> {
+        let connected = self.listed_voters(after).filter(|it| self.is_connected(it)).count();
+        if connected > self.voter_count(after) / 2 { Ok(()) } else { Err(Refusal::Unhealthy) }
     }
 
-    /// Checks, as etcd does, that a majority of the voters would have started after a change. The
-    /// change adds `added` voters that have not started, and removes `removed` voters that have. A
+    /// Checks, as etcd does, that a majority of the voters would have started after a change. A
     /// second voter may always join the first one.
-    fn check_started(&self, added: usize, removed: usize) -> Result<(), Refusal> {
-        let started = self.voters().filter(|it| it.has_started()).count() - removed;
-        let voters = self.voters().count() + added - removed;
+    fn check_started(&self, after: Voters) -> Result<(), Refusal> {
+        let started = self.listed_voters(after).filter(|it| it.has_started()).count();
+        let voters = self.voter_count(after);
         let is_second = started == 1 && voters == 2;
         if started > voters / 2 || is_second { Ok(()) } else { Err(Refusal::TooFewStarted) }
+    }
+
+    /// The current members that would vote after a change.
+    fn listed_voters(&self, after: Voters) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(move |member| match after {
+            Voters::Unchanged | Voters::WithNewMember => !member.is_learner,
+            Voters::WithPromoted(id) => !member.is_learner || member.id == id,
+            Voters::Without(id) => !member.is_learner && member.id != id,
+        })
+    }
+
+    fn voter_count(&self, after: Voters) -> usize {
+        let listed = self.listed_voters(after).count();
+        if matches!(after, Voters::WithNewMember) { listed + 1 } else { listed }
     }
 
     fn is_connected(&self, member: &Member) -> bool {
@@ -232,10 +259,6 @@ impl Roster {
 
     fn member(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
-    }
-
-    fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| !member.is_learner)
     }
 }
 

@@ -82,84 +82,117 @@ pub enum Reason {
     Lost(String),
 }
 
+/// The name of a listed member, and its newest response or `None` if it has not responded.
+type ListedMember = (String, Option<Candidate>);
+
 /// Returns the next step of the member `members[index]`. `members` contains every listed member,
-/// sorted by name, with its newest response or `None` if it has not responded.
-pub fn next(index: usize, members: &[(String, Option<Candidate>)]) -> BootstrapStep {
+/// sorted by name.
+pub fn next(index: usize, members: &[ListedMember]) -> BootstrapStep {
     let Some((_, Some(me))) = members.get(index) else {
         return BootstrapStep::Wait(Reason::Silent("this member".to_owned()));
     };
-    let responses = || members.iter().filter_map(|(_, candidate)| candidate.as_ref());
-    let has_same_environment = |other: &Candidate| other.environment == me.environment;
-
-    // If a member has data, the cluster exists. This member may be one of its first members.
-    let mut begun = responses().filter(|it| it.cluster_id != 0).peekable();
-    if begun.peek().is_some() {
-        let began_with_own_list = !me.agreed.is_empty()
-            && begun.any(|it| it.agreed == me.agreed && has_same_environment(it));
-        return if began_with_own_list {
-            BootstrapStep::Begin(me.agreed.clone())
-        } else {
-            BootstrapStep::Join
-        };
+    if responses(members).any(has_data) {
+        return step_into_existing_cluster(me, members);
     }
-
-    // A member that answers at two listed URLs must not count as two members.
-    let mut seen: BTreeMap<u64, &String> = BTreeMap::new();
-    for (name, candidate) in members {
-        let Some(candidate) = candidate else { continue };
-        if let Some(first) = seen.insert(candidate.incarnation, name) {
-            return BootstrapStep::Wait(Reason::Same(first.clone(), name.clone()));
-        }
+    if let Err(reason) = check_distinct(members) {
+        return BootstrapStep::Wait(reason);
     }
+    let step =
+        if me.agreed.is_empty() { try_to_agree(me, members) } else { try_to_begin(me, members) };
+    step.unwrap_or_else(BootstrapStep::Wait)
+}
 
-    let lists = || responses().map(|it| &it.agreed).filter(|list| !list.is_empty());
+/// A member that has agreed to the list with which the cluster began is one of its first members,
+/// and creates its own data. Any other member joins.
+fn step_into_existing_cluster(me: &Candidate, members: &[ListedMember]) -> BootstrapStep {
+    let began_with_own_list = |other: &Candidate| {
+        has_data(other) && other.agreed == me.agreed && other.environment == me.environment
+    };
+    if !me.agreed.is_empty() && responses(members).any(began_with_own_list) {
+        BootstrapStep::Begin(me.agreed.clone())
+    } else {
+        BootstrapStep::Join
+    }
+}
+
+/// The step of a member that has not agreed to a list, or the reason why it must wait.
+fn try_to_agree(me: &Candidate, members: &[ListedMember]) -> Result<BootstrapStep, Reason> {
     // Adopt a list that contains this incarnation, even if the environments differ now: they were
     // equal when the list was made.
-    if me.agreed.is_empty()
-        && let Some(list) = lists().find(|list| list.contains(&me.incarnation))
-    {
-        return BootstrapStep::Agree(list.clone());
+    if let Some(other) = responses(members).find(|it| it.agreed.contains(&me.incarnation)) {
+        return Ok(BootstrapStep::Agree(other.agreed.clone()));
     }
-    if let Some(other) = responses().find(|it| !has_same_environment(it)) {
-        return BootstrapStep::Wait(Reason::Differs(other.name.clone()));
-    }
-
+    check_same_environment(me, members)?;
     // If another member has agreed to a list without this incarnation, this member has lost its
     // directory. That is reported only once all members respond, because a silent member may have
     // data, which this member could join.
-    let all_respond = members.iter().all(|(_, candidate)| candidate.is_some());
-    if me.agreed.is_empty() && all_respond && lists().next().is_some() {
-        return BootstrapStep::Wait(Reason::Lost(me.name.clone()));
+    let all_respond = members.iter().all(|(_, response)| response.is_some());
+    if all_respond && responses(members).any(|it| !it.agreed.is_empty()) {
+        return Err(Reason::Lost(me.name.clone()));
     }
-    let names_where = |test: &dyn Fn(&Option<Candidate>) -> bool| {
-        let matching = members.iter().filter(|(_, candidate)| test(candidate));
-        matching.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
-    };
-    let silent = names_where(&Option::is_none);
-    if !silent.is_empty() {
-        return BootstrapStep::Wait(Reason::Silent(silent));
+    check_all_respond(members)?;
+    if members.len() > VOTERS_MAX {
+        return Err(Reason::TooMany(members.len()));
     }
+    Ok(BootstrapStep::Agree(responses(members).map(|it| it.incarnation).collect()))
+}
 
-    if me.agreed.is_empty() && members.len() > VOTERS_MAX {
-        return BootstrapStep::Wait(Reason::TooMany(members.len()));
-    }
-    if me.agreed.is_empty() {
-        return BootstrapStep::Agree(responses().map(|it| it.incarnation).collect());
-    }
-
-    // This member has agreed. A member whose incarnation differs from the list has lost its
-    // directory since.
-    let lost =
-        responses().zip(&me.agreed).find(|(it, incarnation)| it.incarnation != **incarnation);
-    if let Some((lost, _)) = lost {
-        return BootstrapStep::Wait(Reason::Lost(lost.name.clone()));
+/// The step of a member that has agreed to a list, or the reason why it must wait.
+fn try_to_begin(me: &Candidate, members: &[ListedMember]) -> Result<BootstrapStep, Reason> {
+    check_same_environment(me, members)?;
+    check_all_respond(members)?;
+    // The responses and the list are both in the order of the names. A member whose incarnation
+    // differs from the list has lost its directory since the list was made.
+    for (response, agreed_incarnation) in responses(members).zip(&me.agreed) {
+        if response.incarnation != *agreed_incarnation {
+            return Err(Reason::Lost(response.name.clone()));
+        }
     }
     let unconfirmed =
-        names_where(&|response| response.as_ref().is_some_and(|it| it.agreed != me.agreed));
-    if unconfirmed.is_empty() {
-        return BootstrapStep::Begin(me.agreed.clone());
+        names_where(members, |response| response.is_some_and(|it| it.agreed != me.agreed));
+    if !unconfirmed.is_empty() {
+        return Err(Reason::Unconfirmed(unconfirmed));
     }
-    BootstrapStep::Wait(Reason::Unconfirmed(unconfirmed))
+    Ok(BootstrapStep::Begin(me.agreed.clone()))
+}
+
+/// A member that answers at two listed URLs must not count as two members.
+fn check_distinct(members: &[ListedMember]) -> Result<(), Reason> {
+    let mut names_by_incarnation: BTreeMap<u64, &String> = BTreeMap::new();
+    for (name, response) in members {
+        let Some(response) = response else { continue };
+        let earlier_name = names_by_incarnation.insert(response.incarnation, name);
+        if let Some(earlier_name) = earlier_name {
+            return Err(Reason::Same(earlier_name.clone(), name.clone()));
+        }
+    }
+    Ok(())
+}
+
+fn check_same_environment(me: &Candidate, members: &[ListedMember]) -> Result<(), Reason> {
+    match responses(members).find(|it| it.environment != me.environment) {
+        Some(other) => Err(Reason::Differs(other.name.clone())),
+        None => Ok(()),
+    }
+}
+
+fn check_all_respond(members: &[ListedMember]) -> Result<(), Reason> {
+    let silent = names_where(members, |response| response.is_none());
+    if silent.is_empty() { Ok(()) } else { Err(Reason::Silent(silent)) }
+}
+
+fn has_data(response: &Candidate) -> bool {
+    response.cluster_id != 0
+}
+
+fn responses(members: &[ListedMember]) -> impl Iterator<Item = &Candidate> {
+    members.iter().filter_map(|(_, response)| response.as_ref())
+}
+
+/// The comma-separated names of the members whose response passes `test`.
+fn names_where(members: &[ListedMember], test: impl Fn(Option<&Candidate>) -> bool) -> String {
+    let matching = members.iter().filter(|(_, response)| test(response.as_ref()));
+    matching.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -59,78 +59,96 @@ impl Membership {
 
     /// Applies the change, or rejects it. Returns the changed member, or `None` if it was removed.
     pub fn change(&mut self, change: MemberChange) -> Result<Option<Member>, Rejection> {
-        let Roles { voters, learners } = self.roles();
-        let id = match change {
-            MemberChange::Add(member) => {
-                let id = member.id;
-                // A member that is added with an incarnation is a directory that has asked to join.
-                // It replaces any members at its URL, which are removed next, so it may share their
-                // URL.
-                let is_successor = member.incarnation != 0;
-                // A repeated request must not give the same directory a second id.
-                let is_repeated = is_successor
-                    && self
-                        .members
-                        .values()
-                        .any(|it| !it.has_started() && it.incarnation == member.incarnation);
-                // The id 0 stands for "none" everywhere, so no member can have it.
-                let is_taken =
-                    id == 0 || self.members.contains_key(&id) || self.removed.contains(&id);
-                if is_repeated || is_taken {
-                    return Err(Rejection::MemberExists);
-                }
-                if !is_successor {
-                    self.check_urls(id, &member.peer_urls)?;
-                    if member.is_learner && learners.len() >= LEARNERS_MAX {
-                        return Err(Rejection::TooManyLearners);
-                    }
-                }
-                if !member.is_learner && voters.len() >= VOTERS_MAX {
-                    return Err(Rejection::TooManyVoters);
-                }
-                self.members.insert(id, member);
-                id
-            }
-            MemberChange::Promote { id } => {
-                let member = self.existing_mut(id)?;
-                if !member.is_learner {
-                    return Err(Rejection::NotLearner);
-                }
-                if voters.len() >= VOTERS_MAX {
-                    return Err(Rejection::TooManyVoters);
-                }
-                member.is_learner = false;
-                member.is_joining = false;
-                id
-            }
-            MemberChange::Remove { id } => {
-                self.existing_mut(id)?;
-                if voters == [id] {
-                    return Err(Rejection::LastVoter);
-                }
-                self.members.remove(&id);
-                self.removed.insert(id);
-                id
-            }
-            MemberChange::Update { id, peer_urls } => {
-                // An unknown id is reported before a conflict of URLs.
-                self.existing_mut(id)?;
-                self.check_urls(id, &peer_urls)?;
-                self.existing_mut(id)?.peer_urls = peer_urls;
-                id
-            }
-            MemberChange::Take { id, incarnation } => {
-                let member = self.existing_mut(id)?;
-                let is_bound_to_other =
-                    member.incarnation != 0 && member.incarnation != incarnation;
-                if member.has_started() || is_bound_to_other {
-                    return Err(Rejection::MemberExists);
-                }
-                member.incarnation = incarnation;
-                id
-            }
+        let id = match &change {
+            MemberChange::Add(member) => member.id,
+            MemberChange::Promote { id }
+            | MemberChange::Remove { id }
+            | MemberChange::Update { id, .. }
+            | MemberChange::Take { id, .. } => *id,
         };
+        match change {
+            MemberChange::Add(member) => self.add(member)?,
+            MemberChange::Promote { .. } => self.promote(id)?,
+            MemberChange::Remove { .. } => self.remove(id)?,
+            MemberChange::Update { peer_urls, .. } => self.update_urls(id, peer_urls)?,
+            MemberChange::Take { incarnation, .. } => self.bind_to_directory(id, incarnation)?,
+        }
         Ok(self.members.get(&id).cloned())
+    }
+
+    fn add(&mut self, member: Member) -> Result<(), Rejection> {
+        let Roles { voters, learners } = self.roles();
+        let id = member.id;
+        // The id 0 stands for "none" everywhere, so no member can have it.
+        if id == 0 || self.members.contains_key(&id) || self.removed.contains(&id) {
+            return Err(Rejection::MemberExists);
+        }
+        if member.incarnation == 0 {
+            self.check_urls(id, &member.peer_urls)?;
+            if member.is_learner && learners.len() >= LEARNERS_MAX {
+                return Err(Rejection::TooManyLearners);
+            }
+        } else {
+            // A member that is added with an incarnation is a directory that has asked to join. It
+            // replaces any members at its URL, which are removed next, so it may share their URL.
+            // A repeated request must not give the same directory a second id, however.
+            let is_same_directory =
+                |other: &Member| !other.has_started() && other.incarnation == member.incarnation;
+            if self.members.values().any(is_same_directory) {
+                return Err(Rejection::MemberExists);
+            }
+        }
+        if !member.is_learner && voters.len() >= VOTERS_MAX {
+            return Err(Rejection::TooManyVoters);
+        }
+        self.members.insert(id, member);
+        Ok(())
+    }
+
+    fn promote(&mut self, id: u64) -> Result<(), Rejection> {
+        let voter_count = self.roles().voters.len();
+        let member = self.existing_mut(id)?;
+        if !member.is_learner {
+            return Err(Rejection::NotLearner);
+        }
+        if voter_count >= VOTERS_MAX {
+            return Err(Rejection::TooManyVoters);
+        }
+        member.is_learner = false;
+        member.is_joining = false;
+        Ok(())
+    }
+
+    fn remove(&mut self, id: u64) -> Result<(), Rejection> {
+        self.check_exists(id)?;
+        if self.roles().voters == [id] {
+            return Err(Rejection::LastVoter);
+        }
+        self.members.remove(&id);
+        self.removed.insert(id);
+        Ok(())
+    }
+
+    fn update_urls(&mut self, id: u64, peer_urls: Vec<String>) -> Result<(), Rejection> {
+        // An unknown id is reported before a conflict of URLs.
+        self.check_exists(id)?;
+        self.check_urls(id, &peer_urls)?;
+        self.existing_mut(id)?.peer_urls = peer_urls;
+        Ok(())
+    }
+
+    fn bind_to_directory(&mut self, id: u64, incarnation: u64) -> Result<(), Rejection> {
+        let member = self.existing_mut(id)?;
+        let is_bound_to_other = member.incarnation != 0 && member.incarnation != incarnation;
+        if member.has_started() || is_bound_to_other {
+            return Err(Rejection::MemberExists);
+        }
+        member.incarnation = incarnation;
+        Ok(())
+    }
+
+    fn check_exists(&self, id: u64) -> Result<(), Rejection> {
+        if self.members.contains_key(&id) { Ok(()) } else { Err(Rejection::MemberNotFound) }
     }
 
     fn existing_mut(&mut self, id: u64) -> Result<&mut Member, Rejection> {

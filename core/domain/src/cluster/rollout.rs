@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::stopping::{Availability, FRESH, LEADERLESS_MAX, Voter, absent, are_quorum};
+use super::stopping::{Availability, FRESH, LEADERLESS_MAX, Voter, absent_voters, are_quorum};
 
 /// If the sidecar has not read the StatefulSet within this time, the pod stops without waiting.
 const UNKNOWN_MAX: Duration = Duration::from_secs(10);
@@ -62,7 +62,7 @@ pub fn decide(facts: &Facts) -> Decision {
         }
     };
     let others: Vec<_> = others.iter().map(exempt_if_older).collect();
-    let absent = absent(&others, |voter| is_available(voter, elapsed));
+    let absent = absent_voters(&others, |voter| is_available(voter, elapsed));
     // In a cluster of two voters, the other voter is never a quorum, so it only has to be
     // available.
     let can_spare = are_quorum(others.len(), absent.len()) || absent.is_empty();

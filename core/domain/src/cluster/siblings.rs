@@ -68,35 +68,35 @@ pub enum DiscoveryStep {
 /// Returns the next step of the pod with the ordinal `own`. `agreed` is the list to which that pod
 /// has agreed, or empty if it has not agreed to one.
 pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) -> DiscoveryStep {
-    let ordinals_where = |test: &dyn Fn(u32, &Sibling) -> bool| -> Vec<u32> {
-        let matching = siblings.iter().filter(|(ordinal, sibling)| test(**ordinal, sibling));
-        matching.map(|(ordinal, _)| *ordinal).collect()
-    };
-    let members = ordinals_where(&|_, it| matches!(it, Sibling::Member { .. }));
-    let partners = ordinals_where(&|_, sibling| match sibling {
+    let members = ordinals_where(siblings, |_, it| matches!(it, Sibling::Member { .. }));
+    let began_with_agreed_list = |sibling: &Sibling| match sibling {
         Sibling::Member { agreed: theirs, .. } => theirs == agreed,
         _ => false,
-    });
+    };
     // An agreement is abandoned only if a cluster exists and no member of it shares the agreement.
-    let has_other_cluster = !members.is_empty() && partners.is_empty();
+    let has_other_cluster = !members.is_empty() && !siblings.values().any(began_with_agreed_list);
     if !agreed.is_empty() && !has_other_cluster {
         return DiscoveryStep::Resume;
     }
     if !members.is_empty() {
         return DiscoveryStep::Join(members);
     }
+    next_without_cluster(own, replicas, siblings)
+}
 
-    let (count, is_certain) = match replicas {
-        Replicas::Known(count) => (*count, true),
-        Replicas::Configured(count) => (*count, false),
+/// The next step of a pod that has agreed to no list, and has found no sibling with data.
+fn next_without_cluster(own: u32, replicas: &Replicas, siblings: &Siblings) -> DiscoveryStep {
+    let replica_count = match replicas {
+        Replicas::Known(count) | Replicas::Configured(count) => *count,
         Replicas::Unknown(why) => return DiscoveryStep::WaitForReplicas(why.clone()),
     };
-    let bootstrap_count = first_pods(count);
-    let to_wait_for = ordinals_where(&|ordinal, sibling| match sibling {
+    let is_count_certain = matches!(replicas, Replicas::Known(_));
+    let bootstrap_count = first_pods(replica_count);
+    let to_wait_for = ordinals_where(siblings, |ordinal, sibling| match sibling {
         Sibling::Empty | Sibling::Member { .. } => false,
         Sibling::Starting | Sibling::Unreachable(_) => true,
         // A DNS failure is ignored only for a pod that is certainly beyond the replica count.
-        Sibling::Unresolved(_) => ordinal < count || !is_certain,
+        Sibling::Unresolved(_) => ordinal < replica_count || !is_count_certain,
         // A pod that must take part in the bootstrap has not been created yet.
         Sibling::Absent => ordinal < bootstrap_count,
     });
@@ -110,6 +110,11 @@ pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) 
     }
 }
 
+fn ordinals_where(siblings: &Siblings, test: impl Fn(u32, &Sibling) -> bool) -> Vec<u32> {
+    let matching = siblings.iter().filter(|(ordinal, sibling)| test(**ordinal, sibling));
+    matching.map(|(ordinal, _)| *ordinal).collect()
+}
+
 /// Like [`next`], for a pod whose settings name data to restore. Such a pod never begins an empty
 /// cluster, even if it agreed to a bootstrap before it had these settings.
 pub fn next_to_restore(
@@ -119,7 +124,9 @@ pub fn next_to_restore(
     siblings: &Siblings,
 ) -> DiscoveryStep {
     let has_cluster = siblings.values().any(|it| matches!(it, Sibling::Member { .. }));
-    match next(own, if has_cluster { agreed } else { &[] }, replicas, siblings) {
+    // The agreement is ignored unless a cluster exists, because it would begin an empty one.
+    let agreed = if has_cluster { agreed } else { &[] };
+    match next(own, agreed, replicas, siblings) {
         DiscoveryStep::Bootstrap(_) if own == 0 => DiscoveryStep::Restore,
         DiscoveryStep::Bootstrap(_) => DiscoveryStep::WaitForRestore,
         step => step,

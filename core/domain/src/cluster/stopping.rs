@@ -74,7 +74,7 @@ pub enum Absence {
 
 /// Returns the name of each voter that does not count, with the reason. The remaining voters all
 /// reach each other, so any of them can lead the rest.
-pub(super) fn absent(
+pub(super) fn absent_voters(
     others: &[Voter],
     is_available: impl Fn(&Voter) -> bool,
 ) -> Vec<(String, Absence)> {
@@ -87,6 +87,7 @@ pub(super) fn absent(
             absent.push(voter);
         }
     }
+    // Exclude the worst-connected voter until all remaining voters reach each other.
     while let Some(voter) = least_linked(&counted) {
         counted.retain(|other| other.id != voter.id);
         absent.push(voter);
@@ -120,7 +121,8 @@ fn least_linked<'v>(voters: &[&'v Voter]) -> Option<&'v Voter> {
 /// Whether the other voters that count are a majority of all voters, including this member. There
 /// are `others` other voters, and `absent` of them do not count.
 pub(super) fn are_quorum(others: usize, absent: usize) -> bool {
-    2 * (others - absent) > others + 1
+    let all_voters = others + 1;
+    others - absent > all_voters / 2
 }
 
 /// What a member knows when it is asked whether it may stop.
@@ -167,41 +169,48 @@ fn is_available(voter: &Voter) -> bool {
 /// Returns `voter` as this member sees it. If its report is stale but another available voter (a
 /// witness) knows it to be sound, it counts as available, and as linked only with its witnesses.
 /// Its link to this member does not matter after this member has stopped.
-fn witnessed(voter: &Voter, others: &[Voter]) -> Voter {
-    let (witnesses, non_witnesses): (Vec<_>, Vec<_>) =
-        others.iter().partition(|other| is_available(other) && other.sound.contains(&voter.id));
-    match witnesses.first() {
-        Some(witness) if voter.age >= FRESH => Voter {
-            id: voter.id,
-            name: voter.name.clone(),
-            availability: Availability::Available,
-            age: witness.age,
-            unlinked: non_witnesses
-                .iter()
-                .map(|other| other.id)
-                .filter(|id| *id != voter.id)
-                .collect(),
-            ..Voter::default()
-        },
-        Some(_) | None => voter.clone(),
+fn as_witnessed(voter: &Voter, others: &[Voter]) -> Voter {
+    if voter.age < FRESH {
+        return voter.clone();
+    }
+    let is_witness = |other: &Voter| is_available(other) && other.sound.contains(&voter.id);
+    let Some(witness) = others.iter().find(|other| is_witness(other)) else { return voter.clone() };
+    let non_witnesses = others.iter().filter(|other| !is_witness(other) && other.id != voter.id);
+    Voter {
+        id: voter.id,
+        name: voter.name.clone(),
+        availability: Availability::Available,
+        age: witness.age,
+        unlinked: non_witnesses.map(|other| other.id).collect(),
+        ..Voter::default()
     }
 }
 
+/// The longest time that an election may take, given the longest election timeout of any voter.
+fn election_max(facts: &Facts) -> Duration {
+    let timeouts = facts.others.iter().map(|voter| voter.election_timeout);
+    let longest_timeout = timeouts.fold(facts.election_timeout, Duration::max);
+    LEADERLESS_MAX.max(longest_timeout.saturating_mul(ELECTION_TIMEOUTS_MAX))
+}
+
+/// The age of the oldest report of an available voter, about itself or about its links.
+fn oldest_report_age(others: &[Voter]) -> Duration {
+    let available = others.iter().filter(|voter| is_available(voter));
+    available.map(|voter| voter.age.max(voter.links_age)).max().unwrap_or(Duration::ZERO)
+}
+
+/// Decides whether the quorum needs this member.
 pub fn check(facts: &Facts) -> Check {
-    let Facts { is_voter, election_timeout, leaderless_for, stalled_for, progress_age, ref others } =
-        *facts;
-    let timeouts = others.iter().map(|voter| voter.election_timeout);
-    let longest_timeout = timeouts.fold(election_timeout, Duration::max);
-    let election_max = LEADERLESS_MAX.max(longest_timeout.saturating_mul(ELECTION_TIMEOUTS_MAX));
-    let others: Vec<_> = others.iter().map(|voter| witnessed(voter, others)).collect();
-    let absent = absent(&others, is_available);
+    let Facts { is_voter, leaderless_for, stalled_for, progress_age, .. } = *facts;
+    let others: Vec<_> = facts.others.iter().map(|it| as_witnessed(it, &facts.others)).collect();
+    let absent = absent_voters(&others, is_available);
 
     // A stall shows that this member is not needed only if the others make progress. A member also
     // receives no entries during an election, which may need its vote.
     let is_bypassed = stalled_for >= LEADERLESS_MAX && progress_age < FRESH;
     let outcome = if !is_voter {
         Outcome::NoVoter
-    } else if leaderless_for >= election_max || is_bypassed {
+    } else if leaderless_for >= election_max(facts) || is_bypassed {
         Outcome::OutsideQuorum
     } else if others.is_empty() {
         Outcome::TooFewVoters
@@ -210,17 +219,14 @@ pub fn check(facts: &Facts) -> Check {
     } else if are_quorum(others.len(), absent.len()) {
         Outcome::Spare
     } else if absent.is_empty() {
+        // The cluster has two voters, and the other one is no quorum alone.
         Outcome::TooFewVoters
     } else {
         Outcome::Needed
     };
 
-    let mut age = Duration::ZERO;
-    if matches!(outcome, Outcome::Spare | Outcome::TooFewVoters) {
-        for voter in others.iter().filter(|voter| is_available(voter)) {
-            age = age.max(voter.age).max(voter.links_age);
-        }
-    }
+    let relies_on_reports = matches!(outcome, Outcome::Spare | Outcome::TooFewVoters);
+    let mut age = if relies_on_reports { oldest_report_age(&others) } else { Duration::ZERO };
     if is_voter && is_bypassed {
         // The entry may have been applied up to `FRESH` before this member learned of it.
         age = age.max(progress_age + FRESH);

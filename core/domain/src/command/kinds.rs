@@ -152,6 +152,7 @@ pub enum Operand {
 }
 
 impl AuthChange {
+    /// Whether the change may invalidate tokens that were issued before it.
     pub fn may_end_tokens(&self) -> bool {
         matches!(
             self,
@@ -163,7 +164,7 @@ impl AuthChange {
     }
 
     /// The bytes of its names and keys.
-    fn text_len(&self) -> u64 {
+    fn names_and_keys_bytes(&self) -> u64 {
         match self {
             Self::Enable | Self::Disable | Self::AddRoot { .. } | Self::ResetRoot { .. } => 0,
             Self::AddUser { name, .. }
@@ -246,9 +247,11 @@ impl Command {
         }
     }
 
-    /// Whether the command needs a write batch of its own. It does if it reads rows that must be
-    /// written first (the event log, the keys of a lease), if it may delete more keys than memory
-    /// should hold, or if it changes the members that commit the next entries.
+    /// Whether the command needs a write batch of its own. It does in these cases:
+    ///
+    /// * It reads rows that must be written first: the event log, or the keys of a lease.
+    /// * It may delete more keys than memory should hold.
+    /// * It changes the members that commit the next entries.
     pub fn needs_own_write(&self) -> bool {
         match self {
             Self::Compact { .. } | Self::LeaseRevoke { .. } | Self::ChangeMember(_) => true,
@@ -274,6 +277,7 @@ impl Command {
     pub fn removes(&self) -> bool {
         match self {
             Self::DeleteRange(_) | Self::LeaseRevoke { .. } => true,
+            // Every change that is not a put is a delete.
             Self::Follow(follow) => follow.puts().count() < follow.changes().len(),
             Self::Txn(txn) => txn.any(&|operation| matches!(operation, Operation::DeleteRange(_))),
             Self::Put(_)
@@ -312,18 +316,18 @@ impl Command {
     /// The bytes that count towards the quota, by etcd's estimate: 256 plus the key and the value
     /// for each put, and 64 for a lease. For a transaction, the larger branch counts.
     pub fn charged_bytes(&self) -> u64 {
-        self.sum_over_puts(charged_bytes)
+        self.sum_over_puts(charged_put_bytes)
     }
 
     /// The approximate size of the command in memory and in the Raft log. It includes all keys and
     /// values, also in compares and in both branches.
     pub fn entry_bytes(&self) -> u64 {
         match self {
-            Self::Put(put) => charged_bytes(&put.key, &put.value),
+            Self::Put(put) => charged_put_bytes(&put.key, &put.value),
             Self::Follow(follow) => OPERATION_BYTES + follow.bytes() as u64,
             Self::DeleteRange(delete) => range_bytes(&delete.range),
             Self::Txn(txn) => txn.entry_bytes(),
-            Self::Auth(change) => OPERATION_BYTES + change.text_len(),
+            Self::Auth(change) => OPERATION_BYTES + change.names_and_keys_bytes(),
             Self::Tokens(TokenChange::Renew(hashes)) => {
                 OPERATION_BYTES + size_of_val(hashes.as_slice()) as u64
             }
@@ -333,10 +337,10 @@ impl Command {
 
     /// Bytes that the entry and its puts may take on the disk until history is compacted.
     pub fn disk_bytes(&self) -> u64 {
-        self.entry_bytes() + self.sum_over_puts(row_bytes)
+        self.entry_bytes() + self.sum_over_puts(stored_put_bytes)
     }
 
-    /// Adds up `put_bytes` for the command's puts. A lease grant counts as 64 bytes.
+    /// Adds up `put_bytes` for the command's puts. A lease grant counts as [`LEASE_GRANT_BYTES`].
     fn sum_over_puts(&self, put_bytes: PutBytes) -> u64 {
         match self {
             Self::Put(put) => put_bytes(&put.key, &put.value),
@@ -345,7 +349,7 @@ impl Command {
                 .map(|put| put_bytes(&put.key, put.value.as_deref().unwrap_or_default()))
                 .sum(),
             Self::Txn(txn) => txn.sum_over_puts(put_bytes),
-            Self::LeaseGrant { .. } => 64,
+            Self::LeaseGrant { .. } => LEASE_GRANT_BYTES,
             _ => 0,
         }
     }
@@ -354,6 +358,10 @@ impl Command {
 /// The fixed size that is counted for each operation or compare, in addition to its keys and value.
 /// etcd uses the same number for a put.
 const OPERATION_BYTES: u64 = 256;
+/// The size that etcd counts towards the quota for a lease.
+const LEASE_GRANT_BYTES: u64 = 64;
+/// A put writes its key to at most this many rows.
+const KEY_COPIES_MAX: usize = 6;
 
 fn range_bytes(range: &KeyRange) -> u64 {
     OPERATION_BYTES + (range.start().len() + range.end().map_or(0, Bytes::len)) as u64
@@ -371,14 +379,14 @@ impl Compare {
     /// decides it. For example, that is so if a revision or a version is compared with a number
     /// below 1, because those fields are at least 1 in a live key.
     pub fn is_alike_for_all(&self) -> bool {
-        let is_known = match self.operand {
+        let is_decided_by_operand = match self.operand {
             Operand::Version(number) | Operand::Create(number) | Operand::Modified(number) => {
                 number < 1
             }
             Operand::Value(_) | Operand::Lease(_) => false,
             Operand::Unknown => true,
         };
-        is_known || self.relation == Relation::Any
+        is_decided_by_operand || self.relation == Relation::Any
     }
 
     /// Whether the condition may read many keys, or a large value.
@@ -391,15 +399,14 @@ impl Compare {
 /// A function that estimates the size of a put from its key and value.
 type PutBytes = fn(&[u8], &[u8]) -> u64;
 
-fn charged_bytes(key: &[u8], value: &[u8]) -> u64 {
+fn charged_put_bytes(key: &[u8], value: &[u8]) -> u64 {
     OPERATION_BYTES + (key.len() + value.len()) as u64
 }
 
-/// An upper bound of the space that a put takes in the store. The key is written up to 6 times. The
-/// replaced row is copied to the event log, with its value if the value is shorter than
-/// [`APART_BYTES`].
-fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
-    OPERATION_BYTES + (6 * key.len() + value.len() + APART_BYTES) as u64
+/// An upper bound of the space that a put takes in the store. The replaced row is copied to the
+/// event log, with its value if the value is shorter than [`APART_BYTES`].
+fn stored_put_bytes(key: &[u8], value: &[u8]) -> u64 {
+    OPERATION_BYTES + (KEY_COPIES_MAX * key.len() + value.len() + APART_BYTES) as u64
 }
 
 impl Operation {
@@ -456,7 +463,7 @@ impl Txn {
         });
         let operations =
             self.success.iter().chain(&self.failure).map(|operation| match operation {
-                Operation::Put(put) => charged_bytes(&put.key, &put.value),
+                Operation::Put(put) => charged_put_bytes(&put.key, &put.value),
                 Operation::Range(read) => range_bytes(&read.range),
                 Operation::DeleteRange(delete) => range_bytes(&delete.range),
                 Operation::Txn(nested) => OPERATION_BYTES + nested.entry_bytes(),

@@ -74,9 +74,14 @@ fn row_bytes(key: &[u8], version: &Version) -> i64 {
 
 /// An upper bound on the bytes that the first version of a key counts towards the quota.
 pub(crate) fn new_row_bytes(key: &[u8], value: &[u8]) -> i64 {
-    // Two revisions, the version, the value's length and the lease, each with its tag.
-    const NUMBERS_MAX: i64 = 10 + 10 + 2 + 6 + 11;
-    (key.len() + value.len()) as i64 + NUMBERS_MAX + ROW_OVERHEAD
+    // These are the encoded sizes of the row's numbers, each with its protobuf tag. A row contains
+    // two revisions: that of the key's creation, and that of its last change.
+    const REVISION_MAX: i64 = 10;
+    const FIRST_VERSION: i64 = 2;
+    const VALUE_LENGTH_MAX: i64 = 6;
+    const LEASE_MAX: i64 = 11;
+    let numbers = 2 * REVISION_MAX + FIRST_VERSION + VALUE_LENGTH_MAX + LEASE_MAX;
+    (key.len() + value.len()) as i64 + numbers + ROW_OVERHEAD
 }
 
 /// An upper bound on the disk space that deleting a key takes, if its row has these fields. A

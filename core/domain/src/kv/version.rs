@@ -14,7 +14,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::Revision;
 
-/// The protobuf tag of the key, which precedes the fields.
+/// The protobuf tag of the key, which precedes the fields. A tag is the field number shifted left
+/// by 3, plus the wire type: 0 for a varint, and 2 for bytes.
 pub const KEY_TAG: u8 = (1 << 3) | 2;
 const CREATE_TAG: u8 = 2 << 3;
 const MODIFIED_TAG: u8 = 3 << 3;
@@ -24,6 +25,13 @@ const LEASE_TAG: u8 = 6 << 3;
 /// In the place of [`VALUE_TAG`] when the value lies apart. No protobuf field has the number 0.
 const APART_TAG: u8 = 0;
 const CRC_LEN: usize = 4;
+/// The longest encoding of a tag and a 64-bit varint.
+const TAGGED_NUMBER_MAX: usize = 11;
+/// The capacity that is reserved for the fields other than the value. Longer fields grow the
+/// buffer.
+const NUMBERS_CAPACITY: usize = 36;
+/// The capacity that is reserved for the length and checksum of a value, and for the lease.
+const APART_TAIL_CAPACITY: usize = 32;
 
 /// Values of 4 KiB and more are stored apart from their rows. That saves copying them when a
 /// version is superseded and whenever RocksDB merges files (`docs/design/storage.md`).
@@ -79,7 +87,7 @@ pub struct Fields<'a> {
 
 impl Version {
     pub fn encode(create: i64, modified: Revision, version: i64, value: &[u8], lease: i64) -> Self {
-        let mut out = BytesMut::with_capacity(value.len() + 36);
+        let mut out = BytesMut::with_capacity(value.len() + NUMBERS_CAPACITY);
         put_fields(&mut out, create, modified.main, version, value, lease);
         Self { modified, fields: out.freeze() }
     }
@@ -102,6 +110,7 @@ impl Version {
     /// Returns the version as it is stored in its row. A value of at least `apart_bytes` is removed
     /// from the row, and is returned as the second element.
     pub fn stored(&self, apart_bytes: usize) -> (Self, Option<Bytes>) {
+        // An empty value is never stored apart, even if `apart_bytes` is 0.
         if self.fields().value.len() < apart_bytes.max(1) {
             return (self.clone(), None);
         }
@@ -110,7 +119,7 @@ impl Version {
 
     fn without_value(&self) -> Self {
         let Fields { value, lease, head_len, .. } = self.fields();
-        let mut out = BytesMut::with_capacity(head_len + 32);
+        let mut out = BytesMut::with_capacity(head_len + APART_TAIL_CAPACITY);
         out.put_slice(self.fields.get(..head_len).unwrap_or_default());
         out.put_u8(APART_TAG);
         put_varint(&mut out, value.len() as u64);
@@ -163,8 +172,9 @@ impl RowRef<'_> {
     pub fn is_whole(&self) -> bool {
         let mut rest = self.fields.iter().peekable();
         for tag in [CREATE_TAG, MODIFIED_TAG, VERSION_TAG] {
-            if rest.next_if_eq(&&tag).is_some() {
-                // The number ends with the first byte below 128.
+            let is_present = rest.next_if_eq(&&tag).is_some();
+            if is_present {
+                // Skip the varint, which ends with its first byte below 0x80.
                 rest.by_ref().find(|byte| **byte < 0x80);
             }
         }
@@ -193,7 +203,7 @@ impl RowRef<'_> {
         }
         let Fields { apart, head_len, .. } = self.fields();
         let apart = apart?;
-        let mut before = BytesMut::with_capacity(head_len + 11);
+        let mut before = BytesMut::with_capacity(head_len + TAGGED_NUMBER_MAX);
         before.put_slice(self.fields.get(..head_len)?);
         before.put_u8(VALUE_TAG);
         put_varint(&mut before, apart.len as u64);
@@ -217,16 +227,18 @@ impl<'a> Fields<'a> {
     /// `None` when the bytes are not the canonical encoding of a version.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let mut rest = bytes;
-        let mut fields = Self {
-            create: take_number(&mut rest, CREATE_TAG)?,
-            modified: take_number(&mut rest, MODIFIED_TAG)?,
-            version: take_number(&mut rest, VERSION_TAG)?,
-            head_len: bytes.len() - rest.len(),
-            ..Self::default()
-        };
+        let create = take_number(&mut rest, CREATE_TAG)?;
+        let modified = take_number(&mut rest, MODIFIED_TAG)?;
+        let version = take_number(&mut rest, VERSION_TAG)?;
+        let head_len = bytes.len() - rest.len();
+        let mut fields = Self { create, modified, version, head_len, ..Self::default() };
         if let [tag @ (VALUE_TAG | APART_TAG), after @ ..] = rest {
             rest = after;
-            let len = usize::try_from(take_varint(&mut rest)?).ok().filter(|len| *len > 0)?;
+            let len = usize::try_from(take_varint(&mut rest)?).ok()?;
+            if len == 0 {
+                // The canonical encoding omits an empty value.
+                return None;
+            }
             if *tag == VALUE_TAG {
                 (fields.value, rest) = rest.split_at_checked(len)?;
             } else {
@@ -277,6 +289,7 @@ pub fn put_varint(out: &mut BytesMut, mut number: u64) {
 
 /// Bytes that [`put_varint`] takes for a number.
 pub const fn varint_len(number: u64) -> usize {
+    // Setting the lowest bit makes 0 take one byte. Each byte holds 7 bits.
     let bits = 64 - (number | 1).leading_zeros() as usize;
     bits.div_ceil(7)
 }
@@ -302,6 +315,7 @@ fn take_varint(rest: &mut &[u8]) -> Option<u64> {
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             let is_shortest = byte != 0 || shift == 0;
+            // The tenth byte, at shift 63, has room for only one bit.
             let fits = byte <= 1 || shift < 63;
             return (is_shortest && fits).then_some(number);
         }

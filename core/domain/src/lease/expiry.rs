@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A lease with its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Running {
+struct Countdown {
     ttl_ms: i64,
     deadline: i64,
     /// The remaining time at the newest checkpoint; 0: the full TTL.
-    left_ms: i64,
+    checkpoint_left_ms: i64,
     /// A checkpoint is written or proposed. It must be removed before the lease is renewed.
     has_checkpoint: bool,
     /// The time of the last grant, checkpoint or renewal request. The next checkpoint is due one
     /// interval later.
-    noted_at: i64,
+    checkpoint_interval_start: i64,
 }
 
 /// The error for a renewal of a lease that has a checkpoint in the log. Another entry must first
@@ -36,7 +36,8 @@ pub struct TimeToLive {
 /// Deadlines of all leases, the earliest first.
 #[derive(Debug, Default)]
 pub struct Deadlines {
-    running: BTreeMap<i64, Running>,
+    /// The countdown of each lease, by id.
+    countdowns: BTreeMap<i64, Countdown>,
     /// The deadline and the id of each lease.
     order: BTreeSet<(i64, i64)>,
     /// The lease at which the next search for checkpoints begins.
@@ -50,23 +51,28 @@ impl Deadlines {
     pub fn start(&mut self, id: i64, ttl: i64, now: i64) {
         let ttl_ms = ttl.saturating_mul(1000);
         let after_ttl = now.saturating_add(ttl_ms);
-        let deadline = match self.running.get(&id) {
-            Some(running) if ttl == 0 => running.deadline.min(after_ttl),
+        let deadline = match self.countdowns.get(&id) {
+            Some(countdown) if ttl == 0 => countdown.deadline.min(after_ttl),
             Some(_) | None => after_ttl,
         };
         self.stop(id);
-        let running =
-            Running { ttl_ms, deadline, left_ms: 0, has_checkpoint: false, noted_at: now };
-        self.running.insert(id, running);
+        let countdown = Countdown {
+            ttl_ms,
+            deadline,
+            checkpoint_left_ms: 0,
+            has_checkpoint: false,
+            checkpoint_interval_start: now,
+        };
+        self.countdowns.insert(id, countdown);
         self.order.insert((deadline, id));
     }
 
     /// Records that a checkpoint was applied. `left` is in seconds, and 0 removes the checkpoint.
     pub fn checkpoint(&mut self, id: i64, left: i64, now: i64) {
-        if let Some(running) = self.running.get_mut(&id) {
-            running.left_ms = left.saturating_mul(1000);
-            running.has_checkpoint = left > 0;
-            running.noted_at = now;
+        if let Some(countdown) = self.countdowns.get_mut(&id) {
+            countdown.checkpoint_left_ms = left.saturating_mul(1000);
+            countdown.has_checkpoint = left > 0;
+            countdown.checkpoint_interval_start = now;
         }
     }
 
@@ -82,20 +88,23 @@ impl Deadlines {
         interval_ms: i64,
         limit: usize,
     ) -> Vec<(i64, i64)> {
-        let is_due = |running: &Running| {
-            running.ttl_ms > interval_ms
-                && running.deadline > now
-                && now.saturating_sub(running.noted_at) >= interval_ms
+        let is_due = |countdown: &Countdown| {
+            countdown.ttl_ms > interval_ms
+                && countdown.deadline > now
+                && now.saturating_sub(countdown.checkpoint_interval_start) >= interval_ms
         };
-        let all =
-            self.running.range(self.search_from..).chain(self.running.range(..self.search_from));
-        let due = all.filter(|(_, running)| is_due(running)).take(limit);
-        // Rounded up: no lease may end early.
-        let due: Vec<_> = due.map(|(id, it)| (*id, (it.deadline - now + 999) / 1000)).collect();
+        let from_cursor = self.countdowns.range(self.search_from..);
+        let before_cursor = self.countdowns.range(..self.search_from);
+        let due: Vec<_> = from_cursor
+            .chain(before_cursor)
+            .filter(|(_, countdown)| is_due(countdown))
+            .take(limit)
+            .map(|(id, countdown)| (*id, seconds_rounded_up(countdown.deadline - now)))
+            .collect();
         for (id, _) in &due {
-            if let Some(running) = self.running.get_mut(id) {
-                running.has_checkpoint = true;
-                running.noted_at = now;
+            if let Some(countdown) = self.countdowns.get_mut(id) {
+                countdown.has_checkpoint = true;
+                countdown.checkpoint_interval_start = now;
             }
             self.search_from = id.wrapping_add(1);
         }
@@ -103,42 +112,44 @@ impl Deadlines {
     }
 
     pub fn stop(&mut self, id: i64) {
-        if let Some(running) = self.running.remove(&id) {
-            self.order.remove(&(running.deadline, id));
+        if let Some(countdown) = self.countdowns.remove(&id) {
+            self.order.remove(&(countdown.deadline, id));
         }
     }
 
     /// Gives the lease its full time again and returns that time in seconds; `None` if the lease
     /// does not exist or has run out.
     pub fn renew(&mut self, id: i64, now: i64) -> Result<Option<i64>, Checkpointed> {
-        let running = self.running.get_mut(&id);
-        let Some(running) = running.filter(|it| it.deadline > now && it.ttl_ms != 0) else {
+        let Some(countdown) = self.countdowns.get_mut(&id) else { return Ok(None) };
+        let is_being_revoked = countdown.ttl_ms == 0;
+        if countdown.deadline <= now || is_being_revoked {
             return Ok(None);
-        };
-        if running.has_checkpoint {
+        }
+        if countdown.has_checkpoint {
             // Postpone the next checkpoint. If one were proposed right after the entry that removes
             // this one, the lease would be renewed between the two entries, and the log would keep
             // the remaining time from before the renewal.
-            running.noted_at = now;
+            countdown.checkpoint_interval_start = now;
             return Err(Checkpointed);
         }
-        let ttl = running.ttl_ms / 1000;
+        let ttl = countdown.ttl_ms / 1000;
         self.start(id, ttl, now);
         Ok(Some(ttl))
     }
 
     /// As in etcd, the remaining time is rounded down: a new lease of 10 s reports 9.
     pub fn time_to_live(&self, id: i64, now: i64) -> Option<TimeToLive> {
-        let running = self.running.get(&id)?;
+        let countdown = self.countdowns.get(&id)?;
+        // Subtracting a millisecond makes a whole number of seconds round down too.
         Some(TimeToLive {
-            granted: running.ttl_ms / 1000,
-            remaining: (running.deadline - now - 1).max(0) / 1000,
+            granted: countdown.ttl_ms / 1000,
+            remaining: (countdown.deadline - now - 1).max(0) / 1000,
         })
     }
 
     /// Each lease with its granted time in seconds.
     pub fn ttls(&self) -> impl Iterator<Item = (i64, i64)> {
-        self.running.iter().map(|(id, running)| (*id, running.ttl_ms / 1000))
+        self.countdowns.iter().map(|(id, countdown)| (*id, countdown.ttl_ms / 1000))
     }
 
     /// All leases, in the order in which they end.
@@ -147,7 +158,7 @@ impl Deadlines {
     }
 
     pub fn count(&self) -> usize {
-        self.running.len()
+        self.countdowns.len()
     }
 
     /// Leases that have run out, at most `limit` of them.
@@ -163,20 +174,28 @@ impl Deadlines {
     /// Restarts every countdown on a new leader. Each lease gets the time of its last checkpoint,
     /// or else its full TTL, plus `grace_ms`.
     pub fn restart_all(&mut self, now: i64, grace_ms: i64) {
-        let all: Vec<_> = self.running.iter().map(|(id, running)| (*id, *running)).collect();
+        let all: Vec<_> = self.countdowns.iter().map(|(id, countdown)| (*id, *countdown)).collect();
+        let after_grace = now.saturating_add(grace_ms);
         for (id, before) in all {
-            self.start(id, before.ttl_ms / 1000, now.saturating_add(grace_ms));
-            if before.left_ms > 0
-                && let Some(running) = self.running.get_mut(&id)
+            self.start(id, before.ttl_ms / 1000, after_grace);
+            // `start` has given the lease its full TTL, and has cleared its checkpoint. If there
+            // was a checkpoint, restore it, and move the deadline accordingly.
+            if before.checkpoint_left_ms > 0
+                && let Some(countdown) = self.countdowns.get_mut(&id)
             {
-                self.order.remove(&(running.deadline, id));
-                running.deadline = now.saturating_add(grace_ms).saturating_add(before.left_ms);
-                running.left_ms = before.left_ms;
-                running.has_checkpoint = true;
-                self.order.insert((running.deadline, id));
+                self.order.remove(&(countdown.deadline, id));
+                countdown.deadline = after_grace.saturating_add(before.checkpoint_left_ms);
+                countdown.checkpoint_left_ms = before.checkpoint_left_ms;
+                countdown.has_checkpoint = true;
+                self.order.insert((countdown.deadline, id));
             }
         }
     }
+}
+
+/// A checkpoint rounds the remaining time up, so that no lease ends early.
+fn seconds_rounded_up(ms: i64) -> i64 {
+    (ms + 999) / 1000
 }
 
 #[cfg(test)]

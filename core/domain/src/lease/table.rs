@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 
 use crate::Rejection;
 
-/// The replicated lease table: id → granted TTL in seconds. The TTL is 0 while the lease is being
-/// revoked in parts.
+/// The TTL of a lease that is being revoked in parts, because it has many keys.
+const TTL_ENDING: i64 = 0;
+
+/// The replicated lease table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
+    /// The granted TTL of each lease in seconds, or [`TTL_ENDING`].
     granted: BTreeMap<i64, i64>,
     /// The remaining seconds of each lease at its last checkpoint. The leader records checkpoints
     /// only for long leases, so that a new leader does not restart them with their full TTL.
@@ -40,9 +43,10 @@ impl Leases {
 
     /// Whether the lease exists and is not being revoked, so that keys may be attached to it.
     pub fn is_alive(&self, id: i64) -> bool {
-        self.granted.get(&id).is_some_and(|ttl| *ttl != 0)
+        self.granted.get(&id).is_some_and(|ttl| *ttl != TTL_ENDING)
     }
 
+    /// The id and the granted TTL of each lease.
     pub fn iter(&self) -> impl Iterator<Item = (i64, i64)> + '_ {
         self.granted.iter().map(|(id, ttl)| (*id, *ttl))
     }
@@ -59,7 +63,8 @@ impl Leases {
     /// changed.
     pub fn set(&mut self, id: i64, ttl: i64) -> bool {
         let had_checkpoint = self.left.remove(&id).is_some();
-        self.granted.insert(id, ttl) != Some(ttl) || had_checkpoint
+        let old_ttl = self.granted.insert(id, ttl);
+        old_ttl != Some(ttl) || had_checkpoint
     }
 
     pub fn remove(&mut self, id: i64) {
@@ -70,7 +75,7 @@ impl Leases {
     /// Records the remaining seconds of a lease; 0: the full TTL. Returns the TTL, or `None` if the
     /// lease does not exist or is being revoked.
     pub fn checkpoint(&mut self, id: i64, left: i64) -> Option<i64> {
-        let ttl = self.granted.get(&id).copied().filter(|ttl| *ttl != 0)?;
+        let ttl = self.granted.get(&id).copied().filter(|ttl| *ttl != TTL_ENDING)?;
         if left > 0 {
             self.left.insert(id, left);
         } else {
@@ -86,7 +91,7 @@ impl Leases {
 
     /// Marks a lease as partly revoked: no more keys can be attached to it.
     pub fn set_ending(&mut self, id: i64) {
-        self.granted.insert(id, 0);
+        self.granted.insert(id, TTL_ENDING);
         self.left.remove(&id);
     }
 }

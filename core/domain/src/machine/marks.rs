@@ -11,7 +11,7 @@ pub const INTERVAL_MS: i64 = 10_000;
 const MARKS_MAX: usize = 4096;
 /// Thinning removes a mark only if the resulting gap is at most 1/256 of the gap's age. A revision
 /// from a day ago is therefore dated to within six minutes, and 4,096 marks cover a century.
-const PARTS: i64 = 256;
+const AGE_PER_GAP: i64 = 256;
 
 /// Points in time, ascending, each with the revision that was the newest then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,54 +53,42 @@ impl Marks {
         Arc::make_mut(&mut self.points).push((now, revision));
         mutations.push(Mutation::Mark { unix_ms: now, revision });
         // If thinning does not remove enough marks, repeat it with gaps twice as large.
-        let mut parts = PARTS;
-        while self.points.len() > MARKS_MAX && parts > 0 {
-            self.thin(parts, mutations);
-            parts /= 2;
+        let mut age_per_gap = AGE_PER_GAP;
+        while self.points.len() > MARKS_MAX && age_per_gap > 0 {
+            self.thin(age_per_gap, mutations);
+            age_per_gap /= 2;
         }
     }
 
     /// Removes the marks of compacted revisions.
     pub fn forget(&mut self, compacted: i64, mutations: &mut Vec<Mutation>) {
-        self.drop_where(mutations, |_, revision| revision < compacted);
+        for &(unix_ms, revision) in self.points() {
+            if revision < compacted {
+                mutations.push(Mutation::Unmark { unix_ms });
+            }
+        }
+        Arc::make_mut(&mut self.points).retain(|(_, revision)| *revision >= compacted);
     }
 
-    /// Removes a mark if the resulting gap is at most 1/`parts` of the gap's age. The oldest and
-    /// the newest mark stay.
-    fn thin(&mut self, parts: i64, mutations: &mut Vec<Mutation>) {
-        let times: Vec<i64> = self.points.iter().map(|(at, _)| *at).collect();
-        // `drop_where` visits the marks in order, and this iterator stays one mark ahead of it.
-        let mut next_times = times.iter().copied().skip(1);
-        let newest = times.last().copied().unwrap_or_default();
-        let mut last_kept = None;
-        self.drop_where(mutations, |at, _| {
-            let should_drop = match (last_kept, next_times.next()) {
-                (Some(last_kept), Some(next)) => {
-                    next.saturating_sub(last_kept) <= newest.saturating_sub(next) / parts
+    /// Removes each mark whose removal leaves a gap that is at least `age_per_gap` times as old as
+    /// it is long. The oldest and the newest mark stay.
+    fn thin(&mut self, age_per_gap: i64, mutations: &mut Vec<Mutation>) {
+        let Some(&(newest_ms, _)) = self.points.last() else { return };
+        let mut kept: Vec<(i64, i64)> = Vec::with_capacity(self.points.len());
+        for (index, &(unix_ms, revision)) in self.points.iter().enumerate() {
+            if let Some(&(previous_ms, _)) = kept.last()
+                && let Some(&(next_ms, _)) = self.points.get(index + 1)
+            {
+                let gap_ms = next_ms.saturating_sub(previous_ms);
+                let age_ms = newest_ms.saturating_sub(next_ms);
+                if gap_ms <= age_ms / age_per_gap {
+                    mutations.push(Mutation::Unmark { unix_ms });
+                    continue;
                 }
-                _ => false,
-            };
-            if !should_drop {
-                last_kept = Some(at);
             }
-            should_drop
-        });
-    }
-
-    /// Removes each mark for which `should_drop(time, revision)` is true, and adds the mutation
-    /// that deletes its row.
-    fn drop_where(
-        &mut self,
-        mutations: &mut Vec<Mutation>,
-        mut should_drop: impl FnMut(i64, i64) -> bool,
-    ) {
-        Arc::make_mut(&mut self.points).retain(|(unix_ms, revision)| {
-            let drops = should_drop(*unix_ms, *revision);
-            if drops {
-                mutations.push(Mutation::Unmark { unix_ms: *unix_ms });
-            }
-            !drops
-        });
+            kept.push((unix_ms, revision));
+        }
+        *Arc::make_mut(&mut self.points) = kept;
     }
 }
 
@@ -162,7 +150,7 @@ mod tests {
             if step % 997 == 0 {
                 for window in [0, 60_000, 600_000, 3_600_000, 86_400_000, 604_800_000] {
                     let window = window.min(now);
-                    let most = INTERVAL_MS.max(window / PARTS);
+                    let most = INTERVAL_MS.max(window / AGE_PER_GAP);
                     let lag = lag(&marks, now, window);
                     assert!(lag <= most, "{lag} ms at {now} for {window}");
                 }
@@ -185,7 +173,7 @@ mod tests {
                 let (at, revision) = *old.expect("the first mark stays");
                 compacted = revision;
                 marks.forget(compacted, &mut Vec::new());
-                assert!(now - window - at <= window / PARTS, "{at} at {now}");
+                assert!(now - window - at <= window / AGE_PER_GAP, "{at} at {now}");
             }
         }
         assert!(compacted > 29 * 24 * 360);

@@ -9,7 +9,7 @@ use super::marks::Marks;
 use crate::alarm::{Alarm, Alarms};
 use crate::auth::{Auth, Caller, Row};
 use crate::cluster::membership::{MemberChange, Membership};
-use crate::command::{Command, Follow, TokenChange};
+use crate::command::{Command, Follow, SourceRevision, TokenChange};
 use crate::effects::{Effects, Mutation, Response};
 use crate::lease::Leases;
 use crate::mvcc::{self, Change, Totals, Writer};
@@ -37,6 +37,10 @@ pub struct Machine {
     /// The newest hand-over by this cluster.
     pub hand_over: Option<HandOver>,
 }
+
+/// The result of a command that is not a [`Fault`]. A rejection is the same on every member,
+/// whereas a fault stops only this member.
+type Outcome = Result<Response, Rejection>;
 
 impl Default for Machine {
     fn default() -> Self {
@@ -69,14 +73,17 @@ impl Machine {
         command: Command,
     ) -> Result<Effects, Fault> {
         let mut change = Change::default();
-        let level = self.level();
+        let level_before = self.level();
 
         // The rights may have changed since the command was proposed.
         let first_key = |lease, from: &[u8]| overlay.first_lease_key(lease, from);
-        let allowed = self.auth.tables.check(caller, &command, &first_key)?;
-        let allowed = allowed.map_err(Rejection::Auth).and(self.check_role(&command));
-        let outcome = match allowed.and(self.check_alarms(&command)) {
-            Ok(()) => self.decide(overlay, command, &mut change)?,
+        let authorized = self.auth.tables.check(caller, &command, &first_key)?;
+        let allowed = authorized
+            .map_err(Rejection::Auth)
+            .and_then(|()| self.check_role(&command))
+            .and_then(|()| self.check_alarms(&command));
+        let outcome = match allowed {
+            Ok(()) => self.execute(overlay, command, &mut change)?,
             Err(rejection) => Err(rejection),
         };
 
@@ -86,7 +93,7 @@ impl Machine {
             self.revision += 1;
             self.marks.note(proposed_at, self.revision, &mut change.mutations);
         }
-        if self.level() != level {
+        if self.level() != level_before {
             change.mutations.push(Mutation::SetLevel(self.level()));
         }
         let Change { mutations, events, is_spilled, footprint, tally } = change;
@@ -152,35 +159,36 @@ impl Machine {
 
     /// Runs a command that has passed the checks, and collects its mutations and events in
     /// `change`.
-    fn decide<V: View>(
+    fn execute<V: View>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
         command: Command,
         change: &mut Change,
-    ) -> Result<Result<Response, Rejection>, Fault> {
+    ) -> Result<Outcome, Fault> {
         Ok(match command {
-            Command::Put(put) => self
-                .write(overlay, change, |writer, leases| mvcc::put::apply(writer, leases, put))?
-                .map(|previous| Response::Put { previous }),
+            Command::Put(put) => {
+                let written = self.write_keys(overlay, change, |writer, leases| {
+                    mvcc::put::apply(writer, leases, put)
+                })?;
+                written.map(|previous| Response::Put { previous })
+            }
             Command::DeleteRange(delete) => {
-                let deleted =
-                    self.write(overlay, change, |writer, _| mvcc::delete::range(writer, &delete))?;
+                let deleted = self.write_keys(overlay, change, |writer, _| {
+                    mvcc::delete::range(writer, &delete)
+                })?;
                 Ok(Response::DeleteRange(deleted))
             }
             Command::Txn(txn) => {
                 let now = self.revision;
                 let compacted = self.compacted;
-                self.write(overlay, change, |writer, leases| {
+                let evaluated = self.write_keys(overlay, change, |writer, leases| {
                     txn::evaluate::run(writer, &txn::Context { leases, now, compacted }, txn)
-                })?
-                .map(Response::Txn)
+                })?;
+                evaluated.map(Response::Txn)
             }
             Command::Compact { revision } => self.compact(overlay, revision, change)?,
-            Command::LeaseGrant { id, ttl } => self.leases.grant(id, ttl).map(|()| {
-                change.mutations.push(Mutation::SetLease { id, ttl });
-                Response::LeaseGrant { id, ttl }
-            }),
-            Command::LeaseRevoke { id, limit } => self.revoke(overlay, id, limit, change)?,
+            Command::LeaseGrant { id, ttl } => self.grant_lease(id, ttl, change),
+            Command::LeaseRevoke { id, limit } => self.revoke_lease(overlay, id, limit, change)?,
             Command::LeaseCheckpoint(leases) => {
                 for (id, left) in leases {
                     if let Some(ttl) = self.leases.checkpoint(id, left) {
@@ -190,7 +198,7 @@ impl Machine {
                 Ok(Response::LeaseCheckpoint)
             }
             Command::RaiseAlarm { member, kind, cause } => {
-                Ok(self.raise(Alarm { member, kind, cause }, change))
+                Ok(self.raise_alarm(Alarm { member, kind, cause }, change))
             }
             Command::ClearAlarm { member, kind, cause } => {
                 let cleared = Alarms::new(self.alarms.clear(member, kind, cause));
@@ -198,7 +206,7 @@ impl Machine {
                 Ok(Response::Alarms(cleared.listed()))
             }
             Command::PublishMember { id, name, client_urls } => {
-                Ok(self.publish(id, name, client_urls, change))
+                Ok(self.publish_member(id, name, client_urls, change))
             }
             Command::ChangeMember(member) => self.change_member(member, change),
             Command::Auth(auth) => {
@@ -206,6 +214,7 @@ impl Machine {
             }
             Command::Tokens(tokens) => self.change_tokens(tokens, change),
             Command::Follow(follow) => {
+                // The response is `Follow` also if the command has copied users or a compaction.
                 self.follow(overlay, follow, change)?.map(|_| Response::Follow)
             }
         })
@@ -217,69 +226,80 @@ impl Machine {
         overlay: &mut Overlay<'_, V>,
         command: Follow,
         change: &mut Change,
-    ) -> Result<Result<Response, Rejection>, Fault> {
-        let Some(before) = self.standby.filter(|it| it.stopped.is_none()) else {
-            // The cluster is a primary, or a standby that has stopped following.
-            return Ok(match command {
-                Follow::TakeOver { attempt, change: step } => {
-                    self.take_over(attempt, &step, change)
-                }
-                Follow::HandOver(claim) => self.hand_over(&claim, change),
-                Follow::Users(users) if self.is_settling() => {
-                    store_auth_rows(self.auth.follow(*users), change)
-                }
-                _ => Err(Rejection::OutOfOrder),
-            });
+    ) -> Result<Outcome, Fault> {
+        let Some(standby) = self.standby.filter(|it| it.stopped.is_none()) else {
+            return Ok(self.follow_without_source(command, change));
         };
-
-        let mut standby = before;
-        let mut outcome = Ok(Response::Follow);
-        match command {
-            Follow::Revision(revision) if revision.number != self.revision + 1 => {
-                outcome = Err(Rejection::OutOfOrder);
-            }
-            Follow::Revision(revision) if standby::revision::follows(overlay, &revision)? => {
-                let leases = standby::leases::add_named(&mut self.leases, &revision);
-                self.write(overlay, change, |writer, _| {
-                    standby::revision::write(writer, revision.changes)
-                })?;
-                change.mutations.extend(leases);
-            }
-            // The revision is the next one, but does not fit the standby's versions of its keys.
-            Follow::Revision(_) => {
-                standby.stopped = Some(Stop::Diverged);
-                outcome = Err(Rejection::OutOfOrder);
-            }
-            Follow::Compact { revision } => outcome = self.compact(overlay, revision, change)?,
+        Ok(match command {
+            Follow::Revision(revision) => self.copy_revision(overlay, standby, revision, change)?,
+            Follow::Compact { revision } => self.compact(overlay, revision, change)?,
             Follow::Leases { granted, ended } => {
                 change.mutations =
                     standby::leases::update(&mut self.leases, overlay, granted, ended)?;
+                Ok(Response::Follow)
             }
-            Follow::Users(users) => outcome = store_auth_rows(self.auth.follow(*users), change),
-            Follow::Compared(comparison) => standby.comparison = Some(comparison),
+            Follow::Users(users) => store_auth_rows(self.auth.follow(*users), change),
+            Follow::Compared(comparison) => {
+                self.update_standby(Standby { comparison: Some(comparison), ..standby }, change);
+                Ok(Response::Follow)
+            }
             Follow::Stop { revision, reason } if revision == self.revision => {
-                standby.stopped = Some(reason);
+                self.update_standby(Standby { stopped: Some(reason), ..standby }, change);
+                Ok(Response::Follow)
             }
-            Follow::Stop { .. } | Follow::HandOver(_) => outcome = Err(Rejection::OutOfOrder),
-            Follow::TakeOver { attempt, change: step } => {
-                outcome = self.take_over(attempt, &step, change);
-            }
-        }
+            Follow::Stop { .. } | Follow::HandOver(_) => Err(Rejection::OutOfOrder),
+            Follow::TakeOver { attempt, change: step } => self.take_over(attempt, &step, change),
+        })
+    }
 
-        if standby != before {
+    /// Like [`Self::follow`], for a primary, or for a standby that has stopped following.
+    fn follow_without_source(&mut self, command: Follow, change: &mut Change) -> Outcome {
+        match command {
+            Follow::TakeOver { attempt, change: step } => self.take_over(attempt, &step, change),
+            Follow::HandOver(claim) => self.hand_over(&claim, change),
+            Follow::Users(users) if self.is_settling() => {
+                store_auth_rows(self.auth.follow(*users), change)
+            }
+            _ => Err(Rejection::OutOfOrder),
+        }
+    }
+
+    /// Writes the next revision of the source.
+    fn copy_revision<V: View>(
+        &mut self,
+        overlay: &mut Overlay<'_, V>,
+        standby: Standby,
+        revision: SourceRevision,
+        change: &mut Change,
+    ) -> Result<Outcome, Fault> {
+        if revision.number != self.revision + 1 {
+            return Ok(Err(Rejection::OutOfOrder));
+        }
+        let fits_stored_keys = standby::revision::follows(overlay, &revision)?;
+        if !fits_stored_keys {
+            // The command is rejected, but it still records that the standby has diverged.
+            self.update_standby(Standby { stopped: Some(Stop::Diverged), ..standby }, change);
+            return Ok(Err(Rejection::OutOfOrder));
+        }
+        let lease_mutations = standby::leases::add_named(&mut self.leases, &revision);
+        self.write_keys(overlay, change, |writer, _| {
+            standby::revision::write(writer, revision.changes)
+        })?;
+        // These are added last, because `write_keys` replaces `change`.
+        change.mutations.extend(lease_mutations);
+        Ok(Ok(Response::Follow))
+    }
+
+    /// Stores `standby`, unless it equals the current state.
+    fn update_standby(&mut self, standby: Standby, change: &mut Change) {
+        if self.standby != Some(standby) {
             self.standby = Some(standby);
             change.mutations.push(Mutation::SetStandby(self.standby));
         }
-        Ok(outcome)
     }
 
     /// Applies one step of a take-over attempt.
-    fn take_over(
-        &mut self,
-        attempt: u64,
-        step: &role::Change,
-        change: &mut Change,
-    ) -> Result<Response, Rejection> {
+    fn take_over(&mut self, attempt: u64, step: &role::Change, change: &mut Change) -> Outcome {
         let after = TakeOver::after(self.take_over, self.standby, self.revision, attempt, step)?;
         if let role::Change::Finish { leases, may_renew } = step {
             change.mutations = standby::leases::extend(&mut self.leases, leases);
@@ -300,15 +320,15 @@ impl Machine {
 
     /// Makes this primary a standby of the cluster that sent `claim`, provided that the claim is
     /// current and that its sender can still copy everything that it lacks.
-    fn hand_over(&mut self, claim: &Claim, change: &mut Change) -> Result<Response, Rejection> {
+    fn hand_over(&mut self, claim: &Claim, change: &mut Change) -> Outcome {
         let is_primary = self.standby.is_none() && !self.is_settling();
         let can_catch_up =
             claim.can_catch_up(self.compacted, self.revision, self.auth.tables.version());
         if !is_primary || !can_catch_up {
             return Err(Rejection::OutOfOrder);
         }
-        let after = HandOver::after(self.hand_over, claim);
-        self.hand_over = Some(after.ok_or(Rejection::OutOfOrder)?);
+        let after = HandOver::after(self.hand_over, claim).ok_or(Rejection::OutOfOrder)?;
+        self.hand_over = Some(after);
         let source_bump = self.take_over.and_then(|it| it.source_bump);
         self.standby = Some(Standby { source_bump, ..Standby::of(claim.successor.cluster_id) });
         change.mutations = standby::leases::clear_checkpoints(&mut self.leases);
@@ -317,11 +337,7 @@ impl Machine {
         Ok(Response::Follow)
     }
 
-    fn change_tokens(
-        &mut self,
-        tokens: TokenChange,
-        change: &mut Change,
-    ) -> Result<Response, Rejection> {
+    fn change_tokens(&mut self, tokens: TokenChange, change: &mut Change) -> Outcome {
         let is_login = matches!(tokens, TokenChange::Issue { .. });
         let rows = self.auth.change_tokens(tokens)?;
         let evictions = if is_login { self.auth.tokens.choose_evictions(&rows) } else { None };
@@ -329,7 +345,7 @@ impl Machine {
         Ok(evictions.map_or(response, Response::Evictions))
     }
 
-    fn raise(&mut self, alarm: Alarm, change: &mut Change) -> Response {
+    fn raise_alarm(&mut self, alarm: Alarm, change: &mut Change) -> Response {
         // Ignore an alarm of a removed member: no member would ever clear it.
         if !self.membership.removed.contains(&alarm.member) {
             self.alarms.raise(alarm);
@@ -339,7 +355,7 @@ impl Machine {
     }
 
     /// Stores the name and the client URLs of a member. Does nothing if the member was removed.
-    fn publish(
+    fn publish_member(
         &mut self,
         id: u64,
         name: String,
@@ -354,21 +370,19 @@ impl Machine {
         Response::PublishMember
     }
 
-    fn change_member(
-        &mut self,
-        member: MemberChange,
-        change: &mut Change,
-    ) -> Result<Response, Rejection> {
-        let removed = match &member {
+    fn change_member(&mut self, member_change: MemberChange, change: &mut Change) -> Outcome {
+        let removed_id = match &member_change {
             MemberChange::Remove { id } => Some(*id),
             _ => None,
         };
-        if let Some(changed) = self.membership.change(member)? {
-            change.mutations.push(Mutation::SetMember(changed));
+        let member_after = self.membership.change(member_change)?;
+        if let Some(member) = member_after {
+            change.mutations.push(Mutation::SetMember(member));
         }
-        if let Some(id) = removed {
+        if let Some(id) = removed_id {
             change.mutations.push(Mutation::RemoveMember { id });
-            if self.alarms.forget(id) {
+            let had_alarms = self.alarms.forget(id);
+            if had_alarms {
                 change.mutations.push(Mutation::SetAlarms(self.alarms.clone()));
             }
         }
@@ -377,7 +391,7 @@ impl Machine {
 
     /// Runs `rule`, which writes keys at the next revision, and replaces `change` with what it
     /// wrote.
-    fn write<V: View, T>(
+    fn write_keys<V: View, T>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
         change: &mut Change,
@@ -394,36 +408,45 @@ impl Machine {
         overlay: &Overlay<'_, V>,
         revision: i64,
         change: &mut Change,
-    ) -> Result<Result<Response, Rejection>, Fault> {
+    ) -> Result<Outcome, Fault> {
         if let Err(rejection) = mvcc::compact::check(revision, self.compacted, self.revision) {
             return Ok(Err(rejection));
         }
-        self.totals.forget(overlay.dead_until(revision)?);
+        let unreadable = overlay.dead_until(revision)?;
+        self.totals.forget(unreadable);
         self.compacted = revision;
         change.mutations.push(Mutation::Compacted { revision });
         self.marks.forget(revision, &mut change.mutations);
         Ok(Ok(Response::Compact))
     }
 
+    fn grant_lease(&mut self, id: i64, ttl: i64, change: &mut Change) -> Outcome {
+        self.leases.grant(id, ttl)?;
+        change.mutations.push(Mutation::SetLease { id, ttl });
+        Ok(Response::LeaseGrant { id, ttl })
+    }
+
     /// Ends a lease and deletes its keys, in order, in one revision. If the lease has more keys
     /// than `limit`, the rest and the lease stay for the next revocation, and the lease takes no
     /// new keys.
-    fn revoke<V: View>(
+    fn revoke_lease<V: View>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
         id: i64,
         limit: i64,
         change: &mut Change,
-    ) -> Result<Result<Response, Rejection>, Fault> {
+    ) -> Result<Outcome, Fault> {
         if !self.leases.contains(id) {
             return Ok(Err(Rejection::LeaseNotFound(id)));
         }
+        // A limit of 0 or less means that all keys are deleted.
         let keys_max = match usize::try_from(limit) {
             Ok(0) | Err(_) => usize::MAX,
             Ok(limit) => limit,
         };
-        let has_deleted_all =
-            self.write(overlay, change, |writer, _| mvcc::delete::of_lease(writer, id, keys_max))?;
+        let has_deleted_all = self.write_keys(overlay, change, |writer, _| {
+            mvcc::delete::of_lease(writer, id, keys_max)
+        })?;
         if has_deleted_all {
             self.leases.remove(id);
             change.mutations.push(Mutation::RemoveLease { id });
@@ -435,10 +458,7 @@ impl Machine {
     }
 }
 
-fn store_auth_rows(
-    rows: Result<Vec<Row>, Rejection>,
-    change: &mut Change,
-) -> Result<Response, Rejection> {
+fn store_auth_rows(rows: Result<Vec<Row>, Rejection>, change: &mut Change) -> Outcome {
     change.mutations.extend(rows?.into_iter().map(|row| Mutation::Auth(Box::new(row))));
     Ok(Response::Auth)
 }

@@ -29,19 +29,21 @@ pub fn range<V: View>(
     writer.tally().previous_reads += u32::from(delete.prev_kv);
     let previous = delete.prev_kv.then(|| writer.next_position());
     let keys_max = writer.keys_per_part();
-    let (mut rows, mut rest) = read_part(writer.view(), &delete.range, keys_max)?;
+    let Part { mut rows, mut rest } = read_part(writer.view(), &delete.range, keys_max)?;
     let mut count = rows.len() as i64;
-    let first = match rows.first() {
-        Some(kv) if rest.is_some() => kv.key.clone(),
+    if rest.is_none() {
         // All keys fit in one part, so each is removed by a mutation of its own.
-        Some(_) | None => {
-            for kv in rows {
-                writer.remove(kv.key, kv.version);
-            }
-            return Ok(Deleted { count, previous });
+        for kv in rows {
+            writer.remove(kv.key, kv.version);
         }
-    };
+        return Ok(Deleted { count, previous });
+    }
 
+    // Each part only logs its deletes. One range delete then removes the keys of all parts.
+    let Some(first) = rows.first().map(|kv| kv.key.clone()) else {
+        // This does not happen: a part that is followed by more keys contains at least one.
+        return Ok(Deleted { count, previous });
+    };
     let mut last = first.clone();
     loop {
         if let Some(kv) = rows.last() {
@@ -50,7 +52,7 @@ pub fn range<V: View>(
         log_deletes(writer, rows);
         let Some(range) = rest else { break };
         writer.spill()?;
-        (rows, rest) = read_part(writer.view(), &range, keys_max)?;
+        Part { rows, rest } = read_part(writer.view(), &range, keys_max)?;
         count += rows.len() as i64;
     }
     writer.remove_range(first, last);
@@ -66,7 +68,7 @@ pub fn of_lease<V: View>(
     lease: i64,
     limit: usize,
 ) -> Result<bool, Fault> {
-    writer.end_lease(lease);
+    writer.set_ending_lease(lease);
     let keys_max = writer.keys_per_part();
     let (mut keys, mut has_more) = writer.view().lease_keys(lease, &[], keys_max.min(limit))?;
     if !has_more {
@@ -80,20 +82,22 @@ pub fn of_lease<V: View>(
     }
 
     let mut span = None;
-    let mut left = limit;
+    let mut remaining_limit = limit;
     loop {
-        left -= keys.len();
+        remaining_limit -= keys.len();
         count_deletes(writer, &keys);
         let last = keys.last().cloned().unwrap_or_default();
-        span = delete_part(writer, span, keys)?;
-        if !has_more || left == 0 {
-            remove_span(writer, span);
+        span = delete_leased_part(writer, span, keys)?;
+        if !has_more || remaining_limit == 0 {
+            if let Some(span) = span {
+                writer.remove_range(span.first, span.last);
+            }
             writer.record(Mutation::DetachUntil { lease, last });
             return Ok(!has_more);
         }
         writer.spill()?;
         (keys, has_more) =
-            writer.view().lease_keys(lease, &successor(&last), keys_max.min(left))?;
+            writer.view().lease_keys(lease, &successor(&last), keys_max.min(remaining_limit))?;
     }
 }
 
@@ -104,12 +108,15 @@ fn count_deletes<V: View>(writer: &mut Writer<'_, '_, V>, keys: &[Bytes]) {
 
 /// The first and the last key of a run of adjacent keys. Their deletes are in the event log, and
 /// one range delete will remove the keys.
-type Span = (Bytes, Bytes);
+struct Span {
+    first: Bytes,
+    last: Bytes,
+}
 
 /// Deletes some keys of a lease, in ascending order. If no other live key lies between them, they
 /// extend `span` or begin a new span. Otherwise each key is removed by a mutation of its own.
 /// Returns the span that is still to be removed.
-fn delete_part<V: View>(
+fn delete_leased_part<V: View>(
     writer: &mut Writer<'_, '_, V>,
     span: Option<Span>,
     keys: Vec<Bytes>,
@@ -117,16 +124,17 @@ fn delete_part<V: View>(
     let (Some(first), Some(last)) = (keys.first().cloned(), keys.last().cloned()) else {
         return Ok(span);
     };
-    if let Some((start, end)) = span {
-        if let Some(rows) = read_if_adjacent(writer.view(), successor(&end), &keys)? {
+    if let Some(span) = span {
+        if let Some(rows) = read_if_adjacent(writer.view(), successor(&span.last), &keys)? {
             log_deletes(writer, rows);
-            return Ok(Some((start, last)));
+            return Ok(Some(Span { first: span.first, last }));
         }
-        remove_span(writer, Some((start, end)));
+        // The span cannot be extended to these keys, so it is complete.
+        writer.remove_range(span.first, span.last);
     }
     if let Some(rows) = read_if_adjacent(writer.view(), first.clone(), &keys)? {
         log_deletes(writer, rows);
-        return Ok(Some((first, last)));
+        return Ok(Some(Span { first, last }));
     }
     for key in keys {
         remove_if_live(writer, key)?;
@@ -138,13 +146,7 @@ fn delete_part<V: View>(
 /// range.
 fn log_deletes<V: View>(writer: &mut Writer<'_, '_, V>, rows: Vec<KeyValue>) {
     for KeyValue { key, version } in rows {
-        writer.record_end(key, version);
-    }
-}
-
-fn remove_span<V: View>(writer: &mut Writer<'_, '_, V>, span: Option<Span>) {
-    if let Some((first, last)) = span {
-        writer.remove_range(first, last);
+        writer.log_delete(key, version);
     }
 }
 
@@ -158,7 +160,9 @@ fn read_if_adjacent(
     let Some(last) = keys.last() else { return Ok(None) };
     let mut found = Vec::with_capacity(keys.len());
     view.scan(&KeyRange::spanning(start, last), Detail::Heads, &mut |row| {
-        if keys.get(found.len()).is_none_or(|key| key.as_ref() != row.key) {
+        let expected_key = keys.get(found.len());
+        if expected_key.is_none_or(|key| key.as_ref() != row.key) {
+            // This makes the comparison of the lengths below fail.
             found.clear();
             return ControlFlow::Break(());
         }
@@ -175,17 +179,19 @@ fn remove_if_live<V: View>(writer: &mut Writer<'_, '_, V>, key: Bytes) -> Result
     Ok(())
 }
 
-/// Reads the first live keys of `range`, up to `limit` keys or about [`PART_BYTES`]. Also returns
-/// the rest of the range, if it contains more keys.
-fn read_part(
-    view: &impl View,
-    range: &KeyRange,
-    limit: usize,
-) -> Result<(Vec<KeyValue>, Option<KeyRange>), Fault> {
+/// The first rows of a range.
+struct Part {
+    rows: Vec<KeyValue>,
+    /// The rest of the range, if it contains more keys.
+    rest: Option<KeyRange>,
+}
+
+/// Reads the first live keys of `range`, up to `limit` keys or about [`PART_BYTES`].
+fn read_part(view: &impl View, range: &KeyRange, limit: usize) -> Result<Part, Fault> {
     if let Some(key) = range.as_single() {
         let version = view.live(key)?;
         let found = version.map(|version| KeyValue { key: key.clone(), version });
-        return Ok((found.into_iter().collect(), None));
+        return Ok(Part { rows: found.into_iter().collect(), rest: None });
     }
     let mut found = Vec::new();
     let mut bytes = 0;
@@ -199,5 +205,5 @@ fn read_part(
         found.push(row.to_owned());
         ControlFlow::Continue(())
     })?;
-    Ok((found, rest))
+    Ok(Part { rows: found, rest })
 }

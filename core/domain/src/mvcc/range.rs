@@ -37,10 +37,15 @@ pub fn order(query: &Range) -> Order {
     if is_descending { Order::Descending } else { Order::Ascending }
 }
 
-/// The `count` of a response. If the whole range was read, `all` is the number of rows that passed
-/// the filters, which may save a second scan.
-pub fn count(view: &impl Timeline, query: &Range, at: At, all: Option<i64>) -> Result<i64, Fault> {
-    match all {
+/// The `count` of a response. If the whole range was read, `rows_read` is the number of rows that
+/// passed the filters, which may save a second scan.
+pub fn count(
+    view: &impl Timeline,
+    query: &Range,
+    at: At,
+    rows_read: Option<i64>,
+) -> Result<i64, Fault> {
+    match rows_read {
         // etcd serves keys-only reads from its index, and counts 0 when no row is left.
         Some(0) if query.keys_only => Ok(0),
         Some(taken) if !query.is_filtered() => Ok(taken),
@@ -66,12 +71,14 @@ pub fn read_page(
         if query.is_filtered() && !passes_filters(query, &row.fields()) {
             return ControlFlow::Continue(());
         }
+        // The scan runs one row past the page, to learn whether more rows follow.
         if taken == limit || is_full {
             more = true;
             return ControlFlow::Break(());
         }
         taken += 1;
-        is_full = take(if query.keys_only { without_value(row) } else { row }).is_break();
+        let row = if query.keys_only { without_value(row) } else { row };
+        is_full = take(row).is_break();
         ControlFlow::Continue(())
     })?;
     Ok(more)
@@ -90,76 +97,79 @@ pub fn arrange(
     let sort = query.sort.unwrap_or(Sort { target: SortTarget::Key, descending: false });
     let by_value = sort.target == SortTarget::Value;
     let detail = if by_value { Detail::Whole } else { Detail::Heads };
-    let mut count = 0;
-    let mut passed = 0;
+    let mut scanned_count = 0;
+    let mut matching_count = 0;
     let mut bytes = 0;
     // The heap contains the `limit` rows that sort first so far. Its top is the row that sorts
     // last, which is dropped when an earlier row arrives.
-    let mut first = BinaryHeap::new();
+    let mut best_rows = BinaryHeap::new();
     view.scan_at(Order::Ascending, &query.range, at, detail, &mut |row| {
-        count += 1;
+        scanned_count += 1;
         if !passes_filters(query, &row.fields()) {
             return ControlFlow::Continue(());
         }
-        passed += 1;
-        if first.len() == limit {
-            let is_later = |last: &Sorted| compare(row, last.kv.as_row(), sort).is_gt();
-            if first.peek().is_some_and(is_later) {
+        matching_count += 1;
+        if best_rows.len() == limit {
+            let is_later = |last: &SortedRow| compare(row, last.kv.as_row(), sort).is_gt();
+            if best_rows.peek().is_some_and(is_later) {
                 return ControlFlow::Continue(());
             }
-            bytes -= first.pop().map_or(0, |last| last.bytes());
+            if let Some(displaced) = best_rows.pop() {
+                bytes -= displaced.bytes();
+            }
         }
+        // A value that is needed for sorting is removed only after the scan.
         let row = if query.keys_only && !by_value { without_value(row) } else { row };
-        let sorted = Sorted { kv: row.to_owned(), sort };
+        let sorted = SortedRow { kv: row.to_owned(), sort };
         bytes += sorted.bytes();
-        first.push(sorted);
+        best_rows.push(sorted);
         if bytes > bytes_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     if bytes > bytes_max {
         return Ok(None);
     }
 
-    let mut kvs: Vec<_> = first.into_sorted_vec().into_iter().map(|sorted| sorted.kv).collect();
+    let mut kvs: Vec<_> = best_rows.into_sorted_vec().into_iter().map(|sorted| sorted.kv).collect();
     if query.keys_only && by_value {
         kvs = kvs.iter().map(with_lease_only).collect();
     }
     // etcd serves keys-only reads from its index, and counts 0 when no row is left.
-    let count = if query.keys_only && kvs.is_empty() { 0 } else { count };
-    Ok(Some((kvs, Summary { more: passed > limit, count })))
+    let count = if query.keys_only && kvs.is_empty() { 0 } else { scanned_count };
+    Ok(Some((kvs, Summary { more: matching_count > limit, count })))
 }
 
 /// A row that is ordered by its position in a sorted response.
-struct Sorted {
+struct SortedRow {
     kv: KeyValue,
     sort: Sort,
 }
 
-impl Sorted {
+impl SortedRow {
     /// The approximate size of the row in memory, in bytes.
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.kv.key.len() + self.kv.version.fields.len()
     }
 }
 
-impl Ord for Sorted {
+impl Ord for SortedRow {
     fn cmp(&self, other: &Self) -> Ordering {
         compare(self.kv.as_row(), other.kv.as_row(), self.sort)
     }
 }
 
-impl PartialOrd for Sorted {
+impl PartialOrd for SortedRow {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Sorted {
+impl PartialEq for SortedRow {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Sorted {}
+impl Eq for SortedRow {}
 
 /// Whether a row is within the query's bounds on revisions. A bound of 0 is not set.
 fn passes_filters(query: &Range, fields: &Fields<'_>) -> bool {
@@ -171,14 +181,14 @@ fn passes_filters(query: &Range, fields: &Fields<'_>) -> bool {
 
 /// Compares two rows by the sort target. Ties are in ascending key order.
 fn compare(a: RowRef<'_>, b: RowRef<'_>, sort: Sort) -> Ordering {
-    let x = a.fields();
-    let y = b.fields();
+    let a_fields = a.fields();
+    let b_fields = b.fields();
     let ascending = match sort.target {
         SortTarget::Key => a.key.cmp(b.key),
-        SortTarget::Version => x.version.cmp(&y.version),
-        SortTarget::Create => x.create.cmp(&y.create),
-        SortTarget::Modified => x.modified.cmp(&y.modified),
-        SortTarget::Value => x.value.cmp(y.value),
+        SortTarget::Version => a_fields.version.cmp(&b_fields.version),
+        SortTarget::Create => a_fields.create.cmp(&b_fields.create),
+        SortTarget::Modified => a_fields.modified.cmp(&b_fields.modified),
+        SortTarget::Value => a_fields.value.cmp(b_fields.value),
     };
     let order = if sort.descending { ascending.reverse() } else { ascending };
     order.then_with(|| a.key.cmp(b.key))
@@ -219,6 +229,8 @@ pub fn framed_len(row: RowRef<'_>) -> usize {
     1 + varint_len(len as u64) + len
 }
 
+/// The length of the `KeyValue` message: the key's one-byte tag, its length, the key, and the other
+/// fields.
 fn key_value_len(row: RowRef<'_>) -> usize {
     1 + varint_len(row.key.len() as u64) + row.key.len() + row.whole_len()
 }

@@ -17,8 +17,9 @@ use crate::{Fault, Overlay, Revision, Version, View};
 pub struct Writer<'o, 'v, V> {
     overlay: &'o mut Overlay<'v, V>,
     totals: &'o mut Totals,
+    /// The revision that is being written.
     main: i64,
-    /// The number of writes so far.
+    /// The sub revision of the next write.
     sub: i64,
     /// The lease that is being revoked, or 0. Its keys are deleted without a `Detach` for each key.
     ending_lease: i64,
@@ -30,17 +31,19 @@ pub struct Writer<'o, 'v, V> {
 /// transactions do.
 #[derive(Default)]
 struct FirstEvents {
+    /// The index of each key's first event.
     by_key: BTreeMap<Bytes, usize>,
-    indexed: usize,
+    /// How many events `by_key` covers.
+    indexed_count: usize,
 }
 
 impl FirstEvents {
     /// Returns the first event of `key`. Between calls, `events` may only grow at its end.
     fn find<'e>(&mut self, events: &'e [Event], key: &Bytes) -> Option<&'e Event> {
-        for (index, event) in events.iter().enumerate().skip(self.indexed) {
+        for (index, event) in events.iter().enumerate().skip(self.indexed_count) {
             self.by_key.entry(event.key.clone()).or_insert(index);
         }
-        self.indexed = events.len();
+        self.indexed_count = events.len();
         events.get(*self.by_key.get(key)?)
     }
 }
@@ -59,6 +62,7 @@ pub struct Change {
 }
 
 impl Change {
+    /// Adds the keys that the current mutations write to the footprint, as inclusive ranges.
     fn extend_footprint(&mut self) {
         self.footprint.add(self.mutations.iter().filter_map(|mutation| match mutation {
             Mutation::SetLive { key, .. } | Mutation::RemoveLive { key } => Some((key, key)),
@@ -115,14 +119,15 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     ) -> Result<(), Fault> {
         let at = self.next_position();
         let version = encode(at);
-        self.move_lease(&key, old.as_ref(), Some(&version));
+        self.update_lease_attachment(&key, old.as_ref(), Some(&version));
         self.advance_and_log(at, &key, false, old.clone());
         if old.is_none() {
             self.record(Mutation::LogBirth { at, key: key.clone(), born: true });
         }
-        let (stored, value) = version.stored(self.overlay.apart_bytes());
+        // A large value is stored in a row of its own.
+        let (stored, large_value) = version.stored(self.overlay.apart_bytes());
         self.totals.add_live(&key, &stored);
-        if let Some(value) = value {
+        if let Some(value) = large_value {
             self.record(Mutation::SetValue { at, value });
         }
         self.record(Mutation::SetLive { key: key.clone(), version: stored });
@@ -132,7 +137,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
 
     /// Deletes `key`, whose live version is `old`.
     pub fn remove(&mut self, key: Bytes, old: Version) {
-        self.record_end(key.clone(), old);
+        self.log_delete(key.clone(), old);
         if self.ending_lease != 0 && self.overlay.spill().is_some() {
             // Bypass the overlay, which would otherwise keep every key of the lease in memory.
             // Nothing reads the key again.
@@ -144,21 +149,21 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
 
     /// Records the delete of `key` in the event log. The key stays live until
     /// [`Self::remove_range`].
-    pub(super) fn record_end(&mut self, key: Bytes, old: Version) {
+    pub(super) fn log_delete(&mut self, key: Bytes, old: Version) {
         let at = self.next_position();
-        self.move_lease(&key, Some(&old), None);
+        self.update_lease_attachment(&key, Some(&old), None);
         self.advance_and_log(at, &key, true, Some(old.clone()));
         self.record(Mutation::LogBirth { at, key: key.clone(), born: false });
         self.add_event(at, key, None, Some(old));
     }
 
-    /// Removes the keys from `first` to `last`, after [`Self::record_end`] was called for each.
+    /// Removes the keys from `first` to `last`, after [`Self::log_delete`] was called for each.
     pub(super) fn remove_range(&mut self, first: Bytes, last: Bytes) {
         self.record(Mutation::RemoveLiveRange { first, last });
     }
 
     /// Declares that the following deletes remove the keys of `lease` because it is being revoked.
-    pub(super) fn end_lease(&mut self, lease: i64) {
+    pub(super) fn set_ending_lease(&mut self, lease: i64) {
         self.ending_lease = lease;
     }
 
@@ -220,7 +225,13 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         }));
     }
 
-    fn move_lease(&mut self, key: &Bytes, old: Option<&Version>, new: Option<&Version>) {
+    /// Detaches `key` from its old lease, and attaches it to its new one. The id 0 means no lease.
+    fn update_lease_attachment(
+        &mut self,
+        key: &Bytes,
+        old: Option<&Version>,
+        new: Option<&Version>,
+    ) {
         let lease_of = |version: Option<&Version>| version.map_or(0, |it| it.fields().lease);
         let from = lease_of(old);
         let to = lease_of(new);
@@ -243,19 +254,21 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         version: Option<Version>,
         previous: Option<Version>,
     ) {
+        // Watchers read the events of a spilled change from the event log.
         if self.change.is_spilled {
             return;
         }
         // If this transaction has already written the key, `previous` is an intermediate version
         // that is visible at no revision. The event then gets the version from before the
         // transaction, which is taken from the key's first event.
-        let events = &mut self.change.events;
-        let previous = previous.and_then(|version| {
-            if version.modified.main < at.main {
-                return Some(version);
+        let previous = match previous {
+            Some(version) if version.modified.main < at.main => Some(version),
+            Some(_) => {
+                let first_event = self.first_events.find(&self.change.events, &key);
+                first_event.and_then(|event| event.previous.clone())
             }
-            self.first_events.find(events, &key)?.previous.clone()
-        });
-        events.push(Event { at, key, version, previous });
+            None => None,
+        };
+        self.change.events.push(Event { at, key, version, previous });
     }
 }

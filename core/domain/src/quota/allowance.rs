@@ -13,9 +13,8 @@ use super::amount::Amount;
 /// The allowance is a tenth of the limit, and at least 64 KiB.
 const LIMIT_DIVISOR: i64 = 10;
 const BYTES_MIN: i64 = 64 << 10;
-/// The writes in flight at one member may use a sixteenth of the space below the ceiling. Large
-/// writes are therefore refused long before small ones, and all members together stay below the
-/// ceiling.
+/// The writes in flight at one member may use a sixteenth of the remaining allowance. Large writes
+/// are therefore refused long before small ones, and all members together stay below the ceiling.
 const REMAINDER_DIVISOR: i64 = 16;
 
 /// This member's observations of a prefix that exceeds its limit. It contains `None` while the
@@ -45,7 +44,7 @@ pub struct Ceiling {
 impl Allowance {
     /// Records the current size of the prefix, and returns its ceiling. It must be called after
     /// each change of the prefix, and before each decision about a write.
-    pub fn observe(&mut self, limit: i64, used: Amount) -> Ceiling {
+    pub fn record_usage(&mut self, limit: i64, used: Amount) -> Ceiling {
         let Amount { keys, bytes } = used;
         if bytes <= limit {
             self.0 = None;
@@ -69,15 +68,18 @@ impl Excess {
     fn after(self, limit: i64, used: Amount) -> Self {
         let Amount { keys, bytes } = used;
         let growth = bytes - self.bytes;
-        let freed_bytes = self.freed_bytes + (-growth).max(0);
+        let shrinkage = (-growth).max(0);
+        let freed_bytes = self.freed_bytes + shrinkage;
         // The allowance admits no new key, although a racing put may recreate a deleted one. A new
         // highest number of keys therefore proves an overshoot.
         let overshoot = if keys > self.most_keys { growth.max(0) } else { 0 };
+        // The base is a part of the size, so it falls when the prefix shrinks below it.
         let mut base_bytes = (self.base_bytes + overshoot).min(bytes);
         // A write that the allowance has admitted can pass the ceiling only by reusing freed bytes,
         // or by the few bytes of a longer revision number. Any other large step is an overshoot.
         let is_large = growth > allowance_bytes(limit) / REMAINDER_DIVISOR;
-        if is_large && bytes - freed_bytes > Ceiling::above(limit, base_bytes).bytes {
+        let ceiling = Ceiling::above(limit, base_bytes);
+        if is_large && bytes - freed_bytes > ceiling.bytes {
             base_bytes = bytes;
         }
         Self { bytes, base_bytes, most_keys: self.most_keys.max(keys), freed_bytes }
@@ -85,7 +87,8 @@ impl Excess {
 }
 
 impl Ceiling {
-    /// Half of the allowance remains however far the base is above the limit.
+    /// The ceiling is the higher of two sizes: the limit plus the allowance, and the base plus half
+    /// of the allowance.
     fn above(limit: i64, base_bytes: i64) -> Self {
         let allowance = allowance_bytes(limit);
         let bytes = limit.saturating_add(allowance).max(base_bytes.saturating_add(allowance / 2));
@@ -95,8 +98,10 @@ impl Ceiling {
     /// Whether a prefix of `used` bytes may grow by `growth`. Only the part of the growth above the
     /// limit counts, and that part may use a fraction of the remaining allowance.
     pub(super) fn allows(self, used: i64, growth: i64) -> bool {
-        let from = used.max(self.limit);
-        used + growth - from <= (self.bytes - from) / REMAINDER_DIVISOR
+        let start = used.max(self.limit);
+        let growth_above_limit = used + growth - start;
+        let remaining_allowance = self.bytes - start;
+        growth_above_limit <= remaining_allowance / REMAINDER_DIVISOR
     }
 }
 
@@ -118,7 +123,7 @@ mod tests {
         let mut allowance = Allowance::default();
         let mut ceiling = 0;
         for &(keys, bytes) in sizes {
-            ceiling = allowance.observe(LIMIT, Amount { keys, bytes }).bytes;
+            ceiling = allowance.record_usage(LIMIT, Amount { keys, bytes }).bytes;
         }
         ceiling
     }
@@ -138,7 +143,7 @@ mod tests {
     #[test]
     fn a_writer_of_large_steps_leaves_space_for_small_ones() {
         let mut used = LIMIT + 1;
-        let ceiling = Allowance::default().observe(LIMIT, Amount { keys: 1, bytes: used });
+        let ceiling = Allowance::default().record_usage(LIMIT, Amount { keys: 1, bytes: used });
         while ceiling.allows(used, 100) {
             used += 100;
         }
@@ -154,15 +159,15 @@ mod tests {
         ) {
             let mut allowance = Allowance::default();
             let mut used = Amount { keys: 100, bytes: 2 * LIMIT };
-            allowance.observe(LIMIT, used);
+            allowance.record_usage(LIMIT, used);
             for (keys, bytes, growth) in rounds {
                 used -= Amount { keys, bytes };
-                if allowance.observe(LIMIT, used).allows(used.bytes, growth) {
+                if allowance.record_usage(LIMIT, used).allows(used.bytes, growth) {
                     used.bytes += 3 * growth;
                 }
-                allowance.observe(LIMIT, used);
+                allowance.record_usage(LIMIT, used);
                 used += Amount { keys, bytes };
-                allowance.observe(LIMIT, used);
+                allowance.record_usage(LIMIT, used);
                 prop_assert!(used.bytes <= 2 * LIMIT + LIMIT / 20 + 200_000);
             }
         }

@@ -33,10 +33,10 @@ impl Limit {
     /// Whether `growth` can be added to `used`. A quantity that does not grow is allowed even if it
     /// already exceeds the limit.
     pub fn allows(&self, used: Amount, growth: Amount) -> bool {
-        let allows = |limit: Option<i64>, used: i64, growth: i64| {
+        let fits = |limit: Option<i64>, used: i64, growth: i64| {
             growth <= 0 || limit.is_none_or(|limit| used + growth <= limit)
         };
-        allows(self.keys, used.keys, growth.keys) && allows(self.bytes, used.bytes, growth.bytes)
+        fits(self.keys, used.keys, growth.keys) && fits(self.bytes, used.bytes, growth.bytes)
     }
 }
 
@@ -45,27 +45,31 @@ impl Balance {
     /// reservations take at most half of the free space, so they cannot starve other writes.
     pub fn is_ample(&self, limit: Limit, at_most: Amount) -> bool {
         let reserved = self.reserved + at_most;
+        // An amount takes at most half of the free space if it fits twice.
         limit.allows(self.used, reserved + reserved)
     }
 
     /// Decides on a write. It may proceed if it fits within `limit`, or if it creates no key and
     /// fits below `ceiling`. The ceiling is the limit of bytes plus the allowance by which existing
     /// keys may exceed it, and is `None` if the bytes are unlimited.
+    ///
+    /// `growth.added` is what the write adds, and `growth.total` is that minus what it frees.
     pub fn verdict(&self, limit: Limit, ceiling: Option<Ceiling>, growth: Growth) -> Verdict {
         // Above the limit, the space that a transaction frees is not subtracted from its growth,
         // because a concurrent write may take that space back.
         let is_above = limit.bytes.is_some_and(|limit| self.used.bytes > limit);
         let growth = if is_above { Growth { total: growth.added, ..growth } } else { growth };
-        let within_limit = self.within_limit(limit, growth);
+        let by_limit = self.verdict_by_limit(limit, growth);
         match ceiling {
             Some(ceiling) if growth.added.keys == 0 => {
-                within_limit.min(self.within_ceiling(ceiling, growth.added.bytes))
+                // The minimum is the more permissive of the two verdicts.
+                by_limit.min(self.verdict_by_ceiling(ceiling, growth.added.bytes))
             }
-            Some(_) | None => within_limit,
+            Some(_) | None => by_limit,
         }
     }
 
-    fn within_ceiling(&self, ceiling: Ceiling, growth: i64) -> Verdict {
+    fn verdict_by_ceiling(&self, ceiling: Ceiling, growth: i64) -> Verdict {
         if !ceiling.allows(self.used.bytes, growth) {
             Verdict::Full
         } else if ceiling.allows(self.used.bytes, self.reserved.bytes + growth) {
@@ -75,7 +79,7 @@ impl Balance {
         }
     }
 
-    fn within_limit(&self, limit: Limit, growth: Growth) -> Verdict {
+    fn verdict_by_limit(&self, limit: Limit, growth: Growth) -> Verdict {
         if !limit.allows(self.used, growth.total) {
             return Verdict::Full;
         }
@@ -105,7 +109,7 @@ mod tests {
         let mut allowance = Allowance::default();
         let mut verdict = |used, added| {
             let balance = Balance { used: bytes(used), reserved: Amount::ZERO };
-            let ceiling = allowance.observe(1_000_000, bytes(used));
+            let ceiling = allowance.record_usage(1_000_000, bytes(used));
             balance.verdict(limit, Some(ceiling), Growth { added: bytes(added), total: bytes(0) })
         };
         assert_eq!(verdict(1_000_000, 200_000), Verdict::Fits);

@@ -33,6 +33,18 @@ impl Growth {
 /// A map whose keys are positions in [`Prefixes`].
 type ByPrefix<T> = BTreeMap<usize, T>;
 
+fn add_to_sum(sums: &mut ByPrefix<Growth>, position: usize, growth: Growth) {
+    let sum = sums.entry(position).or_default();
+    sum.added += growth.added;
+    sum.total += growth.total;
+}
+
+/// A maximum starts at zero, because another branch may leave the prefix unchanged.
+fn raise_maximum(maxima: &mut ByPrefix<Growth>, position: usize, growth: Growth) {
+    let maximum = maxima.entry(position).or_default();
+    *maximum = maximum.max(growth);
+}
+
 /// Calls `visit` with the position of each prefix of each put, and an upper bound of its growth.
 /// The bound assumes that the key is new and that all branches run. A revision that a standby
 /// copies from its source does not count as puts, so it is never refused.
@@ -54,6 +66,7 @@ pub fn growth_in<T>(
     command: &Command,
     prefixes: &Prefixes<T>,
 ) -> Result<ByPrefix<Growth>, Fault> {
+    // A put is treated as a transaction whose one branch contains only that put.
     let only_put;
     let branches: [&[Operation]; 2] = match command {
         Command::Txn(txn) => [&txn.success, &txn.failure],
@@ -63,21 +76,19 @@ pub fn growth_in<T>(
         }
         _ => return Ok(ByPrefix::new()),
     };
-    let mut larger = ByPrefix::<Growth>::new();
+    let mut maxima = ByPrefix::new();
     for branch in branches {
-        let added = growth_of_puts(view, branch, prefixes)?;
-        let deleted = if added.is_empty() {
-            ByPrefix::new()
-        } else {
-            freed_by_deletes(view, branch, prefixes)?
-        };
-        for (position, mut growth) in added {
-            growth.total -= deleted.get(&position).copied().unwrap_or_default();
-            let largest = larger.entry(position).or_default();
-            *largest = largest.max(growth);
+        let of_puts = growth_of_puts(view, branch, prefixes)?;
+        if of_puts.is_empty() {
+            continue;
+        }
+        let freed = freed_by_deletes(view, branch, prefixes)?;
+        for (position, mut growth) in of_puts {
+            growth.total -= freed.get(&position).copied().unwrap_or_default();
+            raise_maximum(&mut maxima, position, growth);
         }
     }
-    Ok(larger)
+    Ok(maxima)
 }
 
 fn growth_of_new_key(put: &Put) -> Amount {
@@ -89,33 +100,32 @@ fn growth_of_puts<T>(
     branch: &[Operation],
     prefixes: &Prefixes<T>,
 ) -> Result<ByPrefix<Growth>, Fault> {
-    let mut sums = ByPrefix::<Growth>::new();
-    let mut add = |position, more: Growth| {
-        let sum = sums.entry(position).or_default();
-        sum.added += more.added;
-        sum.total += more.total;
-    };
+    let mut sums = ByPrefix::new();
     for operation in branch {
         match operation {
             Operation::Put(put) => {
                 let mut positions = prefixes.positions(&put.key).peekable();
-                if positions.peek().is_some() {
-                    let total = growth_of_put(view, put)?;
-                    let growth = Growth { added: total.max(Amount::ZERO), total };
-                    positions.for_each(|position| add(position, growth));
+                if positions.peek().is_none() {
+                    // No quota covers the key, so its old version need not be read.
+                    continue;
+                }
+                let total = growth_of_put(view, put)?;
+                let growth = Growth { added: total.max(Amount::ZERO), total };
+                for position in positions {
+                    add_to_sum(&mut sums, position, growth);
                 }
             }
             Operation::Txn(nested) => {
-                // A nested transaction counts with its larger branch. The maximum starts at zero,
-                // because one branch may leave the prefix unchanged.
-                let mut larger = ByPrefix::<Growth>::new();
+                // A nested transaction counts with its larger branch.
+                let mut maxima = ByPrefix::new();
                 for branch in [&nested.success, &nested.failure] {
                     for (position, growth) in growth_of_puts(view, branch, prefixes)? {
-                        let largest = larger.entry(position).or_default();
-                        *largest = largest.max(growth);
+                        raise_maximum(&mut maxima, position, growth);
                     }
                 }
-                larger.into_iter().for_each(|(position, growth)| add(position, growth));
+                for (position, growth) in maxima {
+                    add_to_sum(&mut sums, position, growth);
+                }
             }
             Operation::Range(_) | Operation::DeleteRange(_) => {}
         }
@@ -128,6 +138,7 @@ fn growth_of_puts<T>(
 /// length is never refused.
 fn growth_of_put(view: &impl View, put: &Put) -> Result<Amount, Fault> {
     let Some(old) = view.live(&put.key)? else {
+        // A put with `ignore_value` is rejected if the key does not exist, so it adds nothing.
         return Ok(if put.ignore_value { Amount::ZERO } else { growth_of_new_key(put) });
     };
     let old = old.fields();
@@ -153,7 +164,7 @@ fn freed_by_deletes<T>(
     let mut sums = ByPrefix::<Amount>::new();
     // Ranges may overlap, so each version is counted once. Its main and sub revision identify it.
     let mut seen = BTreeSet::new();
-    let mut left = DELETED_KEYS_MAX;
+    let mut reads_left = DELETED_KEYS_MAX;
     // As in etcd, a branch may put a key that is in an open-ended range that it deletes. That key
     // counts as overwritten, and not as deleted.
     let mut written = BTreeSet::new();
@@ -161,19 +172,20 @@ fn freed_by_deletes<T>(
         operation.visit_puts(&mut |put| _ = written.insert(put.key.clone()));
     }
     for operation in branch {
-        if left > 0
-            && let Operation::DeleteRange(delete) = operation
-        {
-            view.scan(&delete.range, Detail::Heads, &mut |row| {
-                if !written.contains(row.key) && seen.insert(row.modified) {
-                    for at in prefixes.positions(row.key) {
-                        *sums.entry(at).or_default() += Amount::of_row(row);
-                    }
-                }
-                left -= 1;
-                if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            })?;
+        let Operation::DeleteRange(delete) = operation else { continue };
+        if reads_left == 0 {
+            break;
         }
+        view.scan(&delete.range, Detail::Heads, &mut |row| {
+            if !written.contains(row.key) && !seen.contains(&row.modified) {
+                seen.insert(row.modified);
+                for position in prefixes.positions(row.key) {
+                    *sums.entry(position).or_default() += Amount::of_row(row);
+                }
+            }
+            reads_left -= 1;
+            if reads_left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
     }
     Ok(sums)
 }

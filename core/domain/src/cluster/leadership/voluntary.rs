@@ -54,11 +54,13 @@ pub enum Obstacle {
 /// What the leader knows at one moment.
 #[derive(Debug)]
 pub struct Facts<'a> {
+    /// The leader's own priority.
     pub priority: i32,
     pub speed: Speed,
     /// The other voters, the best first, as [`super::rank`] returns them.
     pub candidates: &'a [Candidate],
     pub backoff: Backoff,
+    /// Whether voluntary transfers are enabled.
     pub is_enabled: bool,
     /// Work that is under way, and that a transfer would disturb.
     pub work: Option<Obstacle>,
@@ -68,6 +70,7 @@ pub struct Facts<'a> {
 #[derive(Debug)]
 pub struct Policy {
     minute_ms: i64,
+    /// For each sound voter, the time since which it has been sound without interruption.
     sound_since_ms: BTreeMap<u64, i64>,
     /// Since when the leader has been far slower than another voter.
     slow_since_ms: Option<i64>,
@@ -81,11 +84,13 @@ impl Policy {
 
     /// Records the current facts, and decides whether to transfer. Call this about once a second.
     pub fn decide(&mut self, facts: &Facts<'_>, now_ms: i64) -> Decision {
-        self.observe(facts, now_ms);
+        self.update_timers(facts, now_ms);
         if !facts.is_enabled {
             return Decision::Stay;
         }
-        let due = self.for_slowness(facts, now_ms).or_else(|| self.for_priority(facts, now_ms));
+        let due = self
+            .transfer_for_slowness(facts, now_ms)
+            .or_else(|| self.transfer_for_priority(facts, now_ms));
         let Some(transfer) = due else { return Decision::Stay };
         let remaining_ms = facts.backoff.remaining_ms(now_ms, self.minute_ms);
         if remaining_ms > 0 {
@@ -97,7 +102,9 @@ impl Policy {
         }
     }
 
-    fn observe(&mut self, facts: &Facts<'_>, now_ms: i64) {
+    /// Starts the timer of each condition that has begun to hold, and drops the timer of each
+    /// condition that no longer holds.
+    fn update_timers(&mut self, facts: &Facts<'_>, now_ms: i64) {
         let sound = facts.candidates.iter().filter(|candidate| candidate.is_sound);
         let since_ms = |id| self.sound_since_ms.get(&id).copied().unwrap_or(now_ms);
         self.sound_since_ms = sound.map(|voter| (voter.id, since_ms(voter.id))).collect();
@@ -110,9 +117,11 @@ impl Policy {
 
     /// If the leader has been slow for long enough, returns a transfer to the best sound voter that
     /// is far faster.
-    fn for_slowness(&self, facts: &Facts<'_>, now_ms: i64) -> Option<Transfer> {
+    fn transfer_for_slowness(&self, facts: &Facts<'_>, now_ms: i64) -> Option<Transfer> {
         let slow_for_ms = now_ms - self.slow_since_ms?;
-        if slow_for_ms < SLOW_SECONDS * self.minute_ms / 60 {
+        // The threshold is scaled, because a test may shorten the minute.
+        let threshold_ms = SLOW_SECONDS * self.minute_ms / 60;
+        if slow_for_ms < threshold_ms {
             return None;
         }
         let mut sound = facts.candidates.iter().filter(|candidate| candidate.is_sound);
@@ -133,7 +142,7 @@ impl Policy {
     /// Returns a transfer to the best voter if it has a higher priority and has been sound for a
     /// minute. The second best is never chosen meanwhile, because that transfer would start a
     /// backoff.
-    fn for_priority(&self, facts: &Facts<'_>, now_ms: i64) -> Option<Transfer> {
+    fn transfer_for_priority(&self, facts: &Facts<'_>, now_ms: i64) -> Option<Transfer> {
         let best = facts.candidates.first()?;
         let sound_since_ms = self.sound_since_ms.get(&best.id)?;
         let is_due =

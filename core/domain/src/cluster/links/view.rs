@@ -64,6 +64,7 @@ pub enum Refusal {
 /// All the facts from which a member decides whom to dial and whom to accept.
 #[derive(Debug, Clone)]
 pub struct View {
+    /// This member's own process.
     pub own: Process,
     pub former: FormerUrls,
     /// The member lists reported by the members to which this member has a working link.
@@ -77,7 +78,8 @@ impl View {
     /// The other members, each with its URLs in the order in which they are tried.
     pub fn urls_to_dial(&self) -> BTreeMap<u64, Vec<String>> {
         let unknown = self.claims.iter().map(|(id, claim)| (*id, self.urls_of_unknown(*id, claim)));
-        let known = self.own.list.members.iter().map(|(id, it)| (*id, self.urls_of(*id, it)));
+        let known = self.own.list.members.iter().map(|(id, it)| (*id, self.urls_of_known(*id, it)));
+        // For an id that occurs in both, the URLs in `known` replace those in `unknown`.
         unknown.chain(known).filter(|(id, _)| *id != self.own.id).collect()
     }
 
@@ -91,7 +93,7 @@ impl View {
 
     /// The URLs to dial for a listed member: its listed URLs except the former ones, then its
     /// configured URLs, and then the URLs that it has claimed.
-    fn urls_of(&self, id: u64, entry: &Entry) -> Vec<String> {
+    fn urls_of_known(&self, id: u64, entry: &Entry) -> Vec<String> {
         let listed = self.listed_urls(id);
         // A claim cannot add a new address. It can only enable a former URL, or change the scheme
         // of a known address to https.
@@ -115,6 +117,7 @@ impl View {
         self.others.iter().filter(|it| it.index > self.own.list.index)
     }
 
+    /// The URLs of the member `id` in this member's list, and in all newer lists.
     fn listed_urls(&self, id: u64) -> Vec<String> {
         let lists = [&self.own.list].into_iter().chain(self.newer_lists());
         lists.flat_map(|it| it.urls_of(id).to_vec()).collect()
@@ -122,7 +125,7 @@ impl View {
 
     /// Whether the process `found`, which has responded at `url`, counts as its member.
     pub fn check_reached(&self, url: &str, found: &Process) -> Result<(), Refusal> {
-        let is_caller = self.claims.get(&found.id).is_some_and(|it| it.boot == found.boot);
+        let is_caller = self.is_caller(found);
         let Some(entry) = self.own.list.members.get(&found.id) else {
             return if is_caller {
                 self.check_new_member(url, found)
@@ -141,6 +144,11 @@ impl View {
         if is_outdated { Err(Refusal::MissedMove) } else { Ok(()) }
     }
 
+    /// Whether `found` is the process that has most recently called with its member id.
+    fn is_caller(&self, found: &Process) -> bool {
+        self.claims.get(&found.id).is_some_and(|claim| claim.boot == found.boot)
+    }
+
     /// Whether `found` lists itself at different URLs than this member does, although its list is
     /// not newer.
     fn has_missed_move(&self, found: &Process) -> bool {
@@ -154,19 +162,29 @@ impl View {
     /// joined during this member's absence if its own list shows it at `url`, and agrees with this
     /// member about the URLs of the others. A copy at a new URL satisfies neither condition.
     fn check_new_member(&self, url: &str, found: &Process) -> Result<(), Refusal> {
-        let agrees = |(id, entry): (&u64, &Entry)| {
-            let own: &[String] = if *id == self.own.id { &self.own.advertised } else { &[] };
-            let known = [&self.listed_urls(*id), &entry.configured, own].concat();
-            match found.list.members.get(id) {
-                Some(theirs) => shares_place(&theirs.listed, &known),
-                // Another member may have been removed since, but this member must still be listed.
-                None => *id != self.own.id,
-            }
-        };
+        // A process of an earlier release sends no list, so there is nothing to compare.
+        if found.list.members.is_empty() {
+            return Ok(());
+        }
         let is_listed = is_among(url, found.list.urls_of(found.id));
-        let is_member = found.list.members.is_empty()
-            || (is_listed && self.own.list.members.iter().all(agrees));
-        if is_member { Ok(()) } else { Err(Refusal::OtherCluster) }
+        let mut own_entries = self.own.list.members.iter();
+        if is_listed && own_entries.all(|(id, entry)| self.agrees_on_member(found, *id, entry)) {
+            Ok(())
+        } else {
+            Err(Refusal::OtherCluster)
+        }
+    }
+
+    /// Whether `found` lists the member `id` at a URL that this member knows for it.
+    fn agrees_on_member(&self, found: &Process, id: u64, own_entry: &Entry) -> bool {
+        let is_this_member = id == self.own.id;
+        let Some(their_entry) = found.list.members.get(&id) else {
+            // Another member may have been removed since, but this member must still be listed.
+            return !is_this_member;
+        };
+        let advertised: &[String] = if is_this_member { &self.own.advertised } else { &[] };
+        let known = [&self.listed_urls(id), &own_entry.configured, advertised].concat();
+        shares_place(&their_entry.listed, &known)
     }
 
     /// Whether this member, or a member that it is linked with, has a working link at a former URL.
@@ -197,7 +215,7 @@ impl View {
         first_urls: &[String],
         acknowledged: u64,
     ) -> Result<(), Refusal> {
-        if self.claims.get(&found.id).is_none_or(|it| it.boot != found.boot) {
+        if !self.is_caller(found) {
             return Err(Refusal::NotTheCaller);
         }
         if found.keeps_urls && !self.has_missed_move(found) {
@@ -207,22 +225,28 @@ impl View {
         if last_index < acknowledged {
             return Err(Refusal::Outdated);
         }
+        // A member of this cluster cannot have a newer log than its leader.
         if found.log_end > self.own.log_end {
             return Err(Refusal::OtherCluster);
         }
         let mut links = self.others.iter().filter_map(|it| it.members.get(&found.id));
+        // `linked_boot` identifies the process to which a link leads, and is 0 without a link.
         if links.any(|it| it.linked_boot != 0 && it.linked_boot != found.boot) {
             return Err(Refusal::StillRuns);
         }
-        // Once admitted, `found` will trust the processes at the URLs in its own list and settings,
-        // so all those URLs must be known to belong to this cluster.
+        self.check_urls_of_others(found, first_urls)
+    }
+
+    /// Once admitted, `found` will trust the processes at the URLs in its own list and settings, so
+    /// all those URLs must be known to belong to this cluster.
+    fn check_urls_of_others(&self, found: &Process, first_urls: &[String]) -> Result<(), Refusal> {
         for (id, entry) in self.own.list.members.iter().filter(|(id, _)| **id != found.id) {
-            let Some(of_caller) = found.list.members.get(id) else { continue };
+            let Some(their_entry) = found.list.members.get(id) else { continue };
             let known = [&entry.listed, &entry.configured, first_urls].concat();
-            if let Some(url) = of_caller.configured.iter().find(|url| !is_among(url, &known)) {
+            if let Some(url) = their_entry.configured.iter().find(|url| !is_among(url, &known)) {
                 return Err(Refusal::UnknownUrl(url.clone()));
             }
-            if !of_caller.listed.iter().all(|url| is_among(url, &known)) {
+            if !their_entry.listed.iter().all(|url| is_among(url, &known)) {
                 return Err(Refusal::OtherCluster);
             }
         }

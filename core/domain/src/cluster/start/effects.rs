@@ -18,6 +18,7 @@ impl Known {
             StartStep::Repair => self.has_tried_repair = true,
             StartStep::Prepare => self.is_prepared = true,
             StartStep::Force => self.has_forced = true,
+            // The data is about to be replaced, so `Prepare` runs again.
             StartStep::BeginPromotion => self.is_prepared = false,
             StartStep::Wait(_)
             | StartStep::Agree(_)
@@ -43,6 +44,7 @@ impl Facts {
         self.known.note(step);
         let disk = &mut self.disk;
         match step {
+            // The request to set the data aside is withdrawn.
             StartStep::KeepDamaged => disk.rejoin = None,
             StartStep::SetAside(_) => *disk = after_setting_aside(disk),
             StartStep::DiscardUnfinished => {
@@ -70,27 +72,11 @@ impl Facts {
             | StartStep::Create(_)
             | StartStep::Restore
             | StartStep::Copy
-            | StartStep::Promote => {
-                disk.data = Data::Member;
-                disk.is_creating = false;
-                disk.agreed = Vec::new();
-                disk.has_agreed_names = false;
-                disk.is_restored = step.restores();
-                if disk.is_restored {
-                    disk.differs = false;
-                    disk.is_damaged = false;
-                    disk.has_snapshot = false;
-                    disk.is_joining = false;
-                }
-                disk.has_guard = true;
-            }
+            | StartStep::Promote => assume_new_data(disk, step),
+            // Both steps only fetch a snapshot. `Install` then replaces the data with it.
             StartStep::Replace | StartStep::Repair => disk.has_snapshot = true,
             StartStep::Prepare if self.wishes.pod.is_some() => disk.is_joining = false,
-            StartStep::Install => {
-                disk.differs = false;
-                disk.is_damaged = false;
-                disk.has_snapshot = false;
-            }
+            StartStep::Install => clear_incoming(disk),
             StartStep::ClearMarkers => {
                 disk.differs = false;
                 disk.is_damaged = false;
@@ -99,6 +85,29 @@ impl Facts {
             _ => {}
         }
     }
+}
+
+/// Changes `disk` as a `step` does that fills an empty directory with the data of a member.
+fn assume_new_data(disk: &mut Disk, step: &StartStep) {
+    disk.data = Data::Member;
+    disk.is_creating = false;
+    disk.has_guard = true;
+    // The agreement to bootstrap is needed only while there is no data.
+    disk.agreed = Vec::new();
+    disk.has_agreed_names = false;
+    disk.is_restored = step.restores();
+    if disk.is_restored {
+        clear_incoming(disk);
+        disk.is_joining = false;
+    }
+}
+
+/// Clears the facts that come from `incoming/`: the received snapshot, and the markers that ask for
+/// one.
+fn clear_incoming(disk: &mut Disk) {
+    disk.differs = false;
+    disk.is_damaged = false;
+    disk.has_snapshot = false;
 }
 
 /// The state of the directory after its data has been moved into `set-aside/`. The member then has

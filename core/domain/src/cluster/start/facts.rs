@@ -16,7 +16,8 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Whether this start must perform a forced recovery.
+    /// Whether this start must perform a forced recovery. That requires data that has served, and
+    /// either an unused request in the settings or a fresh request in `RECOVER`.
     pub fn is_forcing(&self) -> bool {
         let Self { disk, wishes, .. } = self;
         disk.has_served() && (wishes.force > disk.forced || disk.request == Request::Fresh)
@@ -51,6 +52,7 @@ pub struct Disk {
     /// The number of the last forced recovery that was used, from `FORCED`. It is 0 without that
     /// file.
     pub forced: u32,
+    /// The state of `RECOVER`, a pod's own request for a forced recovery.
     pub request: Request,
     /// `JOINING` exists: a cluster is known to exist, so this pod must not create one.
     pub is_joining: bool,
@@ -72,6 +74,7 @@ pub struct Disk {
 pub enum ToPromote {
     #[default]
     Nowhere,
+    /// It is the member's current data.
     InUse,
     /// It was set aside for the promotion.
     Aside,
@@ -103,6 +106,7 @@ pub enum Data {
 pub enum Request {
     #[default]
     None,
+    /// The pod has just restarted itself, and must perform the recovery.
     Fresh,
     /// The pod was stopped instead of restarted, and the majority may be back.
     Expired,
@@ -146,6 +150,7 @@ pub struct Wishes {
     pub follows: bool,
     /// The settings or DNS list other members.
     pub lists_others: bool,
+    /// This is `None` if the member runs on a host, and not in a StatefulSet.
     pub pod: Option<Pod>,
 }
 
@@ -161,16 +166,24 @@ pub struct Pod {
 /// What this process has done, and what it has learned from other members. It is lost in a crash.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Known {
+    /// It has tried to create the guard file ([`Disk::has_guard`]).
     pub has_tried_guard: bool,
+    /// It has opened the peer port, if it needs one.
     pub is_listening: bool,
+    /// It has verified that no other pod leads a different cluster.
     pub has_checked_cluster: bool,
+    /// It has tried to fetch a snapshot to replace damaged files.
     pub has_tried_repair: bool,
+    /// It has measured the disk, and deleted temporary files.
     pub is_prepared: bool,
+    /// It has performed a forced recovery.
     pub has_forced: bool,
     /// Whether the other pods have a quorum without this one.
     pub others_have_quorum: Option<bool>,
     /// The responses of the other pods, or on a host the responses of the other listed members.
+    /// They come with the expected number of members, and are `None` until the members are asked.
     pub siblings: Option<(Replicas, Siblings)>,
+    /// The responses of the members that would bootstrap together, or `None` until they are asked.
     pub listed: Option<Listed>,
 }
 

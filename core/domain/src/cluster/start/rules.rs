@@ -7,9 +7,10 @@
 
 use super::facts::{Data, Facts, Listed, Pod, Rejoin, Request, ToPromote};
 use super::step::{Refusal, StartStep, Wait};
-use crate::cluster::bootstrap;
-use crate::cluster::siblings::{self, Sibling};
+use crate::cluster::bootstrap::{self, BootstrapStep};
+use crate::cluster::siblings::{self, DiscoveryStep, Replicas, Sibling, Siblings};
 
+/// Returns a step, or `None` if the rule does not apply.
 pub(super) type Rule = fn(&Facts) -> Option<StartStep>;
 
 /// The rules in order of precedence. The names are for the tests, which reorder the rules.
@@ -28,7 +29,7 @@ pub(super) const RULES: [(&str, Rule); 16] = [
     ("install", install),
     ("force", force),
     ("markers", clear_markers),
-    ("record", record),
+    ("record", settle_force_request),
     ("promote", begin_promotion),
 ];
 
@@ -37,10 +38,11 @@ pub fn next(facts: &Facts) -> StartStep {
 }
 
 pub(super) fn next_by(rules: &[(&str, Rule)], facts: &Facts) -> StartStep {
-    rules.iter().find_map(|(_, rule)| rule(facts)).unwrap_or_else(|| match facts.disk.data {
-        Data::Member => StartStep::Open,
-        _ => without_data(facts),
-    })
+    if let Some(step) = rules.iter().find_map(|(_, rule)| rule(facts)) {
+        return step;
+    }
+    // No rule applies, so only the final step remains: opening the data, or creating a cluster.
+    if facts.disk.data == Data::Member { StartStep::Open } else { without_data(facts) }
 }
 
 /// Moves a pod's data into a subdirectory if `REJOIN` requests that, so that the pod can join
@@ -50,6 +52,7 @@ fn set_aside(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if !is_pod {
         return None;
     }
+    // An interrupted move is always completed.
     if disk.is_setting_aside {
         return Some(StartStep::SetAside(disk.rejoin));
     }
@@ -82,13 +85,15 @@ fn guard(Facts { disk, known, .. }: &Facts) -> Option<StartStep> {
 
 /// Discards an interrupted restore if the settings will repeat it, and otherwise refuses to start.
 fn unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
-    let restores = wishes.follows || wishes.pod.is_some_and(|it| it.restores || it.promotes);
-    let step = if restores {
-        StartStep::DiscardRestore
+    if !disk.is_restoring || disk.data == Data::Member {
+        return None;
+    }
+    let will_repeat = wishes.follows || wishes.pod.is_some_and(|it| it.restores || it.promotes);
+    if will_repeat {
+        Some(StartStep::DiscardRestore)
     } else {
-        StartStep::Refuse(Refusal::UnfinishedRestore)
-    };
-    (disk.is_restoring && disk.data != Data::Member).then_some(step)
+        Some(StartStep::Refuse(Refusal::UnfinishedRestore))
+    }
 }
 
 /// Refuses or uses up a request for a forced recovery if there is no data to recover. A request is
@@ -117,24 +122,36 @@ fn restored(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if disk.omits_peers && wishes.force == 0 {
         return Some(StartStep::Refuse(Refusal::OmitsPeers));
     }
-    let wait = match (wishes.pod, &known.siblings) {
-        (None, _) if !wishes.lists_others => None,
-        (_, None) => return Some(StartStep::AskSiblings),
-        (None, Some((_, others))) => {
-            let others = others.iter().filter(|(_, it)| **it != Sibling::Empty);
-            let others: Vec<_> = others.map(|(at, _)| *at).collect();
-            (!others.is_empty()).then_some(Wait::Silent(others))
-        }
-        (Some(pod), Some((replicas, others))) => {
-            match siblings::next(pod.ordinal, &[], replicas, others) {
-                siblings::DiscoveryStep::Join(members) => Some(Wait::WithData(members)),
-                siblings::DiscoveryStep::WaitFor(silent) => Some(Wait::Silent(silent)),
-                siblings::DiscoveryStep::WaitForReplicas(why) => Some(Wait::Replicas(why)),
-                _none_has_data => None,
-            }
-        }
-    };
-    Some(wait.map_or(StartStep::NameMembers, StartStep::Wait))
+    let is_alone = wishes.pod.is_none() && !wishes.lists_others;
+    if is_alone {
+        return Some(StartStep::NameMembers);
+    }
+    let Some((replicas, others)) = &known.siblings else { return Some(StartStep::AskSiblings) };
+    Some(match wishes.pod {
+        Some(pod) => restored_as_pod(pod, replicas, others),
+        None => restored_on_host(others),
+    })
+}
+
+/// A host with restored data waits until every other listed member has reported that it is empty.
+fn restored_on_host(others: &Siblings) -> StartStep {
+    let not_empty = others.iter().filter(|(_, sibling)| **sibling != Sibling::Empty);
+    let may_have_data: Vec<_> = not_empty.map(|(index, _)| *index).collect();
+    if may_have_data.is_empty() {
+        StartStep::NameMembers
+    } else {
+        StartStep::Wait(Wait::Silent(may_have_data))
+    }
+}
+
+/// A pod with restored data waits in the cases in which an empty pod would join or wait for data.
+fn restored_as_pod(pod: Pod, replicas: &Replicas, others: &Siblings) -> StartStep {
+    match siblings::next(pod.ordinal, &[], replicas, others) {
+        DiscoveryStep::Join(members) => StartStep::Wait(Wait::WithData(members)),
+        DiscoveryStep::WaitFor(silent) => StartStep::Wait(Wait::Silent(silent)),
+        DiscoveryStep::WaitForReplicas(why) => StartStep::Wait(Wait::Replicas(why)),
+        _none_has_data => StartStep::NameMembers,
+    }
 }
 
 /// Refuses to start if another process has run with this member's id. A forced recovery is allowed,
@@ -167,6 +184,7 @@ fn without_data(facts: &Facts) -> StartStep {
         None => alone(facts),
     };
     match step {
+        // A complete snapshot contains the data of a cluster, so no other is created beside it.
         StartStep::Create(_) | StartStep::Copy if facts.disk.has_snapshot => {
             StartStep::Refuse(Refusal::BesideSnapshot)
         }
@@ -190,48 +208,71 @@ fn alone(Facts { disk, wishes, .. }: &Facts) -> StartStep {
 /// The next step of a member without data that joins, or bootstraps with, the listed members.
 fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
     let Some(Listed { own, members }) = &known.listed else { return StartStep::AskListed };
-    let has_cluster =
-        members.iter().filter_map(|(_, response)| response.as_ref()).any(|it| it.cluster_id != 0);
-    match bootstrap::next(*own, members) {
-        bootstrap::BootstrapStep::Wait(reason) => StartStep::Wait(Wait::Bootstrap(reason)),
-        bootstrap::BootstrapStep::Join => StartStep::Join(Vec::new()),
-        _ if !has_cluster && disk.has_etcd_data => StartStep::Wait(Wait::BesideEtcd),
-        _ if !has_cluster && wishes.only_joins => StartStep::Wait(Wait::OnlyJoins),
+    let step = match bootstrap::next(*own, members) {
+        BootstrapStep::Wait(reason) => return StartStep::Wait(Wait::Bootstrap(reason)),
+        BootstrapStep::Join => return StartStep::Join(Vec::new()),
+        BootstrapStep::Agree(list) => StartStep::Agree(list),
+        BootstrapStep::Begin(list) => StartStep::Create(list),
+    };
+    let mut responses = members.iter().filter_map(|(_, response)| response.as_ref());
+    let has_cluster = responses.any(|it| it.cluster_id != 0);
+    if has_cluster {
+        // Another member has already begun the cluster to which this member has agreed.
+        return step;
+    }
+
+    // The step would lead to a new, empty cluster, which the directory or the settings may forbid.
+    if disk.has_etcd_data {
+        StartStep::Wait(Wait::BesideEtcd)
+    } else if wishes.only_joins {
+        StartStep::Wait(Wait::OnlyJoins)
+    } else if wishes.follows {
         // A new standby is not bootstrapped: its first member copies the source, and the others
         // wait to join that member.
-        _ if !has_cluster && wishes.follows && *own == 0 && wishes.pod.is_none() => StartStep::Copy,
-        _ if !has_cluster && wishes.follows => StartStep::Wait(Wait::Copy),
-        bootstrap::BootstrapStep::Agree(list) => StartStep::Agree(list),
-        bootstrap::BootstrapStep::Begin(list) => StartStep::Create(list),
+        let is_first_host = *own == 0 && wishes.pod.is_none();
+        if is_first_host { StartStep::Copy } else { StartStep::Wait(Wait::Copy) }
+    } else {
+        step
     }
 }
 
 /// The next step of a pod that has no data.
 fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
-    use siblings::DiscoveryStep as Next;
-    let Some((replicas, others)) = &facts.known.siblings else { return StartStep::AskSiblings };
-    let restores = pod.restores || facts.wishes.follows;
-    let next = if restores { siblings::next_to_restore } else { siblings::next };
-    // A pod records durably that a cluster exists before it joins, and then never creates a new
-    // one.
-    match next(pod.ordinal, &facts.disk.agreed, replicas, others) {
-        Next::Bootstrap(_) | Next::Resume | Next::Restore if facts.disk.is_joining => {
+    let Facts { disk, wishes, known } = facts;
+    let Some((replicas, others)) = &known.siblings else { return StartStep::AskSiblings };
+    let discovery = if pod.restores || wishes.follows {
+        siblings::next_to_restore(pod.ordinal, &disk.agreed, replicas, others)
+    } else {
+        siblings::next(pod.ordinal, &disk.agreed, replicas, others)
+    };
+    match discovery {
+        // A pod records durably that a cluster exists before it joins, and then never creates a new
+        // one.
+        DiscoveryStep::Join(_) if !disk.is_joining => StartStep::MarkJoining,
+        DiscoveryStep::Join(members) => StartStep::Join(members),
+        DiscoveryStep::Bootstrap(_) | DiscoveryStep::Resume | DiscoveryStep::Restore
+            if disk.is_joining =>
+        {
             StartStep::Wait(Wait::KnownCluster)
         }
-        Next::Join(members) if facts.disk.is_joining => StartStep::Join(members),
-        Next::Join(_) => StartStep::MarkJoining,
-        Next::Bootstrap(1) => alone(facts),
-        Next::Bootstrap(_) | Next::Resume => with_listed(facts),
-        Next::Restore if pod.restores => StartStep::Restore,
-        Next::WaitForRestore if pod.restores => StartStep::Wait(Wait::Restore),
-        Next::Restore | Next::WaitForRestore if facts.wishes.only_joins => {
+
+        // A single pod has no other pod to agree with.
+        DiscoveryStep::Bootstrap(1) => alone(facts),
+        DiscoveryStep::Bootstrap(_) | DiscoveryStep::Resume => with_listed(facts),
+
+        DiscoveryStep::Restore if pod.restores => StartStep::Restore,
+        DiscoveryStep::WaitForRestore if pod.restores => StartStep::Wait(Wait::Restore),
+        // Without `pod.restores`, the data to restore is a standby's first copy of its source. Pod
+        // 0 makes that copy, as a single member would.
+        DiscoveryStep::Restore | DiscoveryStep::WaitForRestore if wishes.only_joins => {
             StartStep::Wait(Wait::OnlyJoins)
         }
-        Next::Restore => alone(facts),
-        Next::WaitForRestore => StartStep::Wait(Wait::Copy),
-        Next::WaitFor(silent) => StartStep::Wait(Wait::Silent(silent)),
-        Next::WaitForReplicas(why) => StartStep::Wait(Wait::Replicas(why)),
-        Next::WaitForCluster => StartStep::Wait(Wait::Cluster),
+        DiscoveryStep::Restore => alone(facts),
+        DiscoveryStep::WaitForRestore => StartStep::Wait(Wait::Copy),
+
+        DiscoveryStep::WaitFor(silent) => StartStep::Wait(Wait::Silent(silent)),
+        DiscoveryStep::WaitForReplicas(why) => StartStep::Wait(Wait::Replicas(why)),
+        DiscoveryStep::WaitForCluster => StartStep::Wait(Wait::Cluster),
     }
 }
 
@@ -267,7 +308,7 @@ fn clear_markers(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 /// Records a request for a forced recovery as used, or drops a request that was not acted on. This
 /// follows the recovery, so that a crash repeats the recovery. It precedes serving, so that no
 /// later start repeats it.
-fn record(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
+fn settle_force_request(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if wishes.force > disk.forced {
         Some(StartStep::RecordForce)
     } else if disk.request == Request::None {

@@ -2,7 +2,8 @@
 //! this file says what each step does and why; `validate --explain` prints those texts.
 //!
 //! Names in capitals are marker files in the data directory. An *incarnation* is a random number
-//! that identifies a data directory.
+//! that identifies a data directory. A *forced recovery* makes this member the only member of its
+//! cluster. A *standby* is a live copy of another cluster, its *source*.
 
 use std::fmt;
 
@@ -11,12 +12,16 @@ use crate::cluster::bootstrap::Reason;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartStep {
+    /// Asks whether the other pods have a quorum without this one, whose data is damaged.
     AskForQuorum,
+    /// Deletes `REJOIN`, so that the damaged data stays in use.
     KeepDamaged,
+    /// Moves the data into `set-aside/`, for the reason in `REJOIN` if that file exists.
     SetAside(Option<Rejoin>),
     DiscardUnfinished,
     FinishCreation,
     Migrate,
+    /// Creates the file that keeps etcd from starting on this directory.
     Guard,
     Listen,
     DiscardRestore,
@@ -25,12 +30,17 @@ pub enum StartStep {
     RecordForce,
     /// Renames `RECOVER`, a pod's request for a forced recovery, to `RECOVERED`.
     RecordRecovery,
+    /// Deletes `RECOVER` without a recovery.
     DropRequest,
+    /// Asks the other pods, or on a host the other listed members, whether they have data.
     AskSiblings,
+    /// Asks the listed members for the state of their bootstrap.
     AskListed,
+    /// Turns restored data into a new cluster.
     NameMembers,
     /// Durably agrees to bootstrap a cluster with these incarnations.
     Agree(Vec<u64>),
+    /// Writes `JOINING`, so that this pod never creates a cluster.
     MarkJoining,
     /// Joins through the pods with these ordinals. If the list is empty, joins through the listed
     /// members that have data.
@@ -42,11 +52,17 @@ pub enum StartStep {
     BeginPromotion,
     /// Restores the data that was set aside.
     Promote,
+    /// Waits while another pod leads a different cluster.
     CheckCluster,
+    /// Fetches a snapshot, because the data differs from the majority's.
     Replace,
+    /// Fetches a snapshot, because the files are damaged.
     Repair,
+    /// Measures the disk, and deletes temporary files.
     Prepare,
+    /// Replaces the data with the snapshot that was fetched.
     Install,
+    /// Performs a forced recovery.
     Force,
     ClearMarkers,
     /// Pauses, and discards the other members' responses so that they are asked again.

@@ -32,7 +32,7 @@ pub struct Mirror {
     /// The newest revision at which the first place, or its key's version, may have changed.
     changed_at: i64,
     /// The newest versions that keys got while they were the first, oldest first.
-    recent: VecDeque<KeyValue>,
+    recent_versions: VecDeque<KeyValue>,
     recent_bytes: usize,
 }
 
@@ -51,7 +51,7 @@ struct Backlog {
     changes: Vec<Change>,
     bytes: usize,
     /// Changes up to this revision are missing.
-    gap: i64,
+    missing_until: i64,
 }
 
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl Mirror {
     /// [`News::Leads`].
     pub fn news(&self, seen: i64, floor: i64) -> Option<News> {
         let is_new = |kv: &&KeyValue| kv.version.modified.main > seen.max(floor);
-        if let Some(kv) = self.recent.iter().find(is_new) {
+        if let Some(kv) = self.recent_versions.iter().find(is_new) {
             return Some(News::Put(kv.clone()));
         }
         if self.changed_at > seen { self.queue.first().cloned().map(News::Leads) } else { None }
@@ -106,8 +106,10 @@ impl Mirror {
     /// Installs `queue`, which was read from the store at `revision`, and applies the changes that
     /// were collected meanwhile. The mirror is then current, unless it has missed a later change.
     pub fn finish_load(&mut self, queue: Queue, revision: i64, bytes_max: usize) {
-        let State::Loading(backlog) = std::mem::take(self).state else { return };
-        if backlog.gap > revision {
+        // The mirror is reset first, so both early returns leave it stale.
+        let before = std::mem::take(self);
+        let State::Loading(backlog) = before.state else { return };
+        if backlog.missing_until > revision {
             return;
         }
         self.state = State::Current;
@@ -119,11 +121,13 @@ impl Mirror {
         for Change { at, key, create } in backlog.changes {
             self.apply_change(at, &key, create, bytes_max);
         }
+        // If only keys that were dropped from memory are left, the first place is unknown.
         if self.queue.is_exhausted() {
             self.invalidate();
         }
     }
 
+    /// Discards everything, so that the queue must be read from the store again.
     pub fn invalidate(&mut self) {
         *self = Self::default();
     }
@@ -132,7 +136,7 @@ impl Mirror {
     /// be loaded again.
     pub fn gap(&mut self, revision: i64) {
         match &mut self.state {
-            State::Loading(backlog) => backlog.gap = backlog.gap.max(revision),
+            State::Loading(backlog) => backlog.missing_until = backlog.missing_until.max(revision),
             State::Current if revision > self.read_at => self.invalidate(),
             State::Current | State::Stale => {}
         }
@@ -159,7 +163,7 @@ impl Mirror {
             && is_observed
             && let Some(version) = &event.version
         {
-            self.remember(key, version);
+            self.keep_for_observers(key, version);
         }
         has_changed
     }
@@ -187,26 +191,34 @@ impl Mirror {
     }
 
     /// Keeps a version of the leading key for observers.
-    fn remember(&mut self, key: &Bytes, version: &Version) {
-        let bytes = |kv: &KeyValue| kv.key.len() + kv.version.whole_len() + OVERHEAD_BYTES;
+    fn keep_for_observers(&mut self, key: &Bytes, version: &Version) {
         // If one transaction creates several keys, only the smallest ever leads. A version that was
         // kept for the same revision is therefore replaced.
         let is_of_this_revision = |kv: &mut KeyValue| kv.version.modified.main == self.changed_at;
-        if let Some(passed) = self.recent.pop_back_if(is_of_this_revision) {
-            self.recent_bytes -= bytes(&passed);
+        if let Some(replaced) = self.recent_versions.pop_back_if(is_of_this_revision) {
+            self.recent_bytes -= kept_bytes(&replaced);
+        }
+        if !version.is_whole() {
+            // A version whose large value is stored separately cannot be sent from memory. All
+            // versions are then dropped, so that observers read the leader from the store.
+            self.recent_versions.clear();
+            self.recent_bytes = 0;
+            return;
         }
         let kv = KeyValue { key: detached(key), version: version.clone() };
-        let is_whole = kv.as_row().is_whole();
-        self.recent_bytes += bytes(&kv);
-        self.recent.push_back(kv);
-        // A version whose large value is stored separately cannot be sent from memory. All versions
-        // are then dropped, so that observers read the leader from the store.
-        while (self.recent_bytes > RECENT_BYTES_MAX || !is_whole)
-            && let Some(oldest) = self.recent.pop_front()
+        self.recent_bytes += kept_bytes(&kv);
+        self.recent_versions.push_back(kv);
+        while self.recent_bytes > RECENT_BYTES_MAX
+            && let Some(oldest) = self.recent_versions.pop_front()
         {
-            self.recent_bytes -= bytes(&oldest);
+            self.recent_bytes -= kept_bytes(&oldest);
         }
     }
+}
+
+/// The memory that is counted for a version in `Mirror::recent_versions`.
+fn kept_bytes(kv: &KeyValue) -> usize {
+    kv.key.len() + kv.version.whole_len() + OVERHEAD_BYTES
 }
 
 impl Backlog {
@@ -214,7 +226,7 @@ impl Backlog {
         self.bytes += key.len() + OVERHEAD_BYTES;
         self.changes.push(Change { at, key: detached(key), create });
         if self.bytes > BACKLOG_BYTES_MAX {
-            *self = Self { gap: at, ..Self::default() };
+            *self = Self { missing_until: at, ..Self::default() };
         }
     }
 }

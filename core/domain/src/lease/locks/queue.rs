@@ -8,6 +8,9 @@ use bytes::Bytes;
 
 /// Memory that a key takes in a queue besides its bytes.
 const PLACE_BYTES: usize = 160;
+/// A hash map keeps its capacity when keys are removed. It is shrunk once its capacity exceeds its
+/// length by this factor.
+const SHRINK_FACTOR: usize = 8;
 
 /// A key's place in a queue. A key that is deleted and put again has another place.
 ///
@@ -20,14 +23,14 @@ pub struct Place {
     pub key: Bytes,
 }
 
-/// The oldest keys of a name, as many as its memory allows.
+/// The oldest keys of one lock or election, as many as its memory allows.
 #[derive(Debug, Default)]
 pub struct Queue {
     places: BTreeSet<Place>,
     /// The create revision of each key in `places`.
-    creates: HashMap<Bytes, i64>,
+    create_revisions: HashMap<Bytes, i64>,
     /// Keys after the last place were dropped for lack of memory.
-    is_cut: bool,
+    has_dropped_keys: bool,
     bytes: usize,
 }
 
@@ -35,16 +38,17 @@ impl Queue {
     /// Adds a key unless it is already present, then drops the newest keys until the rest fit in
     /// `bytes_max`.
     pub fn insert(&mut self, key: &[u8], create: i64, bytes_max: usize) {
-        let is_later = |last: &Place| (last.create, last.key.as_ref()) < (create, key);
+        let precedes_new_key = |last: &Place| (last.create, last.key.as_ref()) < (create, key);
         // Once keys were dropped, a key that sorts after the last place is not added, because a
         // dropped key may be ahead of it.
-        let is_beyond_cut = self.is_cut && self.places.last().is_none_or(is_later);
-        if is_beyond_cut || self.creates.contains_key(key) {
+        let is_beyond_cut =
+            self.has_dropped_keys && self.places.last().is_none_or(precedes_new_key);
+        if is_beyond_cut || self.create_revisions.contains_key(key) {
             return;
         }
         let key = Bytes::copy_from_slice(key);
         self.bytes += key.len() + PLACE_BYTES;
-        self.creates.insert(key.clone(), create);
+        self.create_revisions.insert(key.clone(), create);
         self.places.insert(Place { create, key });
         self.trim(bytes_max);
     }
@@ -55,16 +59,16 @@ impl Queue {
             && let Some(last) = self.places.last().cloned()
         {
             self.remove(&last.key);
-            self.is_cut = true;
+            self.has_dropped_keys = true;
         }
     }
 
     pub fn remove(&mut self, key: &[u8]) {
-        if let Some((key, create)) = self.creates.remove_entry(key) {
+        if let Some((key, create)) = self.create_revisions.remove_entry(key) {
             self.bytes -= key.len() + PLACE_BYTES;
             self.places.remove(&Place { create, key });
-            if self.creates.len() < self.creates.capacity() / 8 {
-                self.creates.shrink_to_fit();
+            if self.create_revisions.len() < self.create_revisions.capacity() / SHRINK_FACTOR {
+                self.create_revisions.shrink_to_fit();
             }
         }
     }
@@ -82,7 +86,7 @@ impl Queue {
 
     /// Whether only dropped keys are left, so that the first one is unknown.
     pub fn is_exhausted(&self) -> bool {
-        self.is_cut && self.places.is_empty()
+        self.has_dropped_keys && self.places.is_empty()
     }
 
     pub fn bytes(&self) -> usize {

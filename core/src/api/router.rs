@@ -138,24 +138,32 @@ fn start(
 async fn after_catching_up(call: Call, body: RequestBody) -> Response<Body> {
     let context = &call.worker.context;
     let _is_late = timeout(CATCH_UP_WAIT, context.until(|state| !state.is_catching_up())).await;
+    if let Some(refused) = refusal(&call) {
+        return refused.into_http();
+    }
     // The caller is identified again, because this member may have applied changes of users during
     // the wait.
-    match refusal(&call).or_else(|| call.identify_again().err()) {
-        Some(refused) => refused.into_http(),
-        None => dispatch(call, body).await,
+    if let Err(fault) = call.identify_again() {
+        return fault.into_http();
     }
+    dispatch(call, body).await
 }
 
 /// Returns the error for a call that this member does not serve in its current state, or `None` if
-/// the call may proceed.
+/// the call may proceed. The first of these cases that applies decides:
+///
+/// 1. A learner refuses the RPCs that are not for learners.
+/// 2. A lease renewal that this member expects to serve is refused only if the data is withheld.
+/// 3. A call that requires a leader is refused if there is none.
+/// 4. Any other call may be refused because this member is unfit, or else withholds its data.
 fn refusal(call: &Call) -> Option<Status> {
     let context = &call.worker.context;
-    let member = &context.replica.status;
+    let member_status = &context.replica.status;
     let rpc = call.record.rpc.rpc;
-    let withheld = || match member.withholds_data()? {
+    let refusal_for_withheld_data = || match member_status.withholds_data()? {
         // The leader answers lease renewals, so this member's old data matters only if it might
         // contain outdated rights.
-        Withheld::CatchingUp if is_renewal(rpc) && !member.may_have_old_rights() => None,
+        Withheld::CatchingUp if is_renewal(rpc) && !member_status.may_have_old_rights() => None,
         why => refusal_when_withheld(rpc, why),
     };
     if context.serves_as_learner() && !is_for_learners(rpc) {
@@ -163,11 +171,14 @@ fn refusal(call: &Call) -> Option<Status> {
     } else if is_renewal(rpc) && lease::expects_to_renew(context) {
         // A renewal is not refused for a missing leader, because a client may give up its leases
         // after an error.
-        withheld()
+        refusal_for_withheld_data()
     } else if call.needs_leader() && lacks_leader(context, rpc) {
         Some(status::NO_LEADER.into())
     } else {
-        member.unfit().and_then(|why| refusal_when_unfit(rpc, why)).or_else(withheld)
+        member_status
+            .unfit()
+            .and_then(|why| refusal_when_unfit(rpc, why))
+            .or_else(refusal_for_withheld_data)
     }
 }
 

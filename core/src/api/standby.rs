@@ -32,8 +32,8 @@ pub const NO_URLS: &str = "METASTORE_FOLLOW is not set; list the source's client
 /// the last second.
 const LAG_MAX_MS: i64 = 3000;
 
-/// The background tasks of a standby. Every member runs `Lag` and `Forwarding`, and only the leader
-/// runs the others.
+/// The background tasks of a standby. Every member runs `Lag` and `Forwarding`, and serves the
+/// checks of `TakeOver`. Only the leader runs the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
     Lag,
@@ -137,10 +137,14 @@ impl Following {
 
     /// Whether this member of a standby is cut off from the source's new revisions.
     ///
-    /// That is always the case if following has stopped for good, or if the source's URLs are not
-    /// set. A temporary problem counts only if the member forwards requests, because only then does
-    /// it promise recent data. `has_advanced` says whether it has applied a revision in the last
-    /// second.
+    /// That is the case if any of the following holds:
+    ///
+    /// * Following has stopped for good.
+    /// * The source's URLs are not set.
+    /// * The member forwards requests, and so promises recent data, but it is stuck, has an alarm,
+    ///   or has lost its connection to the source.
+    ///
+    /// `has_advanced` says whether the member has applied a revision in the last second.
     pub fn misses_revisions(
         &self,
         status: &MemberStatus,
@@ -161,8 +165,8 @@ impl Following {
         self.failures.send_modify(BTreeMap::clear);
     }
 
-    /// Clears the failures of the tasks that copy the source. Call this when this member stops
-    /// copying.
+    /// Clears the failures of the tasks that only the leader runs. Call this when this member stops
+    /// copying the source.
     pub fn resign(&self) {
         self.failures.send_modify(|failures| {
             failures
@@ -255,7 +259,7 @@ pub(crate) fn metrics_text(report: &pb::Standby) -> prometheus::Result<String> {
 /// The number of notes that one attempt keeps. Later ones are only logged.
 const NOTES_MAX: usize = 100;
 /// The number of requests that may wait for an earlier one. Further ones are refused.
-const WAITING_MAX: usize = 8;
+const WAITING_REQUESTS_MAX: usize = 8;
 const BUSY: &str = "this member is carrying out another take-over or check; run the command again";
 
 /// What the operator's `take-over` command asks of the standby's task.
@@ -292,7 +296,7 @@ struct Notes {
 
 impl Default for TakeOverCalls {
     fn default() -> Self {
-        let (sender, requests) = mpsc::channel(WAITING_MAX);
+        let (sender, requests) = mpsc::channel(WAITING_REQUESTS_MAX);
         Self {
             sender,
             requests: tokio::sync::Mutex::new(requests),

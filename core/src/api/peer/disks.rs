@@ -35,8 +35,18 @@ pub(super) fn own_report(context: &Context) -> Report {
         waits_for_disk: status.has_waited_for_disk(election_timeout_ms(context).min(WAIT_MAX_MS)),
         is_leader: status.role() == Role::Leader,
         refuses_keep_alives: context.readiness.refuses_keep_alives(),
+        // Only the receiver of a report sets this, when it sees the applied index change.
         applies_entries: false,
         synced_term: status.synced_term(),
+    }
+}
+
+/// The report of voter `id`, without asking it. Returns `None` if there is no recent report.
+fn known_report(context: &Context, id: u64) -> Option<Report> {
+    if id == context.identity.member_id {
+        Some(own_report(context))
+    } else {
+        context.peers.get(id)?.disk_report()
     }
 }
 
@@ -45,24 +55,18 @@ pub(super) fn own_report(context: &Context) -> Report {
 pub async fn watch(context: Arc<Context>) {
     let status = &context.replica.status;
     let leases = &context.replica.leases;
-    let own_id = context.identity.member_id;
     // The task that asks the voters. At most one runs at a time, and the first value is a
     // placeholder that finishes at once.
-    let mut round = tokio::spawn(async {});
+    let mut asking_task = tokio::spawn(async {});
     loop {
         sleep(INTERVAL).await;
         let leader = status.leader();
-        if leader != 0 {
+        let has_leader = leader != 0;
+        if has_leader {
             context.peers.set_last_leader(leader);
         }
-        let report = |id: u64| {
-            if id == own_id {
-                Some(own_report(&context))
-            } else {
-                context.peers.get(id)?.disk_report()
-            }
-        };
-        let reports: Vec<_> = context.voter_ids().into_iter().map(report).collect();
+        let reports: Vec<_> =
+            context.voter_ids().into_iter().map(|id| known_report(&context, id)).collect();
         status.update(|state| state.can_others_serve = Voters(&reports).can_serve());
         leases.set_refusing(Voters(&reports).refuse_keep_alives());
         if Voters(&reports).are_stalled() {
@@ -77,12 +81,12 @@ pub async fn watch(context: Arc<Context>) {
         // Each confirmation by the consensus thread allows renewals for a third of an election
         // timeout. The voters are asked once the disk has blocked for a fifth, before that time
         // runs out.
-        let needs_fresh_reports = leader == 0
+        let needs_fresh_reports = !has_leader
             || (leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms()))
             || status.has_waited_for_disk(election_timeout_ms(&context) / 5)
             || reports.iter().flatten().any(|it| it.waits_for_disk || it.refuses_keep_alives);
-        if needs_fresh_reports && round.is_finished() {
-            round = tokio::spawn(ask_voters(Arc::clone(&context)));
+        if needs_fresh_reports && asking_task.is_finished() {
+            asking_task = tokio::spawn(ask_voters(Arc::clone(&context)));
         }
     }
 }
@@ -95,17 +99,18 @@ async fn ask_voters(context: Arc<Context>) {
     let asked_at = clock::monotonic_ms();
     let ids = context.voter_ids();
     let mut reports = vec![None; ids.len()];
-    let ask_at = |(at, id): (usize, u64)| {
+    let spawn_call = |(position, id): (usize, u64)| {
         let context = Arc::clone(&context);
-        tokio::spawn(async move { (at, ask(&context, id).await) })
+        tokio::spawn(async move { (position, ask(&context, id).await) })
     };
-    let mut calls: FuturesUnordered<_> = ids.into_iter().enumerate().map(ask_at).collect();
-    while let Some(Ok((at, report))) = calls.next().await {
-        if let Some(slot) = reports.get_mut(at) {
+    let mut calls: FuturesUnordered<_> = ids.into_iter().enumerate().map(spawn_call).collect();
+    while let Some(Ok((position, report))) = calls.next().await {
+        if let Some(slot) = reports.get_mut(position) {
             *slot = report;
         }
         if Voters(&reports).confirm(led_term) {
-            return leases.confirm(asked_at);
+            leases.confirm(asked_at);
+            return;
         }
     }
 }

@@ -59,7 +59,7 @@ async fn find_source_problem(
     if urls.is_empty() {
         return Some(NO_URLS.to_owned());
     }
-    let expected = context.replica.status.standby()?.source_cluster_id;
+    let source_cluster_id = context.replica.status.standby()?.source_cluster_id;
     let access = Access::of(settings);
     let try_url = async |url: &String| {
         let connecting = async {
@@ -68,21 +68,24 @@ async fn find_source_problem(
             client.revision().await.map(|_revision| client)
         };
         match timeout(TRY_TIMEOUT, connecting).await {
-            Ok(Ok(client)) if client.cluster_id == expected => Ok(client.member_id),
+            Ok(Ok(client)) if client.cluster_id == source_cluster_id => Ok(client.member_id),
             Ok(Ok(_other)) => Err(format!("{url} in METASTORE_FOLLOW leads to another cluster")),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_late) => Err(format!("the source {url} does not respond")),
         }
     };
-    let tried = join_all(urls.iter().map(try_url)).await;
-    let missing = voters.iter().find(|id| !tried.contains(&Ok(**id)));
-    if missing.is_none() && tried.iter().any(Result::is_ok) {
+    // Each URL yields the id of the member that answers there, or the reason for its failure.
+    let outcomes = join_all(urls.iter().map(try_url)).await;
+    let unreached_voter = voters.iter().find(|id| !outcomes.contains(&Ok(**id)));
+    // A URL may fail if the others lead to all voters. At least one must work even if `voters` is
+    // empty.
+    if unreached_voter.is_none() && outcomes.iter().any(Result::is_ok) {
         return None;
     }
-    if let Some(failure) = tried.into_iter().find_map(Result::err) {
+    if let Some(failure) = outcomes.into_iter().find_map(Result::err) {
         return Some(failure);
     }
-    missing.map(|id| format!("METASTORE_FOLLOW lacks a URL of the source's member {id:x}"))
+    unreached_voter.map(|id| format!("METASTORE_FOLLOW lacks a URL of the source's member {id:x}"))
 }
 
 /// Returns a warning for each setting that would make this member refuse clients that the source

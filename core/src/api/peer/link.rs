@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::moves::Attempts;
+use super::moves::MoveDetector;
 use crate::api::leader::candidates;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::{Delivery, Frames};
@@ -44,12 +44,14 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// breaks. Returns when the peer has been removed or its URLs have changed.
 pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
     let context = Arc::clone(&worker.context);
-    let mut attempts = Attempts::default();
+    let mut move_detector = MoveDetector::default();
     let mut pause = PAUSE_MIN;
-    let mut attempt = 0;
+    let mut failed_attempts = 0;
     let mut log = LinkLog::default();
     while is_current(&context, &peer) {
-        let url = peer.urls.get(attempt % peer.urls.len().max(1)).cloned().unwrap_or_default();
+        // Each failure moves on to the next URL. If the peer has no URL, `url` is empty.
+        let url =
+            peer.urls.get(failed_attempts % peer.urls.len().max(1)).cloned().unwrap_or_default();
         let ended = tokio::select! {
             ended = stream_packets(&context, &peer, &url, &mut log) => ended,
             () = report_dropped_packets(&context, &peer) => break,
@@ -58,29 +60,15 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
         // member.
         let is_refused = matches!(ended.code(), Code::PermissionDenied | Code::FailedPrecondition);
         let has_worked = peer.is_linked() && peer.has_accepted() && !is_refused;
-        peer.was_rejected.store(is_refused, Ordering::Relaxed);
-        peer.outbox.close();
-        context.peers.set_due();
-        context.telemetry.metrics.peers.disconnected(peer.id);
-        let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
-        let why = peer_errors::for_log(&ended);
-        let reason = peer_errors::reason(&ended);
-        if reason == Reason::Removed && is_trusted_url(&context, peer.id, &url) {
-            context.replica.status.update(|state| state.is_removed = true);
-        }
-        if reason == Reason::Duplicate && is_trusted_url(&context, peer.id, &url) {
-            // Only the first refusal is recorded.
-            drop(context.peers.duplicate.set(why.clone()));
-            context.replica.status.notify();
-        }
-        *peer.trouble.lock() = why;
+        peer.has_refused_handshake.store(is_refused, Ordering::Relaxed);
+        record_disconnection(&context, &peer, &url, &ended);
         log.ended(&context.replica.status, peer.id, &url, &ended);
         if has_worked {
             pause = PAUSE_MIN;
         } else {
-            attempt += 1;
+            failed_attempts += 1;
         }
-        attempts.after_attempt(&worker, &peer).await;
+        move_detector.after_attempt(&worker, &peer).await;
         // The backoff ends early when the peer connects to this member, as it does after a restart.
         drop(timeout(pause, peer.arrived.notified()).await);
         pause = (pause * 2).min(PAUSE_MAX);
@@ -89,6 +77,26 @@ pub async fn keep(worker: Arc<Worker>, peer: Arc<Peer>) {
     if context.peers.get(peer.id).is_none() {
         context.telemetry.metrics.peers.forget(peer.id);
     }
+}
+
+/// Closes the outbox and tells raft that the peer is unreachable. If the peer has said that this
+/// member is removed or a duplicate, this records that too.
+fn record_disconnection(context: &Context, peer: &Peer, url: &String, ended: &Status) {
+    peer.outbox.close();
+    context.peers.request_url_update();
+    context.telemetry.metrics.peers.disconnected(peer.id);
+    let _stopping = context.replica.inbox.put(Input::Unreachable { peer: peer.id });
+    let why = peer_errors::for_log(ended);
+    let reason = peer_errors::reason(ended);
+    if reason == Reason::Removed && is_trusted_url(context, peer.id, url) {
+        context.replica.status.update(|state| state.is_removed = true);
+    }
+    if reason == Reason::Duplicate && is_trusted_url(context, peer.id, url) {
+        // Only the first refusal is recorded.
+        drop(context.peers.duplicate.set(why.clone()));
+        context.replica.status.notify();
+    }
+    *peer.last_failure.lock() = why;
 }
 
 /// Asks the member at `url` whether this member was removed, and records the removal if so. No link
@@ -142,42 +150,42 @@ async fn ping_until_failure(
 ) -> Status {
     let me = Introduction { member_id: context.identity.member_id, ..Introduction::default() };
     let mut delivery = Delivery::new(Instant::now());
-    let mut shortest = Duration::MAX;
+    let mut shortest_round_trip = Duration::MAX;
     loop {
         sleep(PING_INTERVAL).await;
-        let sent = peer.outbox.sent();
-        let since = Instant::now();
-        let sent_unix_ms = clock::unix_ms();
+        let sent_frames = peer.outbox.sent_frames();
+        let pinged_at = Instant::now();
+        let pinged_unix_ms = clock::unix_ms();
         let response = call_with_timeout(RESPONSE_TIMEOUT, client.meet(me.clone())).await;
-        peer.facts.lock().record_ping(since.elapsed(), clock::monotonic_ms());
+        peer.facts.lock().record_ping(pinged_at.elapsed(), clock::monotonic_ms());
         if let Ok(response) = response {
             // The boot id changes if the peer was still starting when the link connected. Such a
             // process could not be verified, so the link reconnects.
             if response.boot != peer.boot() {
                 return Status::unavailable("the member has started since the connection was made");
             }
-            record_response(context, peer, &response);
-            candidates::record(context, peer, &response, since);
+            record_introduction(context, peer, &response);
+            candidates::record(context, peer, &response, pinged_at);
             if let Some(facts) = &response.facts {
-                peer.facts.lock().record_clock(facts.unix_ms, sent_unix_ms..=clock::unix_ms());
+                peer.facts.lock().record_clock(facts.unix_ms, pinged_unix_ms..=clock::unix_ms());
             }
             if response.is_overloaded {
                 context.readiness.note_overload();
             }
             context.peers.learn_addresses(&response.addresses);
             // The peer's member list may be newer, so the URLs to dial must be recomputed.
-            context.peers.set_due();
-            context.telemetry.metrics.peers.round_trip(peer.id, since.elapsed());
-            shortest = shortest.min(since.elapsed());
-            peer.set_round_trip(shortest);
-            delivery.record_taken(response.frames_taken, sent.frames, Instant::now());
+            context.peers.request_url_update();
+            context.telemetry.metrics.peers.round_trip(peer.id, pinged_at.elapsed());
+            shortest_round_trip = shortest_round_trip.min(pinged_at.elapsed());
+            peer.set_round_trip(shortest_round_trip);
+            delivery.record_response(response.frames_taken, sent_frames.count, Instant::now());
             // A peer that is starting, or that refuses this member, accepts the connection but no
             // frames. That does not count as connected.
             if response.frames_taken != Some(0) {
                 log.connected(&context.replica.status, peer.id);
             }
         }
-        if !peer.outbox.is_open() || delivery.is_stalled(sent, Instant::now()) {
+        if !peer.outbox.is_open() || delivery.is_stalled(sent_frames, Instant::now()) {
             return Status::unavailable(
                 "the member keeps the connection, but takes no packets; check its disk, and proxies on the way",
             );
@@ -185,7 +193,8 @@ async fn ping_until_failure(
     }
 }
 
-fn record_response(context: &Context, peer: &Peer, response: &Introduction) {
+/// Records the identity and the state that the peer has reported in a response to `Meet`.
+fn record_introduction(context: &Context, peer: &Peer, response: &Introduction) {
     peer.record_introduction(response);
     // The address may belong to a member of another cluster by now.
     if response.member_id == peer.id && response.cluster_id == context.identity.cluster_id {
@@ -240,7 +249,7 @@ async fn stream_packets(
     if let Err(refusal) = check_reached(context, peer, url, &response) {
         return refusal;
     }
-    record_response(context, peer, &response);
+    record_introduction(context, peer, &response);
     url.clone_into(&mut peer.url.lock());
     // `volume` is the random id of the peer's data directory. It is still 0 if the peer has just
     // begun to listen, and a missing cluster id then proves nothing.
@@ -267,11 +276,11 @@ async fn stream_packets(
         hello: Some(hello),
         outbox: Arc::clone(&peer.outbox),
         connection,
-        connected: Box::new(move || {
+        on_hello_sent: Box::new(move || {
             metrics.peers.connected(id);
             let _stopping = inbox.put(Input::Connected { peer: id });
         }),
-        sent: context.telemetry.metrics.peers.sent(id),
+        bytes_metric: context.telemetry.metrics.peers.sent(id),
     };
     tokio::select! {
         stalled = ping_until_failure(context, peer, client.clone(), log) => stalled,
@@ -355,16 +364,17 @@ impl LinkLog {
         let is_first = self.lost_at.is_none();
         let lost_at = *self.lost_at.get_or_insert(now);
         let is_long = now.duration_since(lost_at) >= OUTAGE_LONG;
-        let is_refused = matches!(
+        let is_refused_or_invalid = matches!(
             ended.code(),
             Code::PermissionDenied
                 | Code::FailedPrecondition
                 | Code::InvalidArgument
                 | Code::Unauthenticated
         );
-        if !is_long && !is_refused {
+        if !is_long && !is_refused_or_invalid {
             return is_first.then_some(Severity::Info);
         }
+        // A warning is repeated only if its reason has changed.
         let previous = self.warned.replace(ended.message().to_owned());
         (previous.as_deref() != Some(ended.message())).then_some(Severity::Warning)
     }

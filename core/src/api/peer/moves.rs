@@ -7,6 +7,7 @@
 //! for that case.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use metastore_domain::Command;
 use metastore_domain::cluster::links::{Claim, Process};
@@ -22,52 +23,56 @@ use crate::replica::Role;
 
 /// At most this many URLs of a claim are tried.
 const URLS_MAX: usize = 8;
+/// The timeout for both steps of [`reach_at`] together: connecting, and the call of `Meet`.
+const REACH_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 
 /// Counts the failed attempts of one link to reach a process that has called this member.
 #[derive(Debug, Default)]
-pub(super) struct Attempts {
+pub(super) struct MoveDetector {
     /// The claim to which `failures` refers. A different claim resets the count.
     claim: Option<Claim>,
     failures: usize,
     /// The last reason for a refusal that was logged. It is not logged again.
-    logged: String,
+    logged_refusal: String,
 }
 
-impl Attempts {
+impl MoveDetector {
     /// Counts an attempt of the link. Once all known URLs have failed, the leader proposes the
     /// claimed URLs. The link must stay closed until this returns, because the moved member must
     /// not take part in committing its own move.
     pub(super) async fn after_attempt(&mut self, worker: &Worker, peer: &Peer) {
         let context = &worker.context;
         let mut view = context.view();
+        // A claim matters only if it comes from a process other than the one that the link knows.
         let is_unreached = |claim: &Claim| claim.boot != 0 && claim.boot != peer.boot();
         let claim = view.claims.remove(&peer.id).filter(is_unreached);
+        // The attempt after which a claim is first seen does not count for that claim.
         self.failures = if claim == self.claim { self.failures + 1 } else { 0 };
         self.claim = claim;
-        let listed = view.own.list.urls_of(peer.id);
+        let listed_urls = view.own.list.urls_of(peer.id);
         let Some(claim) = &self.claim else { return };
         let has_tried_all = self.failures >= peer.urls.len();
-        let is_new = !listed.is_empty() && claim.urls != listed;
-        if !has_tried_all || !is_new || context.replica.status.role() != Role::Leader {
+        let claims_new_urls = !listed_urls.is_empty() && claim.urls != listed_urls;
+        if !has_tried_all || !claims_new_urls || context.replica.status.role() != Role::Leader {
             return;
         }
         let name = context.replica.status.name_of(peer.id);
         match admit(worker, peer.id, claim).await {
             Ok(urls) => tracing::warn!(
                 name,
-                from = listed.join(","),
+                from = listed_urls.join(","),
                 to = urls.join(","),
                 "a member has moved, and is now listed at its new peer URLs; if that process runs on a \
                  copy of its data directory, do not start the original again"
             ),
-            Err(reason) if reason != self.logged => {
+            Err(reason) if reason != self.logged_refusal => {
                 tracing::warn!(
                     name,
                     urls = claim.urls.join(","),
                     reason,
                     "a process with the id of a member calls from a new peer URL, and is not admitted"
                 );
-                self.logged = reason;
+                self.logged_refusal = reason;
             }
             Err(_logged) => {}
         }
@@ -92,9 +97,10 @@ async fn admit(worker: &Worker, id: u64, claim: &Claim) -> Result<Vec<String>, S
     worker.read_index().await.map_err(|_late| "the other members have no quorum")?;
     let view = context.view();
     let first_urls = context.peers.first_urls.get().map_or(&[][..], Vec::as_slice);
-    let acknowledged =
+    let acknowledged_index =
         context.replica.status.followers().iter().find(|it| it.id == id).map_or(0, |it| it.matched);
-    view.check_move(&found, first_urls, acknowledged).map_err(|refusal| refusal.to_string())?;
+    view.check_move(&found, first_urls, acknowledged_index)
+        .map_err(|refusal| refusal.to_string())?;
     if context.replica.status.role() != Role::Leader || view.own.list.urls_of(id) == peer_urls {
         return Err("the leader or the member list has changed".to_owned());
     }
@@ -110,7 +116,7 @@ pub async fn reach_at(url: &str, boot: u64) -> Option<Process> {
         return None;
     }
     let asking = handshake(url, Introduction::default());
-    let Ok(Ok(response)) = timeout(2 * RESPONSE_TIMEOUT, asking).await else { return None };
+    let Ok(Ok(response)) = timeout(REACH_TIMEOUT, asking).await else { return None };
     let process = known::process(&response);
     (process.boot == boot).then_some(process)
 }

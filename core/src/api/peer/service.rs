@@ -69,7 +69,7 @@ struct Shared {
     worker: OnceLock<Arc<Worker>>,
     /// The newest `Packets` call of each member, by member id. An older call ends when it finds
     /// that it has been replaced here.
-    newest: Mutex<HashMap<u64, Inbound>>,
+    packet_calls: Mutex<HashMap<u64, Inbound>>,
     transfers: Arc<Transfers>,
 }
 
@@ -78,7 +78,7 @@ struct Shared {
 struct Inbound {
     /// A random number that distinguishes this call from the member's other calls.
     call_id: u64,
-    /// The call_id of frames received, including the `Hello`.
+    /// The number of frames received, including the `Hello`.
     frames_taken: u64,
     peer_urls: Vec<String>,
 }
@@ -190,7 +190,8 @@ impl PeerService {
             // The timeout lets the checks below run on an idle stream. A removed learner sends
             // nothing, because no leader sends it anything to respond to.
             let frame = timeout(IDLE_TIMEOUT, frames.message()).await;
-            self.count_frame(from, call_id, frame.is_ok())?;
+            let is_idle = frame.is_err();
+            self.record_progress(from, call_id, if is_idle { 0 } else { 1 })?;
             self.check_not_removed(from)?;
             let Ok(frame) = frame else { continue };
             let Some(frame) = frame? else { return Ok(()) };
@@ -204,14 +205,12 @@ impl PeerService {
         }
     }
 
-    /// Counts a frame if one has arrived. Returns an error if a newer call of the same member has
-    /// replaced this call.
-    fn count_frame(&self, from: u64, call_id: u64, has_frame: bool) -> Result<(), Status> {
-        match self.shared.newest.lock().get_mut(&from) {
+    /// Adds `new_frames` to the count of this call. Returns an error if a newer call of the same
+    /// member has replaced this call.
+    fn record_progress(&self, from: u64, call_id: u64, new_frames: u64) -> Result<(), Status> {
+        match self.shared.packet_calls.lock().get_mut(&from) {
             Some(newest) if newest.call_id == call_id => {
-                if has_frame {
-                    newest.frames_taken += 1;
-                }
+                newest.frames_taken += new_frames;
                 Ok(())
             }
             newest => Err(Status::aborted(format!(
@@ -223,9 +222,9 @@ impl PeerService {
 
     /// Forgets a call that has ended, unless a newer call has replaced it.
     fn forget_call(&self, from: u64, call_id: u64) {
-        let mut newest = self.shared.newest.lock();
-        if newest.get(&from).is_some_and(|it| it.call_id == call_id) {
-            newest.remove(&from);
+        let mut calls = self.shared.packet_calls.lock();
+        if calls.get(&from).is_some_and(|it| it.call_id == call_id) {
+            calls.remove(&from);
         }
     }
 
@@ -241,7 +240,9 @@ impl PeerService {
         let peer =
             context.peers.get(from).ok_or_else(|| Status::aborted("the members have changed"))?;
         peer.record_packet();
-        if peer.is_refused.swap(false, Ordering::Relaxed) {
+        // The flag refers to an earlier packet, and is cleared so that it ends only one call.
+        let had_invalid_packet = peer.has_invalid_packet.swap(false, Ordering::Relaxed);
+        if had_invalid_packet {
             return Err(Status::invalid_argument(
                 "a packet was refused; the receiver's log says why",
             ));
@@ -250,8 +251,8 @@ impl PeerService {
         while context.replica.inbox.has_many_packets() {
             sleep(BUSY_POLL_INTERVAL).await;
             // Stop waiting if the caller has replaced this connection.
-            let has_frame = false;
-            self.count_frame(from, call_id, has_frame)?;
+            let new_frames = 0;
+            self.record_progress(from, call_id, new_frames)?;
         }
         context.replica.inbox.put(Input::Packet { from, packet }).map_err(stopping)
     }
@@ -277,11 +278,11 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
     if state.role != Role::Leader && state.leader != 0 && !from_any_member {
         return Err(peer_errors::encode(RequestError::NotLeader));
     }
-    let needed = context.replica.quota.physical_bytes().unsigned_abs();
+    let needed_bytes = context.replica.quota.physical_bytes().unsigned_abs();
     // Equality is refused too: a nearly full volume reports 0 bytes of room, which must not be
     // considered enough for an empty store.
-    if needed >= room_bytes {
-        let data = needed.div_ceil(1 << 20);
+    if needed_bytes >= room_bytes {
+        let data = needed_bytes.div_ceil(1 << 20);
         let kept = kept_bytes.div_ceil(1 << 20);
         return Err(peer_errors::volume_too_small(&format!(
             "it needs {} MiB of free space, {data} MiB for the data and \
@@ -297,6 +298,45 @@ fn check_sender(context: &Context, request: &pb::FilesRequest) -> Result<(), Sta
         return Err(Status::unavailable("the disk of the leader is nearly full; free space on it"));
     }
     Ok(())
+}
+
+/// Adds this member's identity and state to a response to `Meet`. Every caller gets these.
+fn describe_own_state(context: &Context, response: &mut pb::Introduction) {
+    let replica = &context.replica;
+    response.member_id = context.identity.member_id;
+    response.boot = replica.proposer.boot;
+    (response.last_term, response.last_index) = replica.status.log_end();
+    let disk = disks::own_report(context);
+    response.is_leader = disk.is_leader;
+    response.waits_for_disk = disk.waits_for_disk;
+    response.refuses_keep_alives = disk.refuses_keep_alives;
+    response.voted_term = disk.synced_term;
+    response.sync_us = replica.status.last_sync_us();
+    response.is_overloaded = response.is_leader && context.readiness.is_leader_overloaded();
+    let availability = context.availability();
+    response.is_unavailable = availability == Availability::Unavailable;
+    response.is_waiting_to_stop = availability == Availability::Waiting;
+    response.expects_copy = replica.status.withholds_data() == Some(Withheld::NeverWritten)
+        && !context.settings().follow.urls.is_empty();
+    let state = replica.status.state();
+    response.is_damaged = state.damage.is_some();
+    response.origin = state.origin;
+}
+
+/// Adds the part of a response to `Meet` that requires a handshake, and merges the caller's backoff
+/// into this member's.
+fn exchange_with_member(
+    context: &Context,
+    request: &pb::Introduction,
+    response: &mut pb::Introduction,
+) {
+    response.addresses = context.peers.addresses();
+    // The frequent polls of the disk state send no member id, and do not need the
+    // detailed report.
+    response.facts = (request.member_id != 0).then(|| own_facts(context));
+    let now_ms = clock::monotonic_ms();
+    context.peers.backoff.merge(request.backoff.unwrap_or_default(), now_ms);
+    response.backoff = Some(context.peers.backoff.to_wire(now_ms));
 }
 
 /// Computes the hash of this member's keys at `revision`, and the hash of its current users.
@@ -323,6 +363,7 @@ impl Peers for PeerService {
         &self,
         request: Request<pb::MembersRequest>,
     ) -> Result<Response<pb::MembersResponse>, Status> {
+        // The result is used only below, because a request to join needs no handshake.
         let handshake_check = check_handshake(&request);
         let request = request.into_inner();
         // A joining member does not know the leader, so any member accepts its request.
@@ -432,40 +473,16 @@ impl Peers for PeerService {
         response.level = LEVEL;
         response.has_facts = true;
         if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
-            let replica = &context.replica;
-            response.member_id = context.identity.member_id;
-            response.boot = replica.proposer.boot;
-            (response.last_term, response.last_index) = replica.status.log_end();
-            let disk = disks::own_report(context);
-            response.is_leader = disk.is_leader;
-            response.waits_for_disk = disk.waits_for_disk;
-            response.refuses_keep_alives = disk.refuses_keep_alives;
-            response.voted_term = disk.synced_term;
-            response.sync_us = replica.status.last_sync_us();
-            response.is_overloaded = response.is_leader && context.readiness.is_leader_overloaded();
-            let availability = context.availability();
-            response.is_unavailable = availability == Availability::Unavailable;
-            response.is_waiting_to_stop = availability == Availability::Waiting;
-            response.expects_copy = replica.status.withholds_data() == Some(Withheld::NeverWritten)
-                && !context.settings().follow.urls.is_empty();
-            let state = replica.status.state();
-            response.is_damaged = state.damage.is_some();
-            response.origin = state.origin;
+            describe_own_state(context, &mut response);
             if check_handshake(&request).is_ok() {
-                response.addresses = context.peers.addresses();
-                // The frequent polls of the disk state send no member id, and do not need the
-                // detailed report.
-                response.facts = (request.get_ref().member_id != 0).then(|| own_facts(context));
-                let now_ms = clock::monotonic_ms();
-                context.peers.backoff.merge(request.get_ref().backoff.unwrap_or_default(), now_ms);
-                response.backoff = Some(context.peers.backoff.to_wire(now_ms));
+                exchange_with_member(context, request.get_ref(), &mut response);
             }
             let Process { list, keeps_urls, .. } = context.view().own;
             response.keeps_peer_urls = keeps_urls;
             response.applied_index = list.index;
             response.members = known::to_wire(list);
-            let newest = self.shared.newest.lock();
-            let inbound = newest.get(&request.get_ref().member_id);
+            let calls = self.shared.packet_calls.lock();
+            let inbound = calls.get(&request.get_ref().member_id);
             response.frames_taken = Some(inbound.map_or(0, |it| it.frames_taken));
         }
         Ok(Response::new(response))
@@ -484,12 +501,15 @@ impl Peers for PeerService {
             return Err(Status::invalid_argument("no handshake"));
         };
         self.check_hello(&hello)?;
+        // The two guards keep the caller's claim open, and its connection free of the limits for
+        // pending connections, until this call ends.
         let _call = callers::verify(&self.worker()?.context, &hello, caller.address).await?;
         let from = hello.from;
         let _handshake = caller.complete_handshake();
         let call_id = rand::random();
+        // The `Hello` counts as the first frame.
         let inbound = Inbound { call_id, frames_taken: 1, peer_urls: hello.peer_urls.clone() };
-        self.shared.newest.lock().insert(from, inbound);
+        self.shared.packet_calls.lock().insert(from, inbound);
         let ended = self.receive(&hello, call_id, frames).await;
         self.forget_call(from, call_id);
         if ended.is_err() {

@@ -35,7 +35,7 @@ use crate::store::snapshot::Checkpoint;
 /// The number of file bytes in one message, which is called a *part*.
 const PART_BYTES: usize = 1 << 20;
 /// The number of parts that may be queued for a slow receiver.
-const PARTS: usize = 4;
+const QUEUED_PARTS_MAX: usize = 4;
 /// A transfer ends if the receiver accepts nothing for this long, because the transfer keeps files
 /// and log entries on the disk.
 pub const FILES_KEPT: Duration = Duration::from_secs(60);
@@ -74,7 +74,7 @@ struct TransferHandle {
 struct Call {
     parts: mpsc::Sender<Part>,
     /// The file name and offset up to which earlier calls have delivered the snapshot.
-    has: Received,
+    received: Received,
     /// The receiver asks only for the list of table files, and will call again for the data.
     wants_tables: bool,
 }
@@ -91,7 +91,7 @@ struct Transfer {
     cost: TransferCost,
     calls: mpsc::Receiver<Call>,
     /// A new call that arrived while the thread sent a part to the previous call.
-    newer: Option<Call>,
+    newer_call: Option<Call>,
     runtime: Handle,
     /// `None` once the last part was sent.
     metrics: Option<SnapshotSend>,
@@ -119,8 +119,8 @@ impl Transfers {
         let number = rand::random();
         let runtime = Handle::current();
         let (call_sender, calls) = mpsc::channel(1);
-        let (parts, sent) = mpsc::channel(PARTS);
-        let call = Call { parts, has: Received::default(), wants_tables };
+        let (parts, part_receiver) = mpsc::channel(QUEUED_PARTS_MAX);
+        let call = Call { parts, received: Received::default(), wants_tables };
         let status = Arc::clone(&context.replica.status);
         let cost = TransferCost::new(Arc::clone(&status), clock::monotonic_ms());
         let origin = match status.state().origin {
@@ -129,7 +129,7 @@ impl Transfers {
         };
         let metrics = Some(context.telemetry.metrics.peers.snapshot_send(member));
         let mut transfer =
-            Transfer { number, member, origin, cost, calls, newer: None, runtime, metrics };
+            Transfer { number, member, origin, cost, calls, newer_call: None, runtime, metrics };
         let transfers = Arc::clone(self);
         let reader = context.replica.reader.clone();
         let data_dir = context.settings().member.data_dir.clone();
@@ -142,14 +142,14 @@ impl Transfers {
         thread.map_err(|error| {
             Status::internal(format!("the sender cannot start a thread: {error}"))
         })?;
-        Ok(sent)
+        Ok(part_receiver)
     }
 
     /// Resumes an interrupted transfer.
     pub(super) fn resume(
         &self,
         member: u64,
-        has: Received,
+        received: Received,
     ) -> Result<mpsc::Receiver<Part>, Status> {
         let over = || {
             Status::not_found(
@@ -157,15 +157,15 @@ impl Transfers {
             )
         };
         let newest = self.newest.lock().get(&member).cloned();
-        let transfer = newest.filter(|it| it.number == has.transfer).ok_or_else(over)?;
-        let (parts, sent) = mpsc::channel(PARTS);
-        let call = Call { parts, has, wants_tables: false };
+        let transfer = newest.filter(|it| it.number == received.transfer).ok_or_else(over)?;
+        let (parts, part_receiver) = mpsc::channel(QUEUED_PARTS_MAX);
+        let call = Call { parts, received, wants_tables: false };
         transfer.call_sender.try_send(call).map_err(|error| match error {
             TrySendError::Closed(_) => over(),
             // The thread has not yet noticed that the previous call is broken.
             TrySendError::Full(_) => Status::unavailable("another call of this member waits"),
         })?;
-        Ok(sent)
+        Ok(part_receiver)
     }
 }
 
@@ -182,7 +182,8 @@ impl Transfer {
                 if fault.is_damaged_store() {
                     status.update(|state| state.is_check_requested = true);
                 }
-                self.fail(&call, fault)
+                self.report_fault(&call, fault);
+                false
             }
         };
         status.sent_snapshots.end(sending, is_complete, clock::monotonic_ms());
@@ -195,9 +196,11 @@ impl Transfer {
             let is_complete = match self.send_missing(&call, checkpoint) {
                 Ok(is_complete) => is_complete,
                 Err(error) => {
-                    return self.fail(&call, &io_fault(checkpoint.path(), "read", &error));
+                    self.report_fault(&call, &io_fault(checkpoint.path(), "read", &error));
+                    return false;
                 }
             };
+            // This ends the receiver's stream before the wait for its next call.
             drop(call);
             if is_complete && let Some(metrics) = self.metrics.take() {
                 metrics.succeeded();
@@ -212,6 +215,9 @@ impl Transfer {
     /// Waits up to `kept_for` for the receiver to call again. Returns `None` if the transfer is
     /// over.
     fn next_call(&mut self, kept_for: Duration) -> Option<Call> {
+        if let Some(call) = self.newer_call.take() {
+            return Some(call);
+        }
         let next = async {
             tokio::select! {
                 biased;
@@ -223,7 +229,7 @@ impl Transfer {
                 called = timeout(kept_for, self.calls.recv()) => called.ok().flatten(),
             }
         };
-        self.newer.take().or_else(|| self.runtime.block_on(next))
+        self.runtime.block_on(next)
     }
 
     /// Sends what the member lacks. Returns `false` if a part was not sent, or if the member asked
@@ -236,26 +242,27 @@ impl Transfer {
             return Ok(false);
         }
         let names = checkpoint.names()?;
-        let resumes_at = names.iter().position(|name| *name == call.has.name).unwrap_or(0);
+        let resumes_at = names.iter().position(|name| *name == call.received.name).unwrap_or(0);
         let mut buffer = vec![0; Limit::SnapshotPartBytes.or(PART_BYTES)];
         for name in names.iter().skip(resumes_at) {
             let mut file = File::open(checkpoint.path().join(name))?;
-            if *name == call.has.name {
-                file.seek(SeekFrom::Start(call.has.bytes))?;
+            if *name == call.received.name {
+                file.seek(SeekFrom::Start(call.received.bytes))?;
             }
             let mut file = SequentialFile::new(file);
+            // The last part of each file is empty, so even an empty file has a part.
             loop {
-                let read = file.read(&mut buffer)?;
+                let read_bytes = file.read(&mut buffer)?;
                 let part = FilePart {
                     name: name.clone(),
-                    data: buffer.get(..read).unwrap_or_default().to_vec().into(),
+                    data: buffer.get(..read_bytes).unwrap_or_default().to_vec().into(),
                     transfer: self.number,
                     ..FilePart::default()
                 };
                 if !self.send(call, Ok(part)) {
                     return Ok(false);
                 }
-                if read == 0 {
+                if read_bytes == 0 {
                     break;
                 }
             }
@@ -274,7 +281,7 @@ impl Transfer {
                 biased;
                 _why = until_too_costly(&self.cost) => false,
                 Some(newer) = self.calls.recv() => {
-                    self.newer = Some(newer);
+                    self.newer_call = Some(newer);
                     false
                 }
                 sent = call.parts.send_timeout(part, FILES_KEPT) => sent.is_ok(),
@@ -287,12 +294,10 @@ impl Transfer {
         is_taken
     }
 
-    /// Logs the fault and sends it to the member. Returns `false`: the member does not have all
-    /// files.
-    fn fail(&mut self, call: &Call, fault: &Fault) -> bool {
+    /// Logs the fault and sends it to the member.
+    fn report_fault(&mut self, call: &Call, fault: &Fault) {
         tracing::error!("the snapshot for another member cannot be read: {fault}");
         self.send(call, Err(Status::internal(fault.to_string())));
-        false
     }
 }
 
@@ -314,21 +319,22 @@ mod tests {
     #[tokio::test]
     async fn a_transfer_that_waits_for_the_receiver_ends_when_the_disk_fills() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("data"), vec![0; (PARTS + 1) * PART_BYTES]).unwrap();
+        std::fs::write(dir.path().join("data"), vec![0; (QUEUED_PARTS_MAX + 1) * PART_BYTES])
+            .unwrap();
         let status = Arc::new(MemberStatus::new());
         let (_call_sender, calls) = mpsc::channel(1);
-        let (parts, _not_taken) = mpsc::channel(PARTS);
+        let (parts, _not_taken) = mpsc::channel(QUEUED_PARTS_MAX);
         let mut transfer = Transfer {
             number: 1,
             member: 2,
             origin: 1,
             cost: TransferCost::new(Arc::clone(&status), clock::monotonic_ms()),
             calls,
-            newer: None,
+            newer_call: None,
             runtime: Handle::current(),
             metrics: None,
         };
-        let call = Call { parts, has: Received::default(), wants_tables: false };
+        let call = Call { parts, received: Received::default(), wants_tables: false };
         let checkpoint = Checkpoint::fake(dir.path());
         let sending = tokio::task::spawn_blocking(move || transfer.serve_calls(call, &checkpoint));
         let low = Measured {

@@ -30,6 +30,11 @@ pub enum Request {
     Follow,
 }
 
+impl Request {
+    /// The number of variants. `Follow` must remain the last one.
+    const COUNT: usize = Self::Follow as usize + 1;
+}
+
 impl From<&Command> for Request {
     fn from(command: &Command) -> Self {
         match command {
@@ -51,10 +56,10 @@ impl From<&Command> for Request {
 /// Histograms of the durations of requests.
 #[derive(Debug)]
 pub struct Durations {
-    all: HistogramVec,
+    family: HistogramVec,
     /// Indexed by [`Request`].
-    of_request: [ByOutcome; 13],
-    slow: IntCounter,
+    of_request: [ByOutcome; Request::COUNT],
+    slow_count: IntCounter,
     /// The threshold in microseconds above which a read, or applying a group of writes, counts as
     /// slow.
     slow_after_us: AtomicU64,
@@ -74,9 +79,9 @@ impl Durations {
         let name = "etcd_server_request_duration_seconds";
         let opts = Register::durations(name, "Duration of requests, by what they ask.")?;
         Ok(Self {
-            all: register.add(HistogramVec::new(opts, &["type", "success"]))?,
+            family: register.add(HistogramVec::new(opts, &["type", "success"]))?,
             of_request: Default::default(),
-            slow: register.counter(
+            slow_count: register.counter(
                 "etcd_server_slow_apply_total",
                 "Reads and groups of writes that took longer than METASTORE_WARNING_APPLY_DURATION.",
             )?,
@@ -113,7 +118,7 @@ impl Durations {
         if !self.is_slow(took) {
             return;
         }
-        self.slow.inc();
+        self.slow_count.inc();
         if let Some(unlogged) = self.throttle.allow(clock::monotonic_ms()) {
             let took_ms = took.as_millis();
             tracing::warn!(took_ms, unlogged, "applying a group of writes was slow");
@@ -126,12 +131,12 @@ impl Durations {
             let make = || {
                 let name = format!("{request:?}");
                 let success = is_ok.to_string();
-                self.all.with_label_values(&[&name, &success])
+                self.family.with_label_values(&[&name, &success])
             };
             histogram.get_or_init(make).observe(took.as_secs_f64());
         }
         if matches!(request, Request::Range | Request::ReadonlyTxn) && self.is_slow(took) {
-            self.slow.inc();
+            self.slow_count.inc();
         }
     }
 }
@@ -171,11 +176,11 @@ mod tests {
         timer.succeeded();
         drop(durations.start(Request::ClusterMemberAttrSet));
         let of = |kind, success| {
-            let histogram = durations.all.with_label_values(&[kind, success]);
+            let histogram = durations.family.with_label_values(&[kind, success]);
             (histogram.get_sample_count(), histogram.get_sample_sum())
         };
         assert_eq!(of("Range", "true"), (1, 1.0));
         assert_eq!(of("ClusterMemberAttrSet", "false"), (1, 0.0));
-        assert_eq!(durations.slow.get(), 1);
+        assert_eq!(durations.slow_count.get(), 1);
     }
 }

@@ -51,8 +51,8 @@ pub struct Metrics {
     pub store_write: Histogram,
     health_success: IntCounter,
     health_failures: IntCounter,
-    healthcheck: IntGaugeVec,
-    healthchecks: IntCounterVec,
+    last_check_results: IntGaugeVec,
+    check_counts: IntCounterVec,
     rate_limits: IntCounterVec,
     dropped_log_lines: IntCounter,
     pub spans: SpanCounts,
@@ -74,24 +74,24 @@ struct Gauges {
     leases: IntGauge,
     leases_granted: IntCounter,
     leases_revoked: IntCounter,
-    committed: IntGauge,
-    applied: IntGauge,
+    commit_index: IntGauge,
+    applied_index: IntGauge,
     last_index: IntGauge,
     last_term: IntGauge,
     pending: IntGauge,
-    total_size: IntGauge,
-    in_use: IntGauge,
-    quota: IntGauge,
+    total_bytes: IntGauge,
+    in_use_bytes: IntGauge,
+    quota_bytes: IntGauge,
     keys: IntGauge,
     revision: IntGauge,
     compacted: IntGauge,
-    streams: IntGauge,
+    watch_streams: IntGauge,
     watchers: IntGauge,
     slow_watchers: IntGauge,
-    physical: IntGauge,
+    physical_bytes: IntGauge,
     connections: IntGauge,
     connections_max: IntGauge,
-    was_different: IntGauge,
+    wrong_rows_replaced: IntGauge,
     is_damaged: IntGauge,
     set_aside_at: IntGauge,
     auth: AuthGauges,
@@ -146,12 +146,12 @@ impl Metrics {
             )?,
             health_success: counter("etcd_server_health_success", "Passed /health checks.")?,
             health_failures: counter("etcd_server_health_failures", "Failed /health checks.")?,
-            healthcheck: register.gauges(
+            last_check_results: register.gauges(
                 "etcd_server_healthcheck",
                 "Result of each check when it was last requested: 1 if it passed.",
                 &["type", "name"],
             )?,
-            healthchecks: register.counters(
+            check_counts: register.counters(
                 "etcd_server_healthchecks_total",
                 "Checks that were requested, by their result.",
                 &["type", "name", "status"],
@@ -211,8 +211,8 @@ impl Metrics {
     /// Records the result of one check of a probe (`livez` or `readyz`).
     pub fn healthcheck(&self, probe: &str, check: &str, has_passed: bool) {
         let status = if has_passed { "success" } else { "error" };
-        self.healthcheck.with_label_values(&[probe, check]).set(has_passed.into());
-        self.healthchecks.with_label_values(&[probe, check, status]).inc();
+        self.last_check_results.with_label_values(&[probe, check]).set(has_passed.into());
+        self.check_counts.with_label_values(&[probe, check, status]).inc();
     }
 
     /// All metrics in the Prometheus text format. `physical_bytes` is the size of the store's
@@ -229,7 +229,7 @@ impl Metrics {
         gauges.update(status, leases);
         self.store.update(status);
         self.update_rates(rates);
-        gauges.physical.set(physical_bytes);
+        gauges.physical_bytes.set(physical_bytes);
         advance(&self.dropped_log_lines, dropped_log_lines);
         let mut out = Vec::new();
         let families = self.registry.gather();
@@ -311,11 +311,11 @@ impl Gauges {
                 "etcd_debugging_lease_revoked_total",
                 "Leases revoked, by clients or because they had run out.",
             )?,
-            committed: gauge(
+            commit_index: gauge(
                 "etcd_server_proposals_committed_total",
                 "Index of the newest committed log entry.",
             )?,
-            applied: gauge(
+            applied_index: gauge(
                 "etcd_server_proposals_applied_total",
                 "Index of the newest applied log entry.",
             )?,
@@ -325,36 +325,36 @@ impl Gauges {
             )?,
             last_term: gauge("metastore_raft_last_term", "Term of the newest raft log entry.")?,
             pending: gauge("etcd_server_proposals_pending", "Proposals without an outcome yet.")?,
-            total_size: gauge(
+            total_bytes: gauge(
                 "etcd_mvcc_db_total_size_in_bytes",
                 "Bytes of live keys and kept history.",
             )?,
-            in_use: gauge(
+            in_use_bytes: gauge(
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
                 "Equals etcd_mvcc_db_total_size_in_bytes: the store has no free pages.",
             )?,
-            quota: gauge(
+            quota_bytes: gauge(
                 "etcd_server_quota_backend_bytes",
                 "Effective quota, in bytes; negative if there is none.",
             )?,
             keys: gauge("etcd_debugging_mvcc_keys_total", "Live keys.")?,
             revision: gauge("etcd_debugging_mvcc_current_revision", "Newest revision.")?,
             compacted: gauge("etcd_debugging_mvcc_compact_revision", "Compacted revision.")?,
-            streams: gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.")?,
+            watch_streams: gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.")?,
             watchers: gauge("etcd_debugging_mvcc_watcher_total", "Watchers.")?,
             slow_watchers: gauge(
                 "etcd_debugging_mvcc_slow_watcher_total",
                 "Watchers that lag behind the newest revision.",
             )?,
             auth: AuthGauges::new(register)?,
-            physical: gauge("metastore_physical_bytes", "Bytes of the store's files.")?,
+            physical_bytes: gauge("metastore_physical_bytes", "Bytes of the store's files.")?,
             connections: gauge("metastore_connections", "Open client connections.")?,
             connections_max: gauge("metastore_connections_max", "Limit of client connections.")?,
             set_aside_at: gauge(
                 "metastore_data_set_aside_timestamp_seconds",
                 "When this pod set data aside that was damaged or of another cluster, for a week; otherwise 0.",
             )?,
-            was_different: gauge(
+            wrong_rows_replaced: gauge(
                 "metastore_wrong_rows_replaced",
                 "1 if this member has started from a snapshot, because its data was damaged or differed from the majority's.",
             )?,
@@ -375,27 +375,27 @@ impl Gauges {
         self.leases.set(count(leases.count()));
         advance(&self.leases_granted, leases.grants.load(Ordering::Relaxed));
         advance(&self.leases_revoked, leases.revocations.load(Ordering::Relaxed));
-        self.committed.set(int(status.commit_index()));
-        self.applied.set(int(status.applied_index()));
+        self.commit_index.set(int(status.commit_index()));
+        self.applied_index.set(int(status.applied_index()));
         let (last_term, last_index) = status.log_end();
         self.last_term.set(int(last_term));
         self.last_index.set(int(last_index));
         self.pending.set(count(status.pending_proposals.load(Ordering::Relaxed)));
         let bytes = status.size_bytes();
-        self.total_size.set(bytes);
-        self.in_use.set(bytes);
-        self.quota.set(status.quota_bytes());
+        self.total_bytes.set(bytes);
+        self.in_use_bytes.set(bytes);
+        self.quota_bytes.set(status.quota_bytes());
         self.keys.set(status.keys());
         self.revision.set(status.visible_revision());
         self.compacted.set(status.compacted());
-        self.streams.set(count(status.watch_streams.load(Ordering::Relaxed)));
+        self.watch_streams.set(count(status.watch_streams.load(Ordering::Relaxed)));
         self.watchers.set(count(status.watchers.load(Ordering::Relaxed)));
         self.slow_watchers.set(count(status.lagging_watchers.load(Ordering::Relaxed)));
         self.connections_max.set(count(status.connections_max.load(Ordering::Relaxed)));
         self.connections.set(count(status.connections.load(Ordering::Relaxed)));
         self.set_aside_at.set(status.scale.get().set_aside_at.unwrap_or(0).cast_signed());
         self.auth.update(status);
-        self.was_different.set(i64::from(status.state().was_different));
+        self.wrong_rows_replaced.set(i64::from(status.state().was_different));
         self.is_damaged.set(i64::from(status.state().damage.is_some()));
     }
 }

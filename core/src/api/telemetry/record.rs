@@ -1,6 +1,7 @@
 //! Records the timing and the sizes of a call while it runs. When the call has ended, the record
 //! feeds the log of slow calls, the traces, and the histograms of stages.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -106,7 +107,7 @@ pub struct CallRecord {
     pub received_at: i64,
     /// For each stage, the microseconds from `received_at` to its end, or 0 if the call has not
     /// passed it.
-    passed: [AtomicU32; Stage::COUNT],
+    stage_ends_us: [AtomicU32; Stage::COUNT],
     /// The sequence number (*counter*) of the call's newest proposal. It is 0 before the first
     /// proposal, and [`WITHDRAWN`] after a cancellation.
     proposal: AtomicU64,
@@ -153,7 +154,7 @@ impl CallRecord {
             deadline,
             trace,
             received_at: clock::monotonic_us(),
-            passed: [const { AtomicU32::new(0) }; Stage::COUNT],
+            stage_ends_us: [const { AtomicU32::new(0) }; Stage::COUNT],
             proposal: AtomicU64::new(0),
             request_bytes: AtomicU64::new(0),
             response_bytes: AtomicU64::new(0),
@@ -167,15 +168,16 @@ impl CallRecord {
     }
 
     pub fn pass_at(&self, stage: Stage, at: i64) {
+        // The minimum is 1, because 0 means that the stage was not passed.
         let since = u32::try_from(at - self.received_at).unwrap_or(u32::MAX).max(1);
-        if let Some(passed) = self.passed.get(stage as usize) {
+        if let Some(passed) = self.stage_ends_us.get(stage as usize) {
             passed.store(since, Ordering::Relaxed);
         }
     }
 
     /// The microseconds from `received_at` to the end of `stage`, or 0 if it was not passed.
     fn passed_us(&self, stage: Stage) -> u32 {
-        self.passed.get(stage as usize).map_or(0, |passed| passed.load(Ordering::Relaxed))
+        self.stage_ends_us.get(stage as usize).map_or(0, |passed| passed.load(Ordering::Relaxed))
     }
 
     /// How long the call has waited for rate limits and for a slot in the proposal queue.
@@ -216,30 +218,30 @@ impl CallRecord {
     /// The time from the arrival of the whole request to the newest stage, in microseconds. It
     /// excludes the waits for admission, and the time that a slow client takes to send or to read.
     pub fn took_us(&self) -> u32 {
-        let (from, to) = self.worked_us();
-        to - from
+        let worked = self.worked_us();
+        worked.end - worked.start
     }
 
     /// When the time of [`Self::took_us`] began and ended, in microseconds since `received_at`.
-    fn worked_us(&self) -> (u32, u32) {
+    fn worked_us(&self) -> Range<u32> {
         let received = self.passed_us(Stage::Received);
         let from = received.max(self.passed_us(Stage::Admitted));
         if received == 0 {
             // The request has not arrived completely, so no work was done.
-            return (from, from);
+            return from..from;
         }
         let later = Stage::ALL.into_iter().skip(Stage::Admitted as usize + 1);
         let to = later.map(|stage| self.passed_us(stage)).fold(from, u32::max);
-        (from, to)
+        from..to
     }
 
     /// Notes for which members the cluster waited during the call, if the call needed other
     /// members.
     pub fn note_late_members(&self, status: &MemberStatus) {
         if self.spans().any(|span| span.stage.needs_members()) {
-            let (from, to) = self.worked_us();
-            let ms = |since: u32| (self.received_at + i64::from(since)) / 1000;
-            let late = status.late_members(ms(from), ms(to));
+            let worked = self.worked_us();
+            let monotonic_ms = |since: u32| (self.received_at + i64::from(since)) / 1000;
+            let late = status.late_members(monotonic_ms(worked.start), monotonic_ms(worked.end));
             // `set` cannot fail, because a call ends only once.
             drop(self.late_members.set(late));
         }
@@ -253,7 +255,7 @@ impl CallRecord {
     /// The stages that the call has passed, in order. Each span begins where the previous one ends.
     pub fn spans(&self) -> impl Iterator<Item = Span> {
         let mut from = 0;
-        Stage::ALL.into_iter().zip(&self.passed).filter_map(move |(stage, passed)| {
+        Stage::ALL.into_iter().zip(&self.stage_ends_us).filter_map(move |(stage, passed)| {
             let to = passed.load(Ordering::Relaxed);
             let at = |since: u32| self.received_at + i64::from(since);
             let span = Span { stage, from: at(from), to: at(to) };

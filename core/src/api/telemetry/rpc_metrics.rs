@@ -50,7 +50,7 @@ pub struct RpcMetrics {
     messages_received: IntCounter,
     messages_sent: IntCounter,
     bytes_sent: IntCounter,
-    requests: &'static Requests,
+    requests: &'static RequestsByVersion,
 }
 
 impl RpcMetrics {
@@ -77,7 +77,9 @@ impl RpcMetrics {
         } else {
             None
         };
-        let [unary, stream] = Requests::both(register)?;
+        let family = RequestsByVersion::register_family(register)?;
+        let unary = RequestsByVersion::leaked("unary", &family);
+        let stream = RequestsByVersion::leaked("stream", &family);
         let rpcs = RPCS.iter().enumerate().map(|(call_type, rpc)| {
             let kind = rpc.kind.name();
             let service = rpc.service;
@@ -146,43 +148,42 @@ impl RpcMetrics {
 
 /// Requests of one type, by the version of etcd's API that the client names in its metadata.
 #[derive(Debug)]
-struct Requests {
+struct RequestsByVersion {
     kind: &'static str,
-    all: IntCounterVec,
+    family: IntCounterVec,
     /// Indexed by the minor version, with `unknown` last. A counter is created at its first
     /// request.
     of_version: [OnceLock<IntCounter>; MINORS + 1],
 }
 
-impl Requests {
-    /// Registers the counters for unary calls and for streams, and returns them in that order.
-    fn both(register: &Register) -> Registered<[&'static Self; 2]> {
-        let all = register.counters(
+impl RequestsByVersion {
+    fn register_family(register: &Register) -> Registered<IntCounterVec> {
+        register.counters(
             "etcd_server_client_requests_total",
             "Requests, by the version of etcd's API that the client names.",
             &["type", "client_api_version"],
-        )?;
-        let of = |kind| Self {
-            kind,
-            all: all.clone(),
-            of_version: [const { OnceLock::new() }; MINORS + 1],
-        };
-        Ok(["unary", "stream"].map(|kind| &*Box::leak(Box::new(of(kind)))))
+        )
+    }
+
+    /// Creates the counters for one type of call. They live as long as the process.
+    fn leaked(kind: &'static str, family: &IntCounterVec) -> &'static Self {
+        let of_version = [const { OnceLock::new() }; MINORS + 1];
+        Box::leak(Box::new(Self { kind, family: family.clone(), of_version }))
     }
 
     fn count(&self, version: Option<&HeaderValue>) {
-        let minor = version.and_then(minor);
+        let minor = version.and_then(parse_minor);
         if let Some(counter) = self.of_version.get(minor.unwrap_or(MINORS)) {
             let make = || {
                 let version = minor.map_or("unknown".to_owned(), |minor| format!("3.{minor}"));
-                self.all.with_label_values(&[self.kind, &version])
+                self.family.with_label_values(&[self.kind, &version])
             };
             counter.get_or_init(make).inc();
         }
     }
 }
 
-fn minor(version: &HeaderValue) -> Option<usize> {
+fn parse_minor(version: &HeaderValue) -> Option<usize> {
     let minor = version.to_str().ok()?.strip_prefix("3.")?.parse().ok()?;
     (minor < MINORS).then_some(minor)
 }
@@ -194,12 +195,13 @@ mod tests {
     #[test]
     fn clients_cannot_make_labels_without_end() {
         let register = Register::default();
-        let [unary, _stream] = Requests::both(&register).unwrap();
+        let family = RequestsByVersion::register_family(&register).unwrap();
+        let unary = RequestsByVersion::leaked("unary", &family);
         for version in ["3.7", "3.7", "3.16", "3.7.1", "4.0", "any text"] {
             unary.count(Some(&HeaderValue::from_static(version)));
         }
         unary.count(None);
-        let count = |version| unary.all.with_label_values(&["unary", version]).get();
+        let count = |version| unary.family.with_label_values(&["unary", version]).get();
         assert_eq!([count("3.7"), count("unknown")], [2, 5]);
     }
 }

@@ -36,22 +36,30 @@ pub(crate) struct Outbox {
 struct Queue {
     packets: VecDeque<Packet>,
     bytes: u64,
-    /// The random id of the current connection. It is 0 if there is none, and all packets are then
-    /// dropped.
-    connection: u64,
+    /// The random id of the current connection. If there is none, the outbox is closed, and drops
+    /// all packets.
+    connection: Option<u64>,
     /// Packets were dropped since [`Outbox::take_dropped`].
     has_dropped: bool,
-    sent: Sent,
+    sent_frames: SentFrames,
     waker: Option<Waker>,
+}
+
+impl Queue {
+    /// An empty queue without a connection.
+    fn closed() -> Self {
+        Self { connection: None, ..Self::default() }
+    }
 }
 
 impl Outbox {
     pub(super) fn push(&self, mut packet: Packet) {
         let mut queue = self.queue.lock();
         if queue.packets.len() >= PACKETS_MAX {
-            *queue = Queue { has_dropped: true, ..Queue::default() };
+            // The stream of frames is not woken. The link finds the outbox closed at its next ping.
+            *queue = Queue { has_dropped: true, ..Queue::closed() };
         }
-        if queue.connection == 0 {
+        if queue.connection.is_none() {
             return;
         }
         if queue.bytes > Limit::PeerOutboxBytes.or(BYTES_MAX as usize) as u64 {
@@ -67,26 +75,26 @@ impl Outbox {
         }
     }
 
-    /// Opens the outbox for a new connection, and drops all earlier packets. Returns the number of
-    /// the connection.
+    /// Opens the outbox for a new connection, and drops all earlier packets. Returns the id of the
+    /// connection.
     pub(crate) fn open(&self) -> u64 {
-        // The lowest bit is set, because 0 stands for no connection.
-        let connection = rand::random::<u64>() | 1;
-        *self.queue.lock() = Queue { connection, ..Queue::default() };
+        let connection = rand::random::<u64>();
+        *self.queue.lock() = Queue { connection: Some(connection), ..Queue::default() };
         connection
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.queue.lock().connection != 0
+        self.queue.lock().connection.is_some()
     }
 
     /// What the present connection has sent, including its `Hello`.
-    pub(crate) fn sent(&self) -> Sent {
-        self.queue.lock().sent
+    pub(crate) fn sent_frames(&self) -> SentFrames {
+        self.queue.lock().sent_frames
     }
 
+    /// Drops all packets, and ends the stream of frames.
     pub(crate) fn close(&self) {
-        let waker = std::mem::take(&mut *self.queue.lock()).waker;
+        let waker = std::mem::replace(&mut *self.queue.lock(), Queue::closed()).waker;
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -122,6 +130,7 @@ fn split_packet(mut packet: Packet) -> impl Iterator<Item = Packet> {
                 bytes = 0;
             }
         }
+        // The remainder travels in the original packet, which also carries all small fields.
         packet.messages = part.messages;
         packet.forwarded = part.forwarded;
     }
@@ -138,9 +147,9 @@ pub(crate) struct Frames {
     /// its successor.
     pub(crate) connection: u64,
     /// Called when the `Hello` is sent.
-    pub(crate) connected: Box<dyn Fn() + Send>,
+    pub(crate) on_hello_sent: Box<dyn Fn() + Send>,
     /// Counts the bytes of the packets.
-    pub(crate) sent: IntCounter,
+    pub(crate) bytes_metric: IntCounter,
 }
 
 impl Stream for Frames {
@@ -148,20 +157,20 @@ impl Stream for Frames {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Frame>> {
         if let Some(hello) = self.hello.take() {
-            (self.connected)();
-            self.outbox.queue.lock().sent.frames += 1;
+            (self.on_hello_sent)();
+            self.outbox.queue.lock().sent_frames.count += 1;
             return Poll::Ready(Some(Frame { hello: Some(hello), packet: None }));
         }
         let mut queue = self.outbox.queue.lock();
-        if queue.connection != self.connection {
+        if queue.connection != Some(self.connection) {
             return Poll::Ready(None);
         }
         if let Some(packet) = queue.packets.pop_front() {
             let bytes = packet_bytes(&packet);
             queue.bytes = queue.bytes.saturating_sub(bytes);
-            queue.sent.frames += 1;
-            queue.sent.largest_bytes = queue.sent.largest_bytes.max(bytes);
-            self.sent.inc_by(bytes);
+            queue.sent_frames.count += 1;
+            queue.sent_frames.largest_bytes = queue.sent_frames.largest_bytes.max(bytes);
+            self.bytes_metric.inc_by(bytes);
             return Poll::Ready(Some(Frame { hello: None, packet: Some(packet) }));
         }
         queue.waker = Some(context.waker().clone());
@@ -175,38 +184,45 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// arrived, so the timeout is extended by the time that the largest frame takes at this rate.
 const BYTES_PER_SECOND: u64 = 256 << 10;
 
-/// The frames that a connection has taken from the outbox.
+/// The frames that a connection has sent.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Sent {
-    pub frames: u64,
+pub(crate) struct SentFrames {
+    pub count: u64,
     pub largest_bytes: u64,
 }
 
 /// Detects a member that keeps its connection open and answers pings, but reads no packets.
 #[derive(Debug)]
 pub(crate) struct Delivery {
-    taken: u64,
+    /// The number of frames that the member last reported as received.
+    received_frames: u64,
     progress_at: Instant,
 }
 
 impl Delivery {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { taken: 0, progress_at: now }
+        Self { received_frames: 0, progress_at: now }
     }
 
-    /// Records the response to a ping. `taken` is the number of frames that the member has
-    /// received, or `None` if its release does not report that. `sent` is the number that had been
-    /// sent before the ping. It counts as progress if `taken` has changed, or if no frame is
-    /// outstanding.
-    pub(crate) fn record_taken(&mut self, taken: Option<u64>, sent: u64, now: Instant) {
-        let taken = taken.unwrap_or(sent);
-        if taken != self.taken || taken == sent {
+    /// Records the response to a ping. `received_frames` is the member's count, or `None` if its
+    /// release does not report one. `sent_frames` is this member's count from before the ping.
+    pub(crate) fn record_response(
+        &mut self,
+        received_frames: Option<u64>,
+        sent_frames: u64,
+        now: Instant,
+    ) {
+        // A member that reports no count is assumed to have received everything.
+        let received_frames = received_frames.unwrap_or(sent_frames);
+        let has_advanced = received_frames != self.received_frames;
+        let has_all_frames = received_frames == sent_frames;
+        if has_advanced || has_all_frames {
             self.progress_at = now;
         }
-        self.taken = taken;
+        self.received_frames = received_frames;
     }
 
-    pub(crate) fn is_stalled(&self, sent: Sent, now: Instant) -> bool {
+    pub(crate) fn is_stalled(&self, sent: SentFrames, now: Instant) -> bool {
         let extra = Duration::from_secs(sent.largest_bytes / BYTES_PER_SECOND);
         now - self.progress_at > STALL_TIMEOUT + extra
     }
@@ -227,11 +243,11 @@ mod tests {
 
     #[test]
     fn a_large_packet_is_sent_in_parts_and_in_order() {
-        let sent: Vec<_> = split_packet(packet(5, 900 << 10)).collect();
+        let parts: Vec<_> = split_packet(packet(5, 900 << 10)).collect();
         let order = |part: &Packet| part.messages.iter().map(|it| it.index).collect::<Vec<_>>();
-        let orders: Vec<_> = sent.iter().map(order).collect();
+        let orders: Vec<_> = parts.iter().map(order).collect();
         assert_eq!(orders, [vec![0, 1], vec![2, 3], vec![4]]);
-        assert_eq!(sent.iter().map(|part| part.question).sum::<u64>(), 7);
+        assert_eq!(parts.iter().map(|part| part.question).sum::<u64>(), 7);
 
         let proposal = |number| Forwarded {
             number,
@@ -239,12 +255,12 @@ mod tests {
             ..Forwarded::default()
         };
         let forwarded = (1..6).map(proposal).collect();
-        let sent: Vec<_> = split_packet(Packet { forwarded, boot: 9, ..packet(1, 10) }).collect();
+        let parts: Vec<_> = split_packet(Packet { forwarded, boot: 9, ..packet(1, 10) }).collect();
         let order = |part: &Packet| {
             let numbers = part.forwarded.iter().map(|it| it.number);
             (part.messages.len(), part.boot, numbers.collect::<Vec<_>>())
         };
-        let orders: Vec<_> = sent.iter().map(order).collect();
+        let orders: Vec<_> = parts.iter().map(order).collect();
         assert_eq!(orders, [(1, 9, vec![1, 2]), (0, 9, vec![3, 4]), (0, 9, vec![5])]);
     }
 
@@ -272,8 +288,8 @@ mod tests {
             hello: None,
             outbox: Arc::clone(&outbox),
             connection: outbox.open(),
-            connected: Box::new(|| {}),
-            sent: IntCounter::new("sent", "bytes").unwrap(),
+            on_hello_sent: Box::new(|| {}),
+            bytes_metric: IntCounter::new("sent", "bytes").unwrap(),
         });
         outbox.push(packet(1, 10));
         let mut context = Context::from_waker(Waker::noop());
@@ -296,7 +312,7 @@ mod tests {
     fn only_frames_that_wait_without_progress_are_a_stall() {
         let start = Instant::now();
         let later = start + 2 * STALL_TIMEOUT;
-        for (why, taken, frames, largest_bytes, is_stalled) in [
+        for (why, received, frames, largest_bytes, is_stalled) in [
             ("an idle connection", Some(5), 5, 0, false),
             ("a slow member", Some(6), 9, 0, false),
             ("an earlier version", None, 9, 0, false),
@@ -304,10 +320,10 @@ mod tests {
             ("nothing arrives", Some(5), 9, 0, true),
         ] {
             let mut delivery = Delivery::new(start);
-            delivery.record_taken(Some(5), 5, start);
-            delivery.record_taken(taken, frames, later);
+            delivery.record_response(Some(5), 5, start);
+            delivery.record_response(received, frames, later);
             assert_eq!(
-                delivery.is_stalled(Sent { frames, largest_bytes }, later),
+                delivery.is_stalled(SentFrames { count: frames, largest_bytes }, later),
                 is_stalled,
                 "{why}"
             );

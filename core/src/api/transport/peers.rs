@@ -56,7 +56,7 @@ pub struct Peer {
     /// The client of the newest connection, for unary calls.
     pub(crate) client: Mutex<Option<PeersClient<Channel>>>,
     /// When the peer's last packet arrived, on the monotonic clock, or 0 if none has.
-    heard_at: AtomicI64,
+    packet_at_ms: AtomicI64,
     /// When the peer last answered a ping. A peer may answer without taking part in consensus.
     responded_at: AtomicI64,
     /// The shortest round trip of the newest connection. Longer round trips include queueing
@@ -73,6 +73,7 @@ pub struct Peer {
     disk: Mutex<Timed<Report>>,
     /// The peer's applied index, and when that index last changed.
     applied: Mutex<Timed<u64>>,
+    /// The duration of the newest sync of the peer's log.
     sync_us: AtomicU64,
     pub(crate) facts: Mutex<PeerFacts>,
     /// The URL of the newest connection.
@@ -83,10 +84,10 @@ pub struct Peer {
     /// The metastore version from the peer's handshake; empty: not known.
     version: ArcSwap<String>,
     /// The reason why the last connection ended or failed.
-    pub(crate) trouble: Mutex<String>,
-    /// The peer has rejected the last handshake. A rejection may come only after a wait, so the
+    pub(crate) last_failure: Mutex<String>,
+    /// The peer has refused the last handshake. A refusal may come only after a wait, so the
     /// next connection does not count as working until it is accepted.
-    pub(crate) was_rejected: AtomicBool,
+    pub(crate) has_refused_handshake: AtomicBool,
     /// Notified when the peer is probably reachable again, for example because it has connected to
     /// this member. This ends the link's backoff.
     pub(crate) arrived: Notify,
@@ -96,7 +97,7 @@ pub struct Peer {
     /// The address at which this member last reached the peer. Set only if the URL has a host name.
     reached_at: Mutex<Option<IpAddr>>,
     /// This member has refused a packet of the peer, so the peer's connection must end.
-    pub(crate) is_refused: AtomicBool,
+    pub(crate) has_invalid_packet: AtomicBool,
 }
 
 impl Peer {
@@ -106,7 +107,7 @@ impl Peer {
             urls,
             outbox: Arc::default(),
             client: Mutex::default(),
-            heard_at: AtomicI64::new(0),
+            packet_at_ms: AtomicI64::new(0),
             responded_at: AtomicI64::new(0),
             round_trip: Mutex::default(),
             availability: Mutex::default(),
@@ -122,12 +123,12 @@ impl Peer {
             url: Mutex::default(),
             list: Mutex::default(),
             version: ArcSwap::default(),
-            trouble: Mutex::new("core is still connecting".to_owned()),
-            was_rejected: AtomicBool::new(false),
+            last_failure: Mutex::new("core is still connecting".to_owned()),
+            has_refused_handshake: AtomicBool::new(false),
             arrived: Notify::new(),
             seen_at: watch::Sender::new(seen_at),
             reached_at: Mutex::default(),
-            is_refused: AtomicBool::new(false),
+            has_invalid_packet: AtomicBool::new(false),
         }
     }
 
@@ -149,8 +150,9 @@ impl Peer {
         if url.is_empty() { self.urls.clone() } else { vec![url] }
     }
 
+    /// When the peer's last packet arrived, on the monotonic clock, or 0 if none has.
     pub fn heard_at(&self) -> i64 {
-        self.heard_at.load(Ordering::Relaxed)
+        self.packet_at_ms.load(Ordering::Relaxed)
     }
 
     /// When the peer last sent a packet or answered a call, on the monotonic clock. 0: not yet.
@@ -173,12 +175,12 @@ impl Peer {
     /// been measured yet.
     pub(crate) fn distance(&self) -> Option<Duration> {
         let shortest = self.round_trip();
-        let known = self.facts.lock();
-        let recent = known.recent_round_trip()?;
+        let pings = self.facts.lock();
+        let recent = pings.recent_round_trip()?;
         // If the peer's CPU is throttled, most pings include a pause that makes the peer seem
         // distant, so the shortest round trip of the whole connection is used.
         let is_throttled =
-            known.reported.as_ref().is_some_and(|it| it.facts.throttled_permille > 0);
+            pings.reported.as_ref().is_some_and(|it| it.facts.throttled_permille > 0);
         Some(if is_throttled && !shortest.is_zero() { recent.min(shortest) } else { recent })
     }
 
@@ -192,8 +194,8 @@ impl Peer {
 
     /// Returns why there is no working connection to the peer, or `None` if there is one.
     pub fn trouble(&self) -> Option<String> {
-        let is_rejected = self.was_rejected.load(Ordering::Relaxed) && !self.has_accepted();
-        (!self.is_linked() || is_rejected).then(|| self.trouble.lock().clone())
+        let is_refused = self.has_refused_handshake.load(Ordering::Relaxed) && !self.has_accepted();
+        (!self.is_linked() || is_refused).then(|| self.last_failure.lock().clone())
     }
 
     /// The state of the connection to the peer, for this member's status report.
@@ -203,6 +205,7 @@ impl Peer {
         let works = failure.is_none() && self.has_accepted() && response_age_ms < WORKS_WITHIN_MS;
         let is_available = works && self.availability().value == Availability::Available;
         let facts = self.facts.lock();
+        // The periodic sample is ignored if the connection has changed its state since then.
         let sampled = facts.connection.filter(|it| it.is_connected == failure.is_none());
         Link {
             to: self.id,
@@ -251,7 +254,7 @@ impl Peer {
 
     /// Records that a packet of the peer has arrived.
     pub(crate) fn record_packet(&self) {
-        self.heard_at.store(clock::monotonic_ms(), Ordering::Relaxed);
+        self.packet_at_ms.store(clock::monotonic_ms(), Ordering::Relaxed);
     }
 
     /// Records the metastore version from the peer's handshake.
@@ -325,8 +328,11 @@ impl Peer {
 
     pub(crate) fn record_introduction(&self, introduction: &Introduction) {
         self.record_disk_report(introduction);
+        // The level is never stored as 0, which means that the peer has not answered yet.
         self.level.store(introduction.level.max(LEVEL_FIRST), Ordering::Relaxed);
         self.boot.store(introduction.boot, Ordering::Relaxed);
+        // The peer counts the `Hello` as a frame once it has accepted it. Older releases report no
+        // count.
         let is_accepted = introduction.member_id == self.id && introduction.frames_taken != Some(0);
         *self.list.lock() = is_accepted.then(|| known::process(introduction).list);
         self.origin.store(introduction.origin, Ordering::Relaxed);
@@ -361,7 +367,7 @@ pub struct Peers {
     claims: Mutex<Claims>,
     /// Whether the URLs to dial must be recomputed, because an input of [`Self::view`] has changed
     /// or a link has broken.
-    is_due: AtomicBool,
+    needs_url_update: AtomicBool,
     /// The error with which a member has refused this process, because another process already runs
     /// with the same member id.
     pub(crate) duplicate: OnceLock<String>,
@@ -394,7 +400,7 @@ impl Peers {
     /// connection.
     pub fn refuse(&self, id: u64) {
         if let Some(peer) = self.get(id) {
-            peer.is_refused.store(true, Ordering::Relaxed);
+            peer.has_invalid_packet.store(true, Ordering::Relaxed);
         }
     }
 
@@ -451,12 +457,12 @@ impl Peers {
 
     pub fn set_unconfirmed(&self, is_unconfirmed: bool) {
         self.is_unconfirmed.store(is_unconfirmed, Ordering::Release);
-        self.set_due();
+        self.request_url_update();
     }
 
     pub fn set_former_urls(&self, former: FormerUrls) {
         *self.former_urls.lock() = former;
-        self.set_due();
+        self.request_url_update();
     }
 
     /// A client for unary calls to the peer `id`.
@@ -486,7 +492,7 @@ impl Peers {
         if !claims.begin(id, claim, is_of_member) {
             return None;
         }
-        self.set_due();
+        self.request_url_update();
         Some(OpenCall { peers: self, id })
     }
 
@@ -510,15 +516,15 @@ impl Peers {
     }
 
     /// Requests that the URLs to dial be recomputed.
-    pub(crate) fn set_due(&self) {
-        self.is_due.store(true, Ordering::Release);
+    pub(crate) fn request_url_update(&self) {
+        self.needs_url_update.store(true, Ordering::Release);
     }
 
     /// Returns whether [`Self::follow`] must run even if the member list is unchanged, and clears
     /// that request. This also drops expired claims.
-    pub fn take_due(&self) -> bool {
+    pub fn take_url_update_request(&self) -> bool {
         let has_expired = self.claims.lock().expire(clock::monotonic_ms());
-        self.is_due.swap(false, Ordering::Acquire) || has_expired
+        self.needs_url_update.swap(false, Ordering::Acquire) || has_expired
     }
 
     /// Replaces the table of peers, given the URLs to dial for each member. Returns the peers that

@@ -37,11 +37,19 @@ pub struct Caller {
 
 #[derive(Debug)]
 struct State {
-    /// Bytes that a pending connection may still send; `None` after the handshake.
-    left: Option<usize>,
+    allowance: Allowance,
     is_closed: bool,
     /// The task that reads from the connection.
     reader: Option<Waker>,
+}
+
+/// How much a connection may still send.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Allowance {
+    /// The connection is pending.
+    Bytes(usize),
+    /// The connection has finished the handshake.
+    Unlimited,
 }
 
 /// A guard that marks a connection as a member's. Dropping it makes the connection pending again.
@@ -51,7 +59,8 @@ pub struct Handshaken(Arc<Caller>);
 impl PendingConnections {
     /// Registers a new connection as pending, and wraps it so that its reads are limited.
     pub fn accept(self: &Arc<Self>, stream: Connection) -> CallerStream {
-        let state = State { left: None, is_closed: false, reader: None };
+        let allowance = Allowance::Bytes(BYTES_MAX);
+        let state = State { allowance, is_closed: false, reader: None };
         let address = stream.address().ip();
         let pending = Arc::clone(self);
         let caller = Arc::new(Caller { address, state: Mutex::new(state), pending });
@@ -61,18 +70,18 @@ impl PendingConnections {
 
     /// Makes `caller` pending, and closes the oldest pending connection if there are too many.
     fn add(&self, caller: &Arc<Caller>) {
-        caller.state.lock().left = Some(BYTES_MAX);
+        caller.state.lock().allowance = Allowance::Bytes(BYTES_MAX);
         let mut pending = self.0.lock();
         // Forget the connections that have finished the handshake or are closed.
         pending.retain(|connection| {
             let state = connection.state.lock();
-            state.left.is_some() && !state.is_closed
+            state.allowance != Allowance::Unlimited && !state.is_closed
         });
         pending.push_back(Arc::clone(caller));
         if pending.len() > PENDING_MAX
             && let Some(oldest) = pending.pop_front()
         {
-            oldest.change(|state| state.is_closed = true);
+            oldest.update_and_wake(|state| state.is_closed = true);
         }
     }
 }
@@ -80,18 +89,18 @@ impl PendingConnections {
 impl Caller {
     /// Lifts the limits, because the caller has been accepted as a member.
     pub fn complete_handshake(self: &Arc<Self>) -> Handshaken {
-        self.change(|state| state.left = None);
+        self.update_and_wake(|state| state.allowance = Allowance::Unlimited);
         Handshaken(Arc::clone(self))
     }
 
     pub fn has_handshake(&self) -> bool {
-        self.state.lock().left.is_none()
+        self.state.lock().allowance == Allowance::Unlimited
     }
 
     /// Changes the state, and wakes the reading task so that it notices the change.
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn update_and_wake(&self, update: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
-        change(&mut state);
+        update(&mut state);
         let reader = state.reader.take();
         drop(state);
         if let Some(reader) = reader {
@@ -108,11 +117,11 @@ impl Caller {
         if !state.reader.as_ref().is_some_and(|reader| reader.will_wake(context.waker())) {
             state.reader = Some(context.waker().clone());
         }
-        if state.left == Some(0) { Poll::Pending } else { Poll::Ready(Ok(())) }
+        if state.allowance == Allowance::Bytes(0) { Poll::Pending } else { Poll::Ready(Ok(())) }
     }
 
     fn charge_bytes(&self, bytes: usize) {
-        if let Some(left) = &mut self.state.lock().left {
+        if let Allowance::Bytes(left) = &mut self.state.lock().allowance {
             *left = left.saturating_sub(bytes);
         }
     }

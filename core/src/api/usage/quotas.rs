@@ -77,7 +77,9 @@ pub(crate) fn metrics_text(quotas: &[pb::PrefixQuota]) -> prometheus::Result<Str
     let help = "Writes that the quota has refused, or would have refused in a trial.";
     let refused =
         IntCounterVec::new(Opts::new("metastore_prefix_quota_refused_total", help), &LABELS)?;
-    quotas.iter().for_each(|it| refused.with_label_values(&labels(it)).inc_by(it.refused));
+    for quota in quotas {
+        refused.with_label_values(&labels(quota)).inc_by(quota.refused);
+    }
     metrics::gauges_text(
         refused.collect(),
         &GAUGES,

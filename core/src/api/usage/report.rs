@@ -35,8 +35,8 @@ impl<'s> Activity<'s> {
 
     /// Counts a watcher whose range begins at `key`.
     pub fn add_watcher(&mut self, key: &[u8]) {
-        let scanned = Some(self.prefix).filter(|prefix| key.starts_with(prefix));
-        for prefix in prefixes(key, self.prefix).chain(scanned) {
+        let scanned_prefix = Some(self.prefix).filter(|prefix| key.starts_with(prefix));
+        for prefix in prefixes(key, self.prefix).chain(scanned_prefix) {
             if let Some(count) = self.watchers.get_mut(prefix) {
                 *count += 1;
             }
@@ -54,7 +54,7 @@ impl<'s> Activity<'s> {
 /// Builds the complete report, including the names of keys. The fields for the scan's timing are
 /// left unset.
 pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageReport {
-    let sized = |name: &[u8], size: &Size| pb::KeyGroup {
+    let group_with_sizes = |name: &[u8], size: &Size| pb::KeyGroup {
         name: shown(name),
         keys: size.keys,
         live_bytes: size.live_bytes,
@@ -63,17 +63,17 @@ pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageRe
         bytes_error: scanned.changed_bytes + size.history_error,
         ..pb::KeyGroup::default()
     };
-    let prefix = |name: &[u8], size: &Size| {
+    let group_with_activity = |name: &[u8], size: &Size| {
         let rate = activity.and_then(|it| it.rate(name));
         pb::KeyGroup {
             level: prefixes(name, &scanned.sizes.prefix).count() as u32,
             writes_per_second: rate.map(|it| it.per_second),
             writes_error: rate.map(|it| it.error),
             watchers: activity.and_then(|it| it.watchers.get(name).copied()),
-            ..sized(name, size)
+            ..group_with_sizes(name, size)
         }
     };
-    let hot = |(key, rate): (&[u8], Rate)| pb::HotKey {
+    let hot_key = |(key, rate): (&[u8], Rate)| pb::HotKey {
         name: shown(key),
         writes_per_second: rate.per_second,
         writes_error: rate.error,
@@ -83,16 +83,24 @@ pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageRe
     let mut window_ms = 0;
     if let Some(Activity { writes: Some(sample), now_ms, .. }) = activity {
         hottest_keys =
-            sample.hottest(*now_ms, &sizes.prefix, HOTTEST).into_iter().map(hot).collect();
+            sample.hottest(*now_ms, &sizes.prefix, HOTTEST).into_iter().map(hot_key).collect();
         window_ms = sample.window_ms(*now_ms).unsigned_abs();
     }
     pb::UsageReport {
         revision: scanned.revision,
         window_ms,
         depth: DEPTH_MAX as u32,
-        total: Some(prefix(&sizes.prefix, &sizes.total)),
-        prefixes: sizes.prefixes.iter().map(|Group { name, size }| prefix(name, size)).collect(),
-        largest_keys: sizes.keys.iter().map(|Group { name, size }| sized(name, size)).collect(),
+        total: Some(group_with_activity(&sizes.prefix, &sizes.total)),
+        prefixes: sizes
+            .prefixes
+            .iter()
+            .map(|Group { name, size }| group_with_activity(name, size))
+            .collect(),
+        largest_keys: sizes
+            .keys
+            .iter()
+            .map(|Group { name, size }| group_with_sizes(name, size))
+            .collect(),
         hottest_keys,
         omitted: sizes.omitted.into(),
         ..pb::UsageReport::default()

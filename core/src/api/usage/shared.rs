@@ -31,11 +31,18 @@ pub struct Usage {
     writes: Mutex<Option<WriteSample>>,
     pending: Mutex<Pending>,
     queries: Mutex<VecDeque<OwnScan>>,
-    changed: Condvar,
+    /// Notified when `pending` changes.
+    pending_changed: Condvar,
     served: watch::Sender<Served>,
-    /// The newest report, and the time at which its sizes were measured.
-    newest: Mutex<Option<(pb::UsageReport, Instant)>>,
+    newest: Mutex<Option<MeasuredReport>>,
     pub scanned_percent: AtomicU32,
+}
+
+/// A report, and the time at which its sizes were measured.
+#[derive(Debug, Clone)]
+struct MeasuredReport {
+    report: pb::UsageReport,
+    measured_at: Instant,
 }
 
 /// The result of the last finished scan that served requests.
@@ -87,7 +94,7 @@ impl Usage {
     /// Requests a scan that begins after this call, and waits for it. Returns the reason if the
     /// scan fails.
     pub(crate) async fn measure(&self) -> Option<String> {
-        let request = self.change(|it| it.request += 1).request;
+        let request = self.update_and_wake(|it| it.request += 1).request;
         let mut served = self.served.subscribe();
         let ended = served.wait_for(|it| it.request >= request).await.ok()?;
         ended.failure.clone()
@@ -107,7 +114,7 @@ impl Usage {
         let (caller, report) = oneshot::channel();
         queries.push_back((query, caller));
         drop(queries);
-        self.change(|it| it.queries += 1);
+        self.update_and_wake(|it| it.queries += 1);
         Some(report)
     }
 
@@ -117,17 +124,18 @@ impl Usage {
 
     /// Wakes the thread, so that it measures new prefixes.
     pub(crate) fn quotas_changed(&self) {
-        self.change(|it| it.quotas += 1);
+        self.update_and_wake(|it| it.quotas += 1);
     }
 
     pub fn stop(&self) {
-        self.change(|it| it.is_stopped = true);
+        self.update_and_wake(|it| it.is_stopped = true);
     }
 
-    fn change(&self, change: impl FnOnce(&mut Pending)) -> Pending {
+    /// Updates the counters, wakes the thread, and returns the new counters.
+    fn update_and_wake(&self, update: impl FnOnce(&mut Pending)) -> Pending {
         let mut pending = self.pending.lock();
-        change(&mut pending);
-        self.changed.notify_one();
+        update(&mut pending);
+        self.pending_changed.notify_one();
         *pending
     }
 
@@ -135,12 +143,12 @@ impl Usage {
     /// counters.
     pub fn wait(&self, known: Pending, pause: Duration) -> Pending {
         let mut pending = self.pending.lock();
-        self.changed.wait_while_for(&mut pending, |it| *it == known, pause);
+        self.pending_changed.wait_while_for(&mut pending, |it| *it == known, pause);
         *pending
     }
 
-    pub fn publish(&self, report: pb::UsageReport, measured: Instant) {
-        *self.newest.lock() = Some((report, measured));
+    pub fn publish(&self, report: pb::UsageReport, measured_at: Instant) {
+        *self.newest.lock() = Some(MeasuredReport { report, measured_at });
     }
 
     /// Wakes the callers of [`Self::measure`] whose request numbers are at most `last`.
@@ -151,8 +159,8 @@ impl Usage {
 
     /// The newest report, including the names of keys. Only the admin socket may return it.
     pub(crate) fn private_report(&self) -> Option<pb::UsageReport> {
-        let (report, measured) = self.newest.lock().clone()?;
-        Some(pb::UsageReport { age_ms: measured.elapsed().as_millis() as u64, ..report })
+        let MeasuredReport { report, measured_at } = self.newest.lock().clone()?;
+        Some(pb::UsageReport { age_ms: measured_at.elapsed().as_millis() as u64, ..report })
     }
 
     /// The newest report without keys, and with `depth` levels of prefixes.

@@ -25,13 +25,14 @@ pub struct Framing {
     pieces: VecDeque<BytesMut>,
     /// The total length of all pieces.
     held: usize,
-    /// Length of the first message and its prefix, once the prefix has arrived.
-    first_len: usize,
+    /// The length of the message whose prefix was read last, including that prefix. It is not reset
+    /// when the message is taken, so it is out of date until the next prefix has been read.
+    announced_len: usize,
 }
 
 impl Framing {
     pub fn new(limit: usize) -> Self {
-        Self { limit, pieces: VecDeque::new(), held: 0, first_len: 0 }
+        Self { limit, pieces: VecDeque::new(), held: 0, announced_len: 0 }
     }
 
     /// The number of bytes in memory.
@@ -41,7 +42,7 @@ impl Framing {
 
     /// The length of the incomplete first message with its prefix, once that prefix has been read.
     pub fn expected(&self) -> usize {
-        self.first_len
+        self.announced_len
     }
 
     /// Copies a frame. A reference to it would keep the connection's whole read buffer in memory.
@@ -54,11 +55,11 @@ impl Framing {
         }
         if !frame.is_empty() {
             let stored = self.held - frame.len();
-            let missing = self.first_len.saturating_sub(stored);
+            let missing = self.announced_len.saturating_sub(stored);
             // Allocate ahead at most half of what has already arrived. A request may have to wait
             // for memory after its first bytes, and must not hold a large, empty piece meanwhile.
-            let expected = missing.min(PIECE_BYTES).min(stored / 2);
-            let mut piece = BytesMut::with_capacity(frame.len().max(expected));
+            let capacity_ahead = missing.min(PIECE_BYTES).min(stored / 2);
+            let mut piece = BytesMut::with_capacity(frame.len().max(capacity_ahead));
             piece.extend_from_slice(frame);
             self.pieces.push_back(piece);
         }
@@ -80,21 +81,23 @@ impl Framing {
         if len > self.limit {
             return Err(too_long(len, self.limit));
         }
+        // gRPC defines only the flag values 0 (plain) and 1 (compressed).
         if compressed > 1 {
             let text = format!("grpc: received unexpected payload format {compressed}");
             return Err(Status::internal(text));
         }
-        if compressed == 1 && !has_encoding {
+        let is_compressed = compressed == 1;
+        if is_compressed && !has_encoding {
             let text = "grpc: compressed flag set with identity or empty encoding";
             return Err(Status::internal(text));
         }
-        self.first_len = PREFIX_LEN + len;
-        if self.held < self.first_len {
+        self.announced_len = PREFIX_LEN + len;
+        if self.held < self.announced_len {
             return Ok(None);
         }
-        let mut message = self.take(self.first_len);
+        let mut message = self.take(self.announced_len);
         message.advance(PREFIX_LEN);
-        Ok(Some((message.freeze(), compressed == 1)))
+        Ok(Some((message.freeze(), is_compressed)))
     }
 
     fn prefix(&self) -> Option<[u8; PREFIX_LEN]> {

@@ -40,13 +40,13 @@ pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + S
 pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
     let Later { len, longest, next } = later;
     let memory = memory.map(|memory| memory.for_message(len));
-    let rest = Rest { len, longest, memory, turn_began: None };
+    let rest = Rest { remaining_len: len, longest, memory, turn_began: None };
     Box::pin(try_unfold((rest, PartSource::Idle(next)), |(rest, source)| rest.next_part(source)))
 }
 
 /// The remainder of a message that has not been passed to the connection yet.
 struct Rest {
-    len: usize,
+    remaining_len: usize,
     /// The length of the longest row, by which a part may exceed the requested length.
     longest: usize,
     memory: Option<Share>,
@@ -70,6 +70,8 @@ struct Reading {
 type Read = (Result<Option<Bytes>, Status>, Next);
 
 impl Rest {
+    /// Returns the next part together with the state for the following call, as `try_unfold`
+    /// expects. Returns `None` at the end of the message.
     async fn next_part(
         mut self,
         source: PartSource,
@@ -78,35 +80,45 @@ impl Rest {
             PartSource::Reading(reading) => reading,
             PartSource::Idle(next) => {
                 let bytes = self.part_bytes();
-                Reading::start(next, bytes, self.wait_for_memory(bytes).await?)
+                let memory = self.wait_for_memory(bytes).await?;
+                Reading::start(next, bytes, memory)
             }
         };
         let (part, next) = read.finish().await?;
         let part = match part? {
-            Some(part) if part.len() <= self.len => part,
-            None if self.len == 0 => return Ok(None),
+            Some(part) if part.len() <= self.remaining_len => part,
+            None if self.remaining_len == 0 => return Ok(None),
             _ => {
                 let text = "metastore: a response does not have its announced length; please report this bug";
                 return Err(Status::internal(text));
             }
         };
-        self.len -= part.len();
-        // Read the next part ahead only if its memory is available without waiting.
-        let mut ahead = self.memory.as_ref().filter(|it| it.is_ample()).map(Share::another);
-        let try_reserve = |share: &mut Share| share.grow(self.charge_for(LONG_PART_BYTES));
-        let reads_ahead = self.len > 0 && ahead.as_mut().is_some_and(try_reserve);
-        let source = if reads_ahead {
-            PartSource::Reading(Reading::start(next, LONG_PART_BYTES, ahead))
-        } else {
-            PartSource::Idle(next)
+        self.remaining_len -= part.len();
+        let source = match self.try_reserve_ahead() {
+            Some(share) => PartSource::Reading(Reading::start(next, LONG_PART_BYTES, Some(share))),
+            None => PartSource::Idle(next),
         };
         Ok(Some(((part, memory), (self, source))))
     }
 
-    /// The length to request for a part that was not read ahead.
+    /// Reserves the memory for reading the next part ahead. Returns `None` if there is no next
+    /// part, or if the memory is not available without waiting.
+    fn try_reserve_ahead(&self) -> Option<Share> {
+        let mut share = self.memory.as_ref().filter(|it| it.is_ample())?.another();
+        if self.remaining_len == 0 {
+            return None;
+        }
+        let is_reserved = share.grow(self.charge_for(LONG_PART_BYTES));
+        is_reserved.then_some(share)
+    }
+
+    /// The length to request for a part that was not read ahead. It is never a long part, and it
+    /// shrinks when memory is scarce, unless the remainder is small anyway.
     fn part_bytes(&self) -> usize {
         let supply = match &self.memory {
-            Some(memory) if self.len > SMALL_MESSAGE_BYTES => memory.supply().min(Supply::Moderate),
+            Some(memory) if self.remaining_len > SMALL_MESSAGE_BYTES => {
+                memory.supply().min(Supply::Moderate)
+            }
             _ => Supply::Moderate,
         };
         supply.part_bytes()
@@ -115,7 +127,9 @@ impl Rest {
     /// Waits for the memory of a part.
     async fn wait_for_memory(&mut self, bytes: usize) -> Result<Option<Share>, Status> {
         let Some(memory) = &self.memory else { return Ok(None) };
-        self.turn_began.take_if(|began| began.elapsed() >= TURN);
+        if self.turn_began.is_some_and(|began| began.elapsed() >= TURN) {
+            self.turn_began = None;
+        }
         let turn = if self.turn_began.is_some() { Turn::Continues } else { Turn::Begins };
         let share = memory.another().wait_for(self.charge_for(bytes), turn).await;
         self.turn_began.get_or_insert_with(Instant::now);
@@ -126,7 +140,7 @@ impl Rest {
 
     /// The memory to charge for a part that is requested with the length `bytes`.
     fn charge_for(&self, bytes: usize) -> usize {
-        self.len.min(bytes + self.longest)
+        self.remaining_len.min(bytes + self.longest)
     }
 }
 

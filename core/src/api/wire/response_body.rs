@@ -89,10 +89,18 @@ impl Parts {
         Ok(Self { current: Bytes::new(), memory, first, held, later })
     }
 
+    /// Removes and returns the next part that need not be read from the store.
+    fn take_part_in_memory(&mut self) -> Option<Bytes> {
+        match self.first.take() {
+            Some(first) => Some(first),
+            None => self.held.next(),
+        }
+    }
+
     /// The next frame; `None` at the end. After an error the message stays incomplete.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         if self.current.is_empty() {
-            if let Some(part) = self.first.take().or_else(|| self.held.next()) {
+            if let Some(part) = self.take_part_in_memory() {
                 self.current = part;
             } else {
                 // The charge for the sent part is released only after the poll below has queued the
@@ -122,7 +130,8 @@ impl Parts {
 }
 
 fn put_prefix(out: &mut impl BufMut, len: u32) {
-    out.put_u8(0);
+    let is_compressed = false;
+    out.put_u8(is_compressed.into());
     out.put_u32(len);
 }
 
@@ -175,9 +184,9 @@ impl Body for ResponseBody {
 pub struct StreamBody {
     responses: ResponseStream,
     /// A long message that goes out after the short ones before it.
-    long: Option<Parts>,
+    long_message: Option<Parts>,
     /// The status of the call, once the handler's stream has ended.
-    end: Option<Status>,
+    final_status: Option<Status>,
     /// Whether the trailers have been sent.
     has_ended: bool,
     count: Count,
@@ -185,22 +194,24 @@ pub struct StreamBody {
 
 impl StreamBody {
     pub fn new(responses: ResponseStream, count: Count) -> Self {
-        Self { responses, long: None, end: None, has_ended: false, count }
+        Self { responses, long_message: None, final_status: None, has_ended: false, count }
     }
 
-    /// Appends a short response to `joined`, or sets a long response aside in `self.long`.
+    /// Appends a short response to `joined`, or sets a long response aside in `self.long_message`.
     fn add_response(&mut self, response: EncodedResponse, joined: &mut Vec<u8>) {
         if response.len() > COPIED_MAX || response.later.is_some() {
             match Parts::of(response) {
-                Ok(parts) => self.long = Some(parts),
-                Err(status) => self.end = Some(status),
+                Ok(parts) => self.long_message = Some(parts),
+                Err(status) => self.final_status = Some(status),
             }
             return;
         }
         put_prefix(joined, response.len() as u32);
         joined.put_slice(&response.head);
         joined.put_slice(&response.body);
-        response.rest.iter().for_each(|part| joined.put_slice(part));
+        for part in &response.rest {
+            joined.put_slice(part);
+        }
     }
 
     /// Takes the messages that are ready, and returns a frame of the short ones.
@@ -208,15 +219,18 @@ impl StreamBody {
         let mut joined = JOINED.take();
         let mut messages = 0;
         let mut bytes = 0;
-        while self.long.is_none() && self.end.is_none() && joined.len() < JOINED_BYTES {
+        while self.long_message.is_none()
+            && self.final_status.is_none()
+            && joined.len() < JOINED_BYTES
+        {
             match self.responses.as_mut().poll_next(cx) {
                 Poll::Ready(Some(Ok(response))) => {
                     messages += 1;
                     bytes += response.len();
                     self.add_response(response, &mut joined);
                 }
-                Poll::Ready(Some(Err(status))) => self.end = Some(status),
-                Poll::Ready(None) => self.end = Some(Status::ok("")),
+                Poll::Ready(Some(Err(status))) => self.final_status = Some(status),
+                Poll::Ready(None) => self.final_status = Some(Status::ok("")),
                 Poll::Pending => break,
             }
         }
@@ -240,19 +254,21 @@ impl Body for StreamBody {
             if let Some(joined) = self.gather(cx) {
                 return Poll::Ready(Some(Ok(Frame::data(joined))));
             }
-            match self.long.as_mut().map(|long| long.poll_frame(cx)) {
+            // No short message is ready. A long message comes next if there is one, and the
+            // trailers come last.
+            match self.long_message.as_mut().map(|long| long.poll_frame(cx)) {
                 Some(Poll::Pending) => return Poll::Pending,
                 Some(Poll::Ready(Some(Ok(part)))) => {
                     return Poll::Ready(Some(Ok(Frame::data(part))));
                 }
-                Some(Poll::Ready(None)) => self.long = None,
+                Some(Poll::Ready(None)) => self.long_message = None,
                 Some(Poll::Ready(Some(Err(status)))) => {
-                    self.long = None;
-                    self.end = Some(status);
+                    self.long_message = None;
+                    self.final_status = Some(status);
                 }
                 None if self.has_ended => return Poll::Ready(None),
                 None => {
-                    let Some(status) = &self.end else { return Poll::Pending };
+                    let Some(status) = &self.final_status else { return Poll::Pending };
                     let last = trailers(Some(status));
                     self.has_ended = true;
                     return last;

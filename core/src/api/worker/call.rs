@@ -193,15 +193,15 @@ impl Call {
     /// Checks the caller's rights, replicates a command and waits until it is applied.
     pub async fn propose(&self, command: Command) -> Result<Executed, RequestError> {
         let caller = self.authorize_write(&command).await?;
-        let is_about_users = matches!(command, Command::Auth(_));
         // Rights are checked again when the command is applied, and such a refusal is audited too.
         // A change of users or roles can also fail with auth errors that are not refusals, such as
         // an unknown user.
+        let is_about_users = matches!(command, Command::Auth(_));
+        let is_refusal = move |error: AuthError| {
+            !is_about_users || matches!(error, AuthError::Denied | AuthError::OldRevision)
+        };
         match self.worker.propose(command, ProposeOptions::for_call(&self.record, caller)).await {
-            Err(RequestError::Rejected(Rejection::Auth(error)))
-                if !is_about_users
-                    || matches!(error, AuthError::Denied | AuthError::OldRevision) =>
-            {
+            Err(RequestError::Rejected(Rejection::Auth(error))) if is_refusal(error) => {
                 Err(self.refuse(error).into())
             }
             outcome => outcome,

@@ -87,8 +87,8 @@ pub struct Traces {
     is_on: AtomicBool,
     /// How many calls per million are sampled.
     sampling_rate: AtomicU32,
-    demanded: DefaultDirectRateLimiter,
-    open: AtomicUsize,
+    demanded_limiter: DefaultDirectRateLimiter,
+    open_traces: AtomicUsize,
     /// The number of parts that have been queued, and not yet exported or dropped.
     unsent: AtomicUsize,
     parts: mpsc::Sender<Part>,
@@ -98,19 +98,19 @@ pub struct Traces {
 
 impl Traces {
     pub fn new(settings: &TraceSettings, spans: SpanCounts) -> (Self, Outgoing) {
-        let (parts, taken) = mpsc::channel(QUEUE);
-        let (changing, changed) = watch::channel(settings.clone());
+        let (parts, part_receiver) = mpsc::channel(QUEUE);
+        let (settings_sender, settings_receiver) = watch::channel(settings.clone());
         let traces = Self {
             is_on: settings.enable_distributed_tracing.into(),
             sampling_rate: settings.sampling_rate.into(),
-            demanded: RateLimiter::direct(Quota::per_second(DEMANDED_PER_SECOND)),
-            open: AtomicUsize::new(0),
+            demanded_limiter: RateLimiter::direct(Quota::per_second(DEMANDED_PER_SECOND)),
+            open_traces: AtomicUsize::new(0),
             unsent: AtomicUsize::new(0),
             parts,
-            settings: changing,
+            settings: settings_sender,
             spans,
         };
-        (traces, Outgoing { parts: taken, settings: changed })
+        (traces, Outgoing { parts: part_receiver, settings: settings_receiver })
     }
 
     /// Applies reloaded settings.
@@ -161,9 +161,11 @@ impl Traces {
         if is_demanded && !self.try_admit_demanded() {
             return false;
         }
-        if self.open.fetch_add(1, Ordering::Relaxed) < OPEN_MAX {
+        let open_before = self.open_traces.fetch_add(1, Ordering::Relaxed);
+        if open_before < OPEN_MAX {
             return true;
         }
+        // The limit was reached, so the increment is undone.
         self.close_trace();
         self.spans.dropped.inc();
         false
@@ -172,7 +174,7 @@ impl Traces {
     /// Charges one trace to the rate limit for demanded traces. Returns `false`, and counts a
     /// dropped span, if the limit is reached.
     fn try_admit_demanded(&self) -> bool {
-        let is_allowed = self.demanded.check().is_ok();
+        let is_allowed = self.demanded_limiter.check().is_ok();
         if !is_allowed {
             self.spans.dropped.inc();
         }
@@ -181,11 +183,16 @@ impl Traces {
 
     /// Queues the record of a finished call if the call is sampled or slow. This never waits.
     pub fn ended(&self, record: &Arc<CallRecord>, code: Code, is_slow: bool) {
-        let is_open = record.trace.is_some_and(|ids| ids.is_sampled);
-        let is_demanded = false;
-        if is_open || (is_slow && self.is_on() && self.try_open_trace(is_demanded)) {
+        // The trace of a sampled call was opened when the call began. That of a call that is only
+        // slow is opened now.
+        let mut is_open = record.trace.is_some_and(|ids| ids.is_sampled);
+        if !is_open && is_slow && self.is_on() {
+            let is_demanded = false;
+            is_open = self.try_open_trace(is_demanded);
+        }
+        if is_open {
             let record = Arc::clone(record);
-            self.put(Part::Call { record, code, is_slow });
+            self.enqueue(Part::Call { record, code, is_slow });
         }
     }
 
@@ -195,43 +202,44 @@ impl Traces {
         if record.trace.is_some_and(|ids| ids.is_sampled) {
             let record = Arc::clone(record);
             let ended_us = clock::monotonic_us();
-            self.offer(Part::LongCall { record, code, ended_us }, 1);
+            self.enqueue_or_drop(Part::LongCall { record, code, ended_us }, 1);
         }
     }
 
     /// Queues a span for a new watcher if its stream is sampled. This never waits.
     pub fn watcher_created(&self, stream: &CallRecord, start_revision: i64) {
+        // The client decides how many watchers it creates, so each counts as a demanded trace.
         if let Some(stream) = stream.trace
             && stream.is_sampled
             && self.try_admit_demanded()
         {
             let created_us = clock::monotonic_us();
-            self.offer(Part::Watcher { stream, start_revision, created_us }, 1);
+            self.enqueue_or_drop(Part::Watcher { stream, start_revision, created_us }, 1);
         }
     }
 
     /// Queues the timing of a traced command that this member has applied. This never waits.
     pub fn written(&self, context: TraceContext, times: WriteTimes) {
-        self.offer(Part::Write { context, times }, Span::of_write(times).len());
+        self.enqueue_or_drop(Part::Write { context, times }, Span::of_write(times).len());
     }
 
     /// Queues a span for the leader's replication of a traced command to `member`. This never
     /// waits.
     pub fn replicated(&self, replicated: Replicated, member: &str) {
-        self.offer(Part::Replicated { replicated, member: member.to_owned() }, 1);
+        self.enqueue_or_drop(Part::Replicated { replicated, member: member.to_owned() }, 1);
     }
 
     /// Queues a part, unless the open traces may need the space. In that case, its `spans` are
     /// counted as dropped.
-    fn offer(&self, part: Part, spans: usize) {
+    fn enqueue_or_drop(&self, part: Part, spans: usize) {
         if self.parts.capacity() > OPEN_MAX {
-            self.put(part);
+            self.enqueue(part);
         } else {
             self.spans.dropped.inc_by(spans as u64);
         }
     }
 
-    fn put(&self, part: Part) {
+    fn enqueue(&self, part: Part) {
         self.unsent.fetch_add(1, Ordering::Relaxed);
         // The queue always has space. Sending fails only when the process ends and the thread
         // `traces` is gone.
@@ -255,7 +263,7 @@ impl Traces {
 
     /// Counts one open trace fewer.
     pub(super) fn close_trace(&self) {
-        self.open.fetch_sub(1, Ordering::Relaxed);
+        self.open_traces.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -34,35 +34,36 @@ pub struct Exporter {
     /// `None` before the first batch, after a failure, and when the settings have changed.
     collector: Option<SpanExporter>,
     /// Whether the current outage of the collector has been logged.
-    is_logged: bool,
+    has_logged_outage: bool,
 }
 
 impl Exporter {
     pub fn new(outgoing: Outgoing, member: String) -> Self {
-        Self { outgoing, member, collector: None, is_logged: false }
+        Self { outgoing, member, collector: None, has_logged_outage: false }
     }
 
     /// Runs as long as the process.
     pub async fn run(mut self, traces: &Traces) {
-        let mut maker = Spans::new();
+        let mut span_builder = Spans::new();
         while let Some(parts) = self.next_batch().await {
-            maker.follow_clock();
+            span_builder.follow_clock();
             let mut spans = Vec::new();
-            let taken = parts.len();
+            let part_count = parts.len();
             for part in parts {
                 if matches!(part, Part::Call { .. }) {
                     traces.close_trace();
                 }
-                maker.add(part, &mut spans);
+                span_builder.add(part, &mut spans);
             }
-            let count = spans.len() as u64;
-            self.follow_settings();
+            let span_count = spans.len() as u64;
+            self.disconnect_if_settings_changed();
             if self.outgoing.settings.borrow().enable_distributed_tracing {
-                let sent = self.send(spans).await;
-                let counter = if sent { &traces.spans.exported } else { &traces.spans.dropped };
-                counter.inc_by(count);
+                let is_exported = self.export_and_log(spans).await;
+                let counter =
+                    if is_exported { &traces.spans.exported } else { &traces.spans.dropped };
+                counter.inc_by(span_count);
             }
-            traces.finish_parts(taken);
+            traces.finish_parts(part_count);
         }
     }
 
@@ -85,18 +86,18 @@ impl Exporter {
     }
 
     /// If the settings have changed, drops the connection, so that the next export uses them.
-    fn follow_settings(&mut self) {
+    fn disconnect_if_settings_changed(&mut self) {
         let settings = &mut self.outgoing.settings;
         if settings.has_changed().unwrap_or(false) {
             settings.mark_unchanged();
             self.collector = None;
-            self.is_logged = false;
+            self.has_logged_outage = false;
         }
     }
 
     /// Exports the spans, and returns whether the collector has accepted them. A failure is logged
     /// once per outage.
-    async fn send(&mut self, spans: Vec<SpanData>) -> bool {
+    async fn export_and_log(&mut self, spans: Vec<SpanData>) -> bool {
         let mut settings = self.outgoing.settings.clone();
         let exported = tokio::select! {
             exported = self.export(spans) => exported,
@@ -106,15 +107,16 @@ impl Exporter {
         };
         match exported {
             Ok(()) => {
-                if std::mem::take(&mut self.is_logged) {
+                if self.has_logged_outage {
+                    self.has_logged_outage = false;
                     tracing::info!("the collector takes traces again");
                 }
                 true
             }
             Err(error) => {
                 self.collector = None;
-                if !self.is_logged {
-                    self.is_logged = true;
+                if !self.has_logged_outage {
+                    self.has_logged_outage = true;
                     let address = &self.outgoing.settings.borrow().address;
                     tracing::warn!(
                         address,

@@ -47,44 +47,47 @@ impl Spans {
         }
     }
 
-    /// Appends the spans of `part` to `to`.
-    pub(super) fn add(&self, part: Part, to: &mut Vec<SpanData>) {
+    /// Appends the spans of `part` to `out`.
+    pub(super) fn add(&self, part: Part, out: &mut Vec<SpanData>) {
         match part {
             Part::Call { record, code, is_slow } => {
-                let ids = record.trace.unwrap_or_else(|| TraceIds::new(false));
+                // A call has no ids if it began while tracing was off. It is here because it was
+                // slow.
+                let is_sampled = false;
+                let ids = record.trace.unwrap_or_else(|| TraceIds::new(is_sampled));
                 let ended_us = record.spans().last().map_or(record.received_at, |span| span.to);
-                to.push(self.call(&record, ids, code, ended_us, is_slow));
+                out.push(self.call_span(&record, ids, code, ended_us, is_slow));
                 // For a sampled write, each member exports the raft stages itself, as
                 // `Part::Write`.
                 let is_exported_with_call =
                     |span: &Span| !(ids.is_sampled && span.stage.is_of_each_member());
                 let stages = record.spans().filter(is_exported_with_call);
-                to.extend(stages.map(|span| self.stage(ids, span)));
+                out.extend(stages.map(|span| self.stage_span(ids, span)));
             }
             Part::LongCall { record, code, ended_us } => {
                 if let Some(ids) = record.trace {
                     let is_slow = false;
-                    to.push(self.call(&record, ids, code, ended_us, is_slow));
+                    out.push(self.call_span(&record, ids, code, ended_us, is_slow));
                 }
             }
             Part::Watcher { stream, start_revision, created_us } => {
                 let attributes = vec![KeyValue::new("start_rev", start_revision)];
-                let span = self.span(stream.child(), "watch", created_us..created_us);
-                to.push(SpanData { attributes, ..span });
+                let span = self.internal_span(stream.child(), "watch", created_us..created_us);
+                out.push(SpanData { attributes, ..span });
             }
             Part::Write { context, times } => {
                 let spans = Span::of_write(times).into_iter().filter(|span| span.to > span.from);
-                to.extend(spans.map(|span| self.stage(context.into(), span)));
+                out.extend(spans.map(|span| self.stage_span(context.into(), span)));
             }
-            Part::Replicated { replicated: Replicated { trace, from, to: until, .. }, member } => {
+            Part::Replicated { replicated: Replicated { trace, from, to, .. }, member } => {
                 let ids = TraceIds::from(trace).child();
                 let attributes = vec![KeyValue::new("metastore.member", member)];
-                to.push(SpanData { attributes, ..self.span(ids, "replicate", from..until) });
+                out.push(SpanData { attributes, ..self.internal_span(ids, "replicate", from..to) });
             }
         }
     }
 
-    fn call(
+    fn call_span(
         &self,
         record: &CallRecord,
         ids: TraceIds,
@@ -110,15 +113,15 @@ impl Spans {
             span_kind: SpanKind::Server,
             attributes,
             status: if is_error { Status::error("") } else { Status::Unset },
-            ..self.span(ids, method, record.received_at..ended_us)
+            ..self.internal_span(ids, method, record.received_at..ended_us)
         }
     }
 
-    fn stage(&self, of: TraceIds, span: Span) -> SpanData {
-        self.span(of.child(), span.stage.name(), span.from..span.to)
+    fn stage_span(&self, of: TraceIds, span: Span) -> SpanData {
+        self.internal_span(of.child(), span.stage.name(), span.from..span.to)
     }
 
-    fn span(
+    fn internal_span(
         &self,
         ids: TraceIds,
         name: impl Into<Cow<'static, str>>,
@@ -131,9 +134,10 @@ impl Spans {
         let trace = TraceId::from_bytes(ids.trace);
         let span = SpanId::from_bytes(ids.span);
         let flags = TraceFlags::SAMPLED;
+        let is_remote = false;
         let state = TraceState::NONE;
         SpanData {
-            span_context: SpanContext::new(trace, span, flags, false, state),
+            span_context: SpanContext::new(trace, span, flags, is_remote, state),
             parent_span_id: ids.parent.map_or(SpanId::INVALID, SpanId::from_bytes),
             parent_span_is_remote: false,
             span_kind: SpanKind::Internal,

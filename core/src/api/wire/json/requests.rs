@@ -69,7 +69,8 @@ impl JsonRequests {
     /// The first message, if all of it has arrived.
     pub fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
         if self.scan.at == 0 {
-            self.skip(0);
+            // No object has begun, so only the filler before the next one is dropped.
+            self.drop_with_filler(0);
             match self.bytes.first() {
                 None => return Ok(None),
                 Some(b'{') => {}
@@ -87,12 +88,13 @@ impl JsonRequests {
         let Some(json) = end.and_then(|end| self.bytes.get(..end)) else { return Ok(None) };
         let message = to_protobuf::encode(self.schema, json).map_err(invalid)?;
         self.has_taken_one = true;
-        self.skip(json.len());
+        self.drop_with_filler(json.len());
         self.scan = Scan::default();
         if message.len() > self.limit {
             return Err(too_long(message.len(), self.limit));
         }
-        // The body is no longer empty, so `finish` must neither add a message nor refuse it.
+        // The body is no longer empty, so `finish` must neither add a message nor refuse it. The
+        // exception is `Refuse`, for which an object without a known field does not count.
         if self.if_empty == IfEmpty::Default || !message.is_empty() {
             self.if_empty = IfEmpty::Nothing;
         }
@@ -114,15 +116,15 @@ impl JsonRequests {
 
     /// Drops `len` bytes and the whitespace after them. After the first request, everything up to
     /// the next `{` is dropped, because etcd also ignores stray bytes such as an extra `}`.
-    fn skip(&mut self, len: usize) {
-        let is_blank = |byte: &&u8| {
+    fn drop_with_filler(&mut self, len: usize) {
+        let is_filler = |byte: &&u8| {
             matches!(byte, b' ' | b'\t' | b'\r' | b'\n') || (self.has_taken_one && **byte != b'{')
         };
-        let len = len + self.bytes.iter().skip(len).take_while(is_blank).count();
-        self.bytes.advance(len);
+        let dropped_len = len + self.bytes.iter().skip(len).take_while(is_filler).count();
+        self.bytes.advance(dropped_len);
         // Copy a short remainder into a new buffer. It would otherwise keep the allocation of the
         // long object alive, which `held` no longer counts.
-        if len > self.bytes.len() {
+        if dropped_len > self.bytes.len() {
             self.bytes = BytesMut::from(&*self.bytes);
         }
     }

@@ -32,6 +32,13 @@ pub enum Progress {
     NeedsBytes,
 }
 
+/// The result of one step in writing a long message.
+#[derive(PartialEq, Eq)]
+enum Step {
+    Done,
+    NeedsBytes,
+}
+
 /// The bytes of a response that have not been written as JSON yet.
 pub struct JsonResponses {
     schema: &'static Schema,
@@ -76,6 +83,7 @@ impl JsonResponses {
     /// Implements [`Self::write`].
     fn advance(&mut self, out: &mut Vec<u8>) -> Option<Progress> {
         match self.next_len {
+            // A new message begins.
             None if self.open.is_empty() => {
                 let Some(&[_, len @ ..]) = self.bytes.first_chunk::<PREFIX_LEN>() else {
                     return Some(Progress::NeedsBytes);
@@ -85,6 +93,7 @@ impl JsonResponses {
                 self.next_len = Some(len);
                 return Some(Progress::Begins(len));
             }
+            // A long message is under way, and the loop below continues it.
             None => {}
             Some(len) if len <= SHORT_MAX => {
                 let Some(bytes) = self.bytes.get(..len) else { return Some(Progress::NeedsBytes) };
@@ -98,38 +107,39 @@ impl JsonResponses {
             }
         }
         while !self.open.is_empty() {
-            if !self.step(out)? {
+            let step = self.step(out)?;
+            if step == Step::NeedsBytes {
                 return Some(Progress::NeedsBytes);
             }
         }
         Some(Progress::Ended)
     }
 
-    /// Writes the next field of a long message, or its end. Returns `Some(false)` if more bytes
-    /// must arrive first.
-    fn step(&mut self, out: &mut Vec<u8>) -> Option<bool> {
+    /// Writes the next field of a long message, or its end.
+    fn step(&mut self, out: &mut Vec<u8>) -> Option<Step> {
         if self.base64_left > 0 {
             return self.continue_base64(out);
         }
         let open = self.open.last_mut()?;
         if open.left == 0 {
             self.open.pop()?.object.end(out);
-            return Some(true);
+            return Some(Step::Done);
         }
         let arrived = self.bytes.get(..open.left).unwrap_or(&self.bytes);
         if arrived.len() < open.left.min(HEAD_MAX) {
-            return Some(false);
+            return Some(Step::NeedsBytes);
         }
         let mut rest = arrived;
-        let Head { field, number, len } = read_head(open.schema, &mut rest)?;
+        let Head { field, varint, len } = read_head(open.schema, &mut rest)?;
         let head_len = arrived.len() - rest.len();
         let left = open.left.checked_sub(head_len.checked_add(len)?)?;
+        // Only messages and bytes are written in pieces. A string is escaped as a whole.
         if len <= SHORT_MAX || matches!(field.kind, Kind::String) {
-            let Some(bytes) = rest.get(..len) else { return Some(false) };
-            open.object.write_field(Entry { field, number, bytes }, out)?;
+            let Some(bytes) = rest.get(..len) else { return Some(Step::NeedsBytes) };
+            open.object.write_field(Entry { field, varint, bytes }, out)?;
             open.left = left;
             self.bytes.advance(head_len + len);
-            return Some(true);
+            return Some(Step::Done);
         }
         open.object.write_key(field, out);
         open.left = left;
@@ -140,11 +150,11 @@ impl JsonResponses {
             out.push(b'"');
             self.base64_left = len;
         }
-        Some(true)
+        Some(Step::Done)
     }
 
-    /// Writes more of a long bytes field. Returns `Some(true)` when the field is complete.
-    fn continue_base64(&mut self, out: &mut Vec<u8>) -> Option<bool> {
+    /// Writes more of a long bytes field. The step is done when the field is complete.
+    fn continue_base64(&mut self, out: &mut Vec<u8>) -> Option<Step> {
         let is_last = self.bytes.len() >= self.base64_left;
         // Encode whole groups of 3 bytes, because base64 allows padding only at the end.
         let len = if is_last { self.base64_left } else { self.bytes.len() / 3 * 3 };
@@ -154,7 +164,7 @@ impl JsonResponses {
         if is_last {
             out.push(b'"');
         }
-        Some(is_last)
+        Some(if is_last { Step::Done } else { Step::NeedsBytes })
     }
 }
 
@@ -162,7 +172,7 @@ impl JsonResponses {
 struct Entry<'b> {
     field: &'static Field,
     /// The value of a numeric field, or the length of `bytes`.
-    number: u64,
+    varint: u64,
     bytes: &'b [u8],
 }
 
@@ -170,7 +180,7 @@ struct Entry<'b> {
 struct Head {
     field: &'static Field,
     /// The varint after the key.
-    number: u64,
+    varint: u64,
     /// The length of the bytes that follow.
     len: usize,
 }
@@ -179,28 +189,32 @@ struct Head {
 fn read_head(schema: &'static Schema, bytes: &mut &[u8]) -> Option<Head> {
     let (tag, wire_type) = decode_key(bytes).ok()?;
     let field = schema.by_number(tag)?;
-    let number = decode_varint(bytes).ok()?;
+    let varint = decode_varint(bytes).ok()?;
     let has_bytes = matches!(field.kind, Kind::String | Kind::Bytes | Kind::Message(_));
     let len = match wire_type {
         WireType::Varint if !has_bytes => 0,
-        WireType::LengthDelimited if has_bytes => usize::try_from(number).ok()?,
+        WireType::LengthDelimited if has_bytes => usize::try_from(varint).ok()?,
         _ => return None,
     };
-    Some(Head { field, number, len })
+    Some(Head { field, varint, len })
 }
 
 fn read_entry<'b>(schema: &'static Schema, rest: &mut &'b [u8]) -> Option<Entry<'b>> {
-    let Head { field, number, len } = read_head(schema, rest)?;
-    Some(Entry { field, number, bytes: rest.split_off(..len)? })
+    let Head { field, varint, len } = read_head(schema, rest)?;
+    Some(Entry { field, varint, bytes: rest.split_off(..len)? })
+}
+
+/// Whether the fields are sorted. The check ends at the first invalid field.
+fn is_in_declaration_order(schema: &'static Schema, mut bytes: &[u8]) -> bool {
+    std::iter::from_fn(|| read_entry(schema, &mut bytes)).is_sorted_by_key(|it| it.field.index)
 }
 
 /// Writes a whole message.
 fn write_message(schema: &'static Schema, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut object = Object::begin(out);
-    let mut rest = bytes;
     // Fields usually arrive in declaration order, and then need not be collected and sorted.
-    if std::iter::from_fn(|| read_entry(schema, &mut rest)).is_sorted_by_key(|it| it.field.index) {
-        rest = bytes;
+    if is_in_declaration_order(schema, bytes) {
+        let mut rest = bytes;
         while !rest.is_empty() {
             object.write_field(read_entry(schema, &mut rest)?, out)?;
         }
@@ -211,7 +225,9 @@ fn write_message(schema: &'static Schema, bytes: &[u8], out: &mut Vec<u8>) -> Op
             entries.push(read_entry(schema, &mut rest)?);
         }
         entries.sort_by_key(|it| it.field.index);
-        entries.into_iter().try_for_each(|entry| object.write_field(entry, out))?;
+        for entry in entries {
+            object.write_field(entry, out)?;
+        }
     }
     object.end(out);
     Some(())
@@ -242,18 +258,18 @@ impl Object {
     }
 
     fn write_field(&mut self, entry: Entry<'_>, out: &mut Vec<u8>) -> Option<()> {
-        let Entry { field, number, bytes } = entry;
+        let Entry { field, varint, bytes } = entry;
         let has_presence =
             field.is_list || field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
-        if number == 0 && !has_presence {
+        if varint == 0 && !has_presence {
             return Some(());
         }
         self.write_key(field, out);
         match &field.kind {
-            Kind::Int64 => write!(out, "\"{}\"", number.cast_signed()).ok(),
-            Kind::Uint64 => write!(out, "\"{number}\"").ok(),
-            Kind::Uint32 => write!(out, "{}", number as u32).ok(),
-            Kind::Bool => write!(out, "{}", number != 0).ok(),
+            Kind::Int64 => write!(out, "\"{}\"", varint.cast_signed()).ok(),
+            Kind::Uint64 => write!(out, "\"{varint}\"").ok(),
+            Kind::Uint32 => write!(out, "{}", varint as u32).ok(),
+            Kind::Bool => write!(out, "{}", varint != 0).ok(),
             Kind::String => serde_json::to_writer(out, &String::from_utf8_lossy(bytes)).ok(),
             Kind::Bytes => {
                 out.push(b'"');
@@ -261,9 +277,9 @@ impl Object {
                 out.push(b'"');
                 Some(())
             }
-            Kind::Enum(names) => match names.iter().find(|(_, it)| *it == number as i32) {
+            Kind::Enum(names) => match names.iter().find(|(_, it)| *it == varint as i32) {
                 Some((name, _)) => write!(out, "\"{name}\"").ok(),
-                None => write!(out, "{}", number as i32).ok(),
+                None => write!(out, "{}", varint as i32).ok(),
             },
             Kind::Message(schema) => write_message(schema, bytes, out),
         }

@@ -49,20 +49,27 @@ impl<'de> Visitor<'de> for Object<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let mut seen = FieldSet::default();
         let mut chosen_oneofs = FieldSet::default();
-        while let Some(known) = map.next_key_seed(Name(self.schema))? {
+        while let Some(known) = map.next_key_seed(FieldName(self.schema))? {
             let Some(field) = known else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
             let name = &field.name;
-            if !seen.insert(field.index) {
+            let is_first_mention = seen.insert(field.index);
+            if !is_first_mention {
                 return Err(Error::custom(format_args!("the field {name} is given twice")));
             }
             let before = self.out.len();
             map.next_value_seed(Value { field, is_element: false, out: self.out })?;
+            // A `null` appends nothing, and so does not count as the choice of a oneof.
             let is_set = self.out.len() > before;
-            if is_set && field.oneof.is_some_and(|oneof| !chosen_oneofs.insert(oneof)) {
-                return Err(Error::custom(format_args!("{name} is the second field of a oneof")));
+            if is_set && let Some(oneof) = field.oneof {
+                let is_first_choice = chosen_oneofs.insert(oneof);
+                if !is_first_choice {
+                    return Err(Error::custom(format_args!(
+                        "{name} is the second field of a oneof"
+                    )));
+                }
             }
         }
         Ok(())
@@ -85,9 +92,9 @@ impl FieldSet {
 }
 
 /// Reads a JSON key, and looks up the field with that name.
-struct Name(&'static Schema);
+struct FieldName(&'static Schema);
 
-impl<'de> DeserializeSeed<'de> for Name {
+impl<'de> DeserializeSeed<'de> for FieldName {
     type Value = Option<&'static Field>;
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Self::Value, D::Error> {
@@ -95,7 +102,7 @@ impl<'de> DeserializeSeed<'de> for Name {
     }
 }
 
-impl Visitor<'_> for Name {
+impl Visitor<'_> for FieldName {
     type Value = Option<&'static Field>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -156,15 +163,22 @@ impl Value<'_> {
         let joined = has_breaks.then(|| text.replace(['\r', '\n'], ""));
         let text = joined.as_deref().unwrap_or(text);
         let digits = text.trim_end_matches('=').len();
+        // Four digits of base64 encode three bytes.
         self.begin_bytes(digits * 3 / 4);
-        let start = self.out.len();
-        let out = &mut *self.out;
-        let decodes = |alphabet: &GeneralPurpose| {
-            out.truncate(start);
-            alphabet.decode_vec(text, out).is_ok()
-        };
         let is_padded_well = digits == text.len() || text.len().is_multiple_of(4);
-        if is_padded_well && ALPHABETS.iter().any(decodes) { Ok(()) } else { Err(self.refusal()) }
+        if !is_padded_well {
+            return Err(self.refusal());
+        }
+        let start = self.out.len();
+        for alphabet in &ALPHABETS {
+            // A failed attempt may have appended bytes.
+            self.out.truncate(start);
+            let decoded = alphabet.decode_vec(text, self.out);
+            if decoded.is_ok() {
+                return Ok(());
+            }
+        }
+        Err(self.refusal())
     }
 }
 

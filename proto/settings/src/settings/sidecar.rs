@@ -63,6 +63,13 @@ pub struct CompactionSettings {
     pub check_interval: Duration,
 }
 
+/// METASTORE_AUTO_COMPACTION_RETENTION. At most one field is not 0.
+#[derive(Default)]
+struct EtcdRetention {
+    revisions: i64,
+    time: Duration,
+}
+
 impl SidecarSettings {
     pub(crate) fn parse(
         fields: &Fields,
@@ -110,8 +117,9 @@ impl CompactionSettings {
         let mut keep_duration = fields.keep_duration.take(errors, parse::duration);
         let mut check_interval = fields.check_interval.take(errors, at_least_a_second);
 
-        let (revisions, time) = Self::retention(fields, errors);
+        let EtcdRetention { revisions, time } = Self::retention(fields, errors);
         let has_retention = revisions > 0 || !time.is_zero();
+        // A default is lowered to its minimum, so that the retention wins in the `max` below.
         if has_retention && !fields.keep_revisions.is_given() {
             keep_revisions = 1;
         }
@@ -120,7 +128,7 @@ impl CompactionSettings {
         }
         if has_retention && !fields.check_interval.is_given() {
             // etcd checks every 5 minutes for a retention by revisions, and otherwise once in each
-            // retention time.
+            // retention time. The default of METASTORE_CHECK_INTERVAL remains the upper limit.
             let etcd_interval = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
             check_interval = etcd_interval.clamp(Duration::from_secs(1), check_interval);
         }
@@ -133,20 +141,19 @@ impl CompactionSettings {
         }
     }
 
-    /// METASTORE_AUTO_COMPACTION_RETENTION as revisions and as time; at most one is not 0.
-    fn retention(fields: &Fields, errors: &mut Vec<ConfigError>) -> (i64, Duration) {
+    fn retention(fields: &Fields, errors: &mut Vec<ConfigError>) -> EtcdRetention {
         let retention = &fields.auto_compaction_retention;
         match fields.auto_compaction_mode.take_optional(errors, CompactionMode::parse) {
             Some(CompactionMode::Periodic) => {
                 let time = retention.take_optional(errors, parse::retained_time);
-                (0, time.unwrap_or_default())
+                EtcdRetention { revisions: 0, time: time.unwrap_or_default() }
             }
             Some(CompactionMode::Revision) => {
                 let revisions = retention.take_optional(errors, parse::retained_revisions);
-                (revisions.unwrap_or_default(), Duration::ZERO)
+                EtcdRetention { revisions: revisions.unwrap_or_default(), time: Duration::ZERO }
             }
             // The mode is invalid, so the retention cannot be checked.
-            None => (0, Duration::ZERO),
+            None => EtcdRetention::default(),
         }
     }
 }

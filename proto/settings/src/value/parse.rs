@@ -21,6 +21,9 @@ pub(crate) fn refusal(reason: impl Into<String>, remedy: impl Into<String>) -> R
 /// The longest duration, a hundred years. Adding a longer one to a point in time might overflow.
 const LONGEST: Duration = Duration::from_secs(876_000 * 3600);
 
+/// The most digits after the decimal point of a size.
+const SIZE_DECIMALS_MAX: u32 = 9;
+
 /// The spellings of each unit, and its length in seconds. These are Go's units, plus days and
 /// weeks.
 const UNITS: [(&[&str], f64); 8] = [
@@ -59,6 +62,7 @@ pub(crate) fn duration(text: &str) -> Parsed<Duration> {
     }
 }
 
+/// Adds up the parts of a duration, such as `1h` and `30m`, without checking the limit.
 fn sum_of_parts(text: &str) -> Parsed<Duration> {
     let text = text.strip_prefix('+').unwrap_or(text);
     if text == "0" {
@@ -169,9 +173,14 @@ pub(crate) fn bytes(text: &str) -> Parsed<u64> {
     let factor = byte_unit(unit.trim_start()).ok_or_else(refused)?;
 
     let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
-    let decimals_max = if factor > 1 { 9 } else { 0 };
-    let places = u32::try_from(decimals.len()).ok().filter(|places| *places <= decimals_max);
-    let scale = 10_u128.pow(places.ok_or_else(refused)?);
+    // A fraction is refused with the unit `B`, whose factor is 1.
+    let decimals_max = if factor > 1 { SIZE_DECIMALS_MAX } else { 0 };
+    let places = u32::try_from(decimals.len()).map_err(|_| refused())?;
+    if places > decimals_max {
+        return Err(refused());
+    }
+    // The number is `scaled / scale`, which avoids floating point: 1.5 is 15 / 10.
+    let scale = 10_u128.pow(places);
     let scaled: u64 = format!("{whole}{decimals}").parse().map_err(|_| refused())?;
     // The result is rounded up, as in Kubernetes, so that a small fraction does not become 0.
     let bytes = (u128::from(scaled) * u128::from(factor)).div_ceil(scale);

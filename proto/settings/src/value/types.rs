@@ -65,6 +65,9 @@ pub struct ListedMember {
     pub peer_urls: Vec<String>,
 }
 
+/// 100 %, in the unit of [`Share::Part`].
+const WHOLE: u16 = 10_000;
+
 /// A part of a volume, as a percentage or as a size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
@@ -79,7 +82,7 @@ impl Share {
     pub fn of(self, total: u64) -> Option<u64> {
         match self {
             Self::Part(part) => {
-                let units = u128::from(total) * u128::from(part) / 10_000;
+                let units = u128::from(total) * u128::from(part) / u128::from(WHOLE);
                 Some(u64::try_from(units).unwrap_or(u64::MAX))
             }
             Self::Bytes(_) => None,
@@ -111,7 +114,8 @@ impl Share {
         if !are_numbers || decimals.len() > 2 {
             return Err(refused());
         }
-        let part = format!("{whole}{decimals:0<2}").parse().ok().filter(|part| *part <= 10_000);
+        // With the decimals padded to two digits, the digits count hundredths: 1.5 becomes 150.
+        let part = format!("{whole}{decimals:0<2}").parse().ok().filter(|part| *part <= WHOLE);
         part.map(Self::Part).ok_or_else(|| refusal("more than the whole", "write at most 100%"))
     }
 }

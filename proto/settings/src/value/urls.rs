@@ -18,8 +18,7 @@ pub(crate) fn advertised_urls(text: &str) -> Parsed<Vec<String>> {
 pub(crate) fn advertised_client_urls(text: &str) -> Parsed<Vec<String>> {
     advertised(text, |item| {
         if is_unix(item) {
-            let (url, _path) = unix_url(item)?;
-            return Ok(url);
+            return Ok(unix_url(item)?.text);
         }
         Ok(url(item)?.text)
     })
@@ -61,9 +60,15 @@ fn is_unix(text: &str) -> bool {
     ["unix", "unixs"].iter().any(|it| scheme.eq_ignore_ascii_case(it))
 }
 
-/// The URL of a Unix socket with its scheme in lower case, and the path. As in etcd, `//` after
-/// `unix:` or `unixs:` is optional.
-fn unix_url(text: &str) -> Parsed<(String, &str)> {
+/// The URL of a Unix socket.
+struct UnixUrl<'a> {
+    /// The URL as it was given, with its scheme in lower case.
+    text: String,
+    path: &'a str,
+}
+
+/// As in etcd, `//` after `unix:` or `unixs:` is optional.
+fn unix_url(text: &str) -> Parsed<UnixUrl<'_>> {
     let remedy = "write for example unix:///run/metastore/client.sock";
     let is_file =
         |path: &str| !(path.is_empty() || path.ends_with('/') || path.contains(char::is_control));
@@ -77,12 +82,12 @@ fn unix_url(text: &str) -> Parsed<(String, &str)> {
         let remedy = format!("write a path of at most {} bytes", socket_path::BYTES_MAX);
         return Err(refusal(reason, remedy));
     }
-    Ok((format!("{}:{rest}", scheme.to_ascii_lowercase()), path))
+    Ok(UnixUrl { text: format!("{}:{rest}", scheme.to_ascii_lowercase()), path })
 }
 
 fn listen_url(text: &str) -> Parsed<ListenUrl> {
     if is_unix(text) {
-        let (url, path) = unix_url(text)?;
+        let UnixUrl { text: url, path } = unix_url(text)?;
         let scheme = url.split(':').next().unwrap_or_default();
         return Ok(ListenUrl {
             text: format!("{scheme}://{path}"),
@@ -166,7 +171,7 @@ pub(crate) fn listened_for_peers(advertised: &[String]) -> Vec<ListenUrl> {
             listened.push(ListenUrl { text: url.text, host: ListenHost::Unix, port: 0 });
             continue;
         }
-        let (host, name) = match url.host.parse::<IpAddr>() {
+        let (host, host_text) = match url.host.parse::<IpAddr>() {
             Ok(ip @ IpAddr::V6(_)) => (ListenHost::Ip(ip), format!("[{ip}]")),
             Ok(ip) => (ListenHost::Ip(ip), url.host),
             Err(_) if url.host.eq_ignore_ascii_case("localhost") => {
@@ -174,7 +179,7 @@ pub(crate) fn listened_for_peers(advertised: &[String]) -> Vec<ListenUrl> {
             }
             Err(_) => (ListenHost::Ip(Ipv6Addr::UNSPECIFIED.into()), "[::]".to_owned()),
         };
-        let text = format!("{}://{name}:{}", scheme(&url.text), url.port);
+        let text = format!("{}://{host_text}:{}", scheme(&url.text), url.port);
         if !listened.iter().any(|other| other.text == text) {
             listened.push(ListenUrl { text, host, port: url.port });
         }
@@ -201,8 +206,10 @@ pub(crate) fn unreachable(text: &str) -> Option<String> {
 /// Replaces a wildcard address (`0.0.0.0`, `[::]`) in each URL with the host of the first peer URL,
 /// so that clients can connect to it.
 pub(crate) fn without_wildcards(listened: Vec<String>, peer_urls: &[String]) -> Vec<String> {
-    let authority = peer_urls.iter().find(|it| !is_unix(it)).and_then(|it| it.split_once("://"));
-    let Some((host, _)) = authority.and_then(|(_, authority)| authority.rsplit_once(':')) else {
+    let first_peer_url = peer_urls.iter().find(|it| !is_unix(it));
+    let scheme_and_authority = first_peer_url.and_then(|it| it.split_once("://"));
+    let host_and_port = scheme_and_authority.and_then(|(_, authority)| authority.rsplit_once(':'));
+    let Some((host, _port)) = host_and_port else {
         return listened;
     };
     let replaced = |text: String| match url(&text) {
@@ -259,12 +266,12 @@ fn url(text: &str) -> Parsed<Url> {
         return Err(refused());
     }
     let port: u16 = port.parse().map_err(|_| refused())?;
-    let bare = match host.strip_prefix('[') {
+    let bare_host = match host.strip_prefix('[') {
         Some(after_bracket) => ipv6(after_bracket).ok_or_else(refused)?,
         None if is_host(host) => host,
         None => return Err(refused()),
     };
-    Ok(Url { host: bare.to_owned(), port, text: format!("{scheme}://{host}:{port}") })
+    Ok(Url { host: bare_host.to_owned(), port, text: format!("{scheme}://{host}:{port}") })
 }
 
 /// Parses a member's Unix socket. As in etcd, its name looks like a host and a port:

@@ -53,7 +53,7 @@ const OBSERVATION_MAX: usize = 256 << 10;
 /// The text of an error is cut after 1,000 characters.
 const TEXT_MAX: usize = 1000;
 /// The size of the buffer between the socket and the gRPC client, in bytes.
-const PIPE: usize = 64 << 10;
+const PIPE_BYTES: usize = 64 << 10;
 
 /// The calls that the sidecar makes.
 pub trait CoreClient: Send + Sync + 'static {
@@ -102,15 +102,16 @@ impl SocketCore {
     pub fn new(socket: PathBuf) -> Self {
         let socket = Arc::new(socket);
         let disconnected = Arc::new(Notify::new());
-        let ended = Arc::clone(&disconnected);
+        let for_relays = Arc::clone(&disconnected);
         let connect = service_fn(move |_: Uri| {
             let socket = Arc::clone(&socket);
-            let ended = Arc::clone(&ended);
+            let disconnected = Arc::clone(&for_relays);
             async move {
                 let stream = socket_path::connect(&socket).await?;
-                let (near, far) = duplex(PIPE);
-                tokio::spawn(relay(stream, far, ended));
-                Ok::<_, io::Error>(TokioIo::new(near))
+                // tonic gets one end of a pipe in place of the socket; `relay` explains why.
+                let (tonic_end, relay_end) = duplex(PIPE_BYTES);
+                tokio::spawn(relay(stream, relay_end, disconnected));
+                Ok::<_, io::Error>(TokioIo::new(tonic_end))
             }
         });
         // HTTP/2 needs a host name. Nothing resolves this one.
@@ -154,9 +155,9 @@ impl SocketCore {
     }
 }
 
-/// Copies bytes between core's socket and the gRPC client, and notifies `ended` when the connection
-/// closes. tonic's client does not report a closed connection.
-async fn relay(core: UnixStream, client: DuplexStream, ended: Arc<Notify>) {
+/// Copies bytes between core's socket and the gRPC client, and notifies `disconnected` when the
+/// connection closes. tonic's client does not report a closed connection.
+async fn relay(core: UnixStream, client: DuplexStream, disconnected: Arc<Notify>) {
     let (mut from_core, mut to_core) = core.into_split();
     let (mut from_client, mut to_client) = split(client);
     // When core closes the socket, this passes the end of the stream on and then never completes.
@@ -171,7 +172,7 @@ async fn relay(core: UnixStream, client: DuplexStream, ended: Arc<Notify>) {
         () = to_the_client => {}
         _ = copy(&mut from_client, &mut to_core) => {}
     }
-    ended.notify_one();
+    disconnected.notify_one();
 }
 
 impl CoreClient for SocketCore {
@@ -203,6 +204,7 @@ impl CoreClient for SocketCore {
     }
 }
 
+/// Awaits a gRPC call for at most `deadline`.
 pub(crate) async fn within<T>(
     deadline: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,

@@ -37,6 +37,7 @@ impl Context {
 #[derive(Default)]
 pub struct RetentionGate {
     is_closed: AtomicBool,
+    /// Locked while retention runs.
     running: Mutex<()>,
 }
 
@@ -89,7 +90,9 @@ impl Reporter {
         match &result {
             Ok(_) if was_failing => {
                 info!(step = step.name(), "backups work again");
-                self.update(|state| drop(state.failures.remove(&step)));
+                self.update(|state| {
+                    state.failures.remove(&step);
+                });
             }
             Ok(_) => {}
             Err(error) => {
@@ -97,7 +100,9 @@ impl Reporter {
                     warn!(%error, "{}", step.failure());
                 }
                 self.metrics.count_failure(step);
-                self.update(|state| drop(state.failures.insert(step, error.to_string())));
+                self.update(|state| {
+                    state.failures.insert(step, error.to_string());
+                });
             }
         }
         result.ok()

@@ -23,7 +23,7 @@ pub struct Head {
     /// segment, of the first backup. `None` if that backup is missing or its manifest is damaged.
     pub tip: Option<Tip>,
     /// The last entry of the newest backup. It may be ahead of the stored log.
-    pub last: Option<Tip>,
+    pub newest_backup_tip: Option<Tip>,
     /// The newest timeline in the object store, which may differ from this head's timeline.
     pub newest_timeline: Option<Id>,
 }
@@ -44,32 +44,34 @@ pub struct Tip {
 }
 
 impl Head {
-    /// Reads the head of `timeline`, or of the newest timeline if none is given. `before` is the
+    /// Reads the head of `timeline`, or of the newest timeline if none is given. `cached` is the
     /// result of an earlier call. It shortens the listings, and saves reading the same manifests
     /// again.
-    pub fn read(archive: &Archive, timeline: Option<Id>, before: &Self) -> Result<Self> {
+    pub fn read(archive: &Archive, timeline: Option<Id>, cached: &Self) -> Result<Self> {
         let mut backups = archive.backups()?;
         archive.read_clock();
         let newest_timeline = backups.last().map(|it| it.timeline);
         backups.retain(|it| Some(it.timeline) == timeline.or(newest_timeline));
-        let (Some(first), Some(last)) = (backups.first(), backups.last()) else {
+        let (Some(first), Some(newest)) = (backups.first(), backups.last()) else {
             return Ok(Self { newest_timeline, ..Self::default() });
         };
 
-        let segment = archive.last_segment(first.timeline, before.segment)?;
-        let now_ms = archive.clocks().now().other_ms();
-        let known = before.heartbeat.filter(|it| is_past(it.until_ms, now_ms));
-        let heartbeat = archive.last_heartbeat(first.timeline, known)?;
+        let segment = archive.last_segment(first.timeline, cached.segment)?;
+        let store_now_ms = archive.clocks().now().other_ms();
+        let cached_heartbeat = cached.heartbeat.filter(|it| is_past(it.until_ms, store_now_ms));
+        let heartbeat = archive.last_heartbeat(first.timeline, cached_heartbeat)?;
+
+        let is_first_tip_cached = cached.backups.first() == Some(first) && cached.segment.is_none();
         let tip = match segment {
             Some(segment) => Some(Tip::of(&segment)),
-            None if before.backups.first() == Some(first) && before.segment.is_none() => before.tip,
+            None if is_first_tip_cached => cached.tip,
             None => Tip::read(archive, first)?,
         };
-        let last = match before.last {
-            Some(known) if before.backups.last() == Some(last) => Some(known),
-            _ => Tip::read(archive, last)?,
+        let newest_backup_tip = match cached.newest_backup_tip {
+            Some(cached_tip) if cached.backups.last() == Some(newest) => Some(cached_tip),
+            _ => Tip::read(archive, newest)?,
         };
-        Ok(Self { backups, segment, heartbeat, tip, last, newest_timeline })
+        Ok(Self { backups, segment, heartbeat, tip, newest_backup_tip, newest_timeline })
     }
 
     pub fn timeline(&self) -> Option<Id> {
@@ -79,8 +81,8 @@ impl Head {
     /// The highest revision in the stored log or the newest backup; 0 if nothing is stored.
     pub fn revision(&self) -> i64 {
         let of_log = self.tip.map(|it| it.revision);
-        let of_last_backup = self.last.map(|it| it.revision);
-        of_log.max(of_last_backup).unwrap_or_default()
+        let of_newest_backup = self.newest_backup_tip.map(|it| it.revision);
+        of_log.max(of_newest_backup).unwrap_or_default()
     }
 
     /// The backup with the latest time that is not in the future. `now_ms` must come from the

@@ -25,6 +25,8 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// The search for the last entry with data gives up after this many empty entries. Each election
 /// adds one.
 const EMPTY_ENTRIES_MAX: u64 = 64;
+/// An index that no log reaches, for a read that needs no entries.
+const BEYOND_THE_LOG: u64 = u64::MAX;
 
 pub struct Job<'a> {
     pub member: &'a dyn Member,
@@ -68,12 +70,14 @@ impl Job<'_> {
             let body_bytes_max = self.archive.body_bytes_max();
             // The upload begins before core is asked for a checkpoint, so core does no work while
             // the object store is down.
-            let upload = Upload::begin(self.archive, &self.settings.recipients, self.holder);
-            let made = upload.and_then(|mut upload| {
-                let made = self.upload(&mut upload);
-                uploaded_bytes += upload.uploaded_bytes();
-                made
-            });
+            let made = match Upload::begin(self.archive, &self.settings.recipients, self.holder) {
+                Ok(mut upload) => {
+                    let made = self.store_backup(&mut upload);
+                    uploaded_bytes += upload.uploaded_bytes();
+                    made
+                }
+                Err(error) => Err(error),
+            };
             // The size limit shrinks when a proxy refuses a piece as too large. The backup is then
             // repeated with smaller pieces.
             let may_retry = made.is_err() && self.archive.body_bytes_max() != body_bytes_max;
@@ -83,7 +87,7 @@ impl Job<'_> {
         }
     }
 
-    fn upload(&self, upload: &mut Upload) -> Result<Manifest> {
+    fn store_backup(&self, upload: &mut Upload) -> Result<Manifest> {
         // If `verify` has recorded damage, the next backup must be a full one. An unreadable record
         // counts as no damage, so that it does not stop backups.
         let damage = self.archive.damage().unwrap_or_default().filter(|it| !it.has_full_backup);
@@ -92,10 +96,13 @@ impl Job<'_> {
         }
 
         self.archive.read_clock();
-        let before = self.archive.clocks().now();
-        let is_current = self.member.read_log(u64::MAX, Consistency::Linearizable)?.is_linearized();
+        let before_checkpoint = self.archive.clocks().now();
+        // If this read is linearized, the checkpoint that follows it contains every write that was
+        // acknowledged before the read.
+        let barrier = self.member.read_log(BEYOND_THE_LOG, Consistency::Linearizable)?;
+        let is_current = barrier.is_linearized();
         let checkpoint = self.member.checkpoint(&mut || upload.renew())?;
-        let time = is_current.then(|| self.time_of(checkpoint.held(), before));
+        let time = is_current.then(|| self.time_of(checkpoint.held(), before_checkpoint));
 
         let head = Head::read(self.archive, self.timeline, &self.head)?;
         if !head.accepts(&self.settings.recipients) {
@@ -113,6 +120,7 @@ impl Job<'_> {
         upload.flush()?;
 
         self.check_unchanged(&head, timeline)?;
+        // Fails if core has withdrawn the checkpoint while its files were read.
         checkpoint.check()?;
         drop(checkpoint);
         let manifest = upload.finish(Manifest { is_fork, ..manifest })?;
@@ -163,6 +171,7 @@ impl Job<'_> {
         let with_data = self.last_with_data(last.clone())?;
         let time = time.or_else(|| with_data.as_ref()?.time());
         let time = time.unwrap_or_else(|| self.archive.clocks().now());
+        let last_with_data = with_data.map(|it| it.position());
         Ok(Manifest {
             name: BackupName {
                 timeline,
@@ -172,14 +181,14 @@ impl Job<'_> {
                 member: self.author,
                 ..BackupName::default()
             },
+            // A manifest records how far core's clock is ahead, and `time` how far it is behind.
             skew_ms: -time.skew_ms,
             log_interval_ms: i64::try_from(self.settings.log_interval.as_millis())
                 .unwrap_or(i64::MAX),
             term: held.applied_term,
             checksum: last.map(|it| it.position().checksum).unwrap_or_default(),
-            last_with_data: with_data
-                .map(|it| it.position())
-                .filter(|it| it.index < held.applied_index),
+            // This is recorded only if the backup ends with an empty entry.
+            last_with_data: last_with_data.filter(|it| it.index < held.applied_index),
             compacted_revision: held.compacted_revision,
             hash_kv: held.hash_kv,
             auth_changes: held.auth_changes,
@@ -195,16 +204,13 @@ impl Job<'_> {
     /// The entry at `index`, or `None` if the log no longer contains it. Waits until core reports
     /// the entry as applied, which happens a moment after the entry is written to the store.
     fn applied_entry(&self, index: u64) -> Result<Option<Entry>> {
-        let applied = self.wait_for(|| {
-            let read = self.member.read_log(index, Consistency::Local)?;
-            if read.applied_index < index {
-                return Ok(None);
-            }
-            let found = read.entries.into_iter().next().map(entry);
-            Ok(Some(found))
+        let response = self.wait_for(|| {
+            let response = self.member.read_log(index, Consistency::Local)?;
+            Ok((response.applied_index >= index).then_some(response))
         })?;
         let behind = "core has not applied the newest entry of its checkpoint: try again";
-        applied.ok_or_else(|| unavailable(behind))
+        let response = response.ok_or_else(|| unavailable(behind))?;
+        Ok(response.entries.into_iter().next().map(entry))
     }
 
     /// Searches backwards from `last` for an entry that contains data.
@@ -227,17 +233,11 @@ impl Job<'_> {
         if let Some(tip) = head.tip
             && self.settings.stores_log()
         {
-            let caught_up = self.wait_for(|| match relation(self.member, head)? {
-                Relation::Behind => Ok(None),
-                known => Ok(Some(known)),
-            })?;
-            let lags = "this member lags behind the stored log: back up another one";
-            match caught_up.ok_or_else(|| unavailable(lags))? {
-                Relation::Continues => {
-                    return Ok(Placement { timeline: tip.timeline, is_fork: false });
-                }
-                relation => is_fork = relation == Relation::Differs,
+            let relation = self.relation_once_caught_up(head)?;
+            if relation == Relation::Continues {
+                return Ok(Placement { timeline: tip.timeline, is_fork: false });
             }
+            is_fork = relation == Relation::Differs;
         }
         // A restore uses the newest timeline, so a member that may lack writes must not start a
         // timeline that would hide an existing one.
@@ -248,6 +248,17 @@ impl Job<'_> {
             ));
         }
         Ok(Placement { timeline: next_timeline(head.newest_timeline, self.tag), is_fork })
+    }
+
+    /// How the member's log relates to `head`. Waits while the member is [`Relation::Behind`], and
+    /// fails if it stays behind.
+    fn relation_once_caught_up(&self, head: &Head) -> Result<Relation> {
+        let caught_up = self.wait_for(|| match relation(self.member, head)? {
+            Relation::Behind => Ok(None),
+            known => Ok(Some(known)),
+        })?;
+        let lags = "this member lags behind the stored log: back up another one";
+        caught_up.ok_or_else(|| unavailable(lags))
     }
 
     /// Repeats `attempt` until it returns `Some`, or [`CATCH_UP_WITHIN`] has passed.

@@ -26,15 +26,21 @@ const BACKUP_STAGGER: Duration = Duration::from_secs(5);
 /// A member's wait is staggered at most this many times.
 const RANK_MAX: usize = 4;
 /// The applied index is sampled at most this many times per log interval.
-const SAMPLES: u32 = 32;
+const SAMPLES_PER_INTERVAL: u32 = 32;
+/// Bounds the memory while nothing is stored: the samples of four log intervals. Beyond that, new
+/// samples are dropped, because it is the oldest one that decides when to take over.
+const SAMPLES_MAX: usize = 4 * SAMPLES_PER_INTERVAL as usize;
+/// The pause after the first failed backup. It doubles with each further failure.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 /// The longest pause before a failed backup is retried. It is short, so that the warning about the
 /// failure ends within a minute after the cause is fixed.
 const RETRY_MAX: Duration = Duration::from_secs(45);
+/// Keeps the factor of the pause from overflowing. [`RETRY_MAX`] is reached much earlier.
+const DOUBLINGS_MAX: u32 = 16;
 
 /// The facts about this sidecar's own member on which the decisions depend.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Own {
+pub struct OwnMember {
     pub cluster_id: u64,
     pub id: u64,
     pub boot_id: u64,
@@ -56,7 +62,7 @@ pub struct Voter {
     pub name: String,
 }
 
-impl Own {
+impl OwnMember {
     /// `None` while core has no open store.
     pub fn of(response: &ObserveResponse) -> Option<Self> {
         let process = response.process.as_ref()?;
@@ -82,8 +88,11 @@ impl Own {
         })
     }
 
-    /// How long this member leaves due work to others: `grace` for an uploader that is a voter, and
-    /// `stagger` for each other voter that comes before this one.
+    /// How long this member leaves due work to others. The uploader does not wait. Any other member
+    /// waits for the sum of:
+    ///
+    /// * `grace`, if the uploader is still a voter;
+    /// * `stagger` for each voter, except the uploader, that comes before this member.
     fn delay(&self, uploader: Option<u64>, grace: Duration, stagger: Duration) -> Duration {
         if uploader == Some(self.id) {
             return Duration::ZERO;
@@ -104,77 +113,99 @@ impl Own {
 /// Tracks how long log entries and a due backup have been waiting for an upload.
 #[derive(Clone, Debug, Default)]
 pub struct Waits {
-    /// Applied indexes that are not stored, and when each was first seen.
-    log: VecDeque<(u64, Instant)>,
-    /// Since when a backup is due.
-    backup: Option<Instant>,
-    /// The last sign that another process uploads a backup.
-    upload: Option<Instant>,
+    /// Samples of the applied index that are not stored yet, the oldest first.
+    unstored: VecDeque<AppliedSample>,
+    backup_due_since: Option<Instant>,
+    /// The time of the last sign that another process uploads a backup.
+    other_upload_seen_at: Option<Instant>,
+}
+
+/// An applied index, and when it was sampled.
+#[derive(Clone, Copy, Debug)]
+struct AppliedSample {
+    index: u64,
+    seen_at: Instant,
 }
 
 impl Waits {
     /// Forgets the samples up to `settled_index`, which need no upload any more, and samples the
-    /// applied index. Later samples keep their age, so an uploader that works but falls behind is
-    /// replaced too.
-    pub fn note_log(&mut self, own: &Own, settled_index: u64, interval: Duration, now: Instant) {
-        self.log.retain(|(index, _)| *index > settled_index && *index <= own.applied_index);
-        let is_new = match self.log.back() {
-            Some(&(index, at)) => own.applied_index > index && now - at >= interval / SAMPLES,
+    /// applied index.
+    ///
+    /// An upload does not restart the wait for the entries that it leaves unstored: their samples
+    /// remain, with their original times. An uploader that works but falls behind is thus replaced
+    /// too.
+    pub fn note_log(
+        &mut self,
+        own: &OwnMember,
+        settled_index: u64,
+        interval: Duration,
+        now: Instant,
+    ) {
+        self.unstored.retain(|it| it.index > settled_index && it.index <= own.applied_index);
+        let is_sample_due = match self.unstored.back() {
+            Some(last) => {
+                own.applied_index > last.index
+                    && now - last.seen_at >= interval / SAMPLES_PER_INTERVAL
+            }
             None => own.applied_index > settled_index,
         };
-        if is_new && self.log.len() < 4 * SAMPLES as usize {
-            self.log.push_back((own.applied_index, now));
+        if is_sample_due && self.unstored.len() < SAMPLES_MAX {
+            self.unstored.push_back(AppliedSample { index: own.applied_index, seen_at: now });
         }
     }
 
     pub fn note_backup(&mut self, is_due: bool, now: Instant) {
         if !is_due {
-            self.backup = None;
-        } else if self.backup.is_none() {
-            self.backup = Some(now);
+            self.backup_due_since = None;
+        } else if self.backup_due_since.is_none() {
+            self.backup_due_since = Some(now);
         }
     }
 
+    /// Records a sign that another process uploads a backup.
     pub fn note_upload(&mut self, now: Instant) {
-        self.upload = Some(now);
+        self.other_upload_seen_at = Some(now);
         // The wait for a due backup begins again.
-        if self.backup.is_some() {
-            self.backup = Some(now);
+        if self.backup_due_since.is_some() {
+            self.backup_due_since = Some(now);
         }
     }
 
     pub fn has_unstored_log(&self) -> bool {
-        !self.log.is_empty()
+        !self.unstored.is_empty()
     }
 
     pub fn is_backup_due(&self) -> bool {
-        self.backup.is_some()
+        self.backup_due_since.is_some()
     }
 
     /// Whether it is this member's turn to store the log. The uploader continues even without a
     /// leader, because every entry that it has applied is committed.
     pub fn stores_log(
         &self,
-        own: &Own,
+        own: &OwnMember,
         uploader: Option<u64>,
         interval: Duration,
         now: Instant,
     ) -> bool {
         let delay = own.log_delay(uploader, interval);
-        uploader == Some(own.id) || self.log.front().is_some_and(|&(_, since)| now - since >= delay)
+        uploader == Some(own.id)
+            || self.unstored.front().is_some_and(|oldest| now - oldest.seen_at >= delay)
     }
 
     /// Whether it is this member's turn to make a due backup.
-    pub fn makes_backup(&self, own: &Own, uploader: Option<u64>, now: Instant) -> bool {
+    pub fn makes_backup(&self, own: &OwnMember, uploader: Option<u64>, now: Instant) -> bool {
         let delay = own.delay(uploader, BACKUP_GRACE, BACKUP_STAGGER);
-        let is_under_way = self.upload.is_some_and(|sign| now - sign < BACKUP_GRACE);
-        own.is_current && !is_under_way && self.backup.is_some_and(|since| now - since >= delay)
+        let is_another_uploading =
+            self.other_upload_seen_at.is_some_and(|at| now - at < BACKUP_GRACE);
+        let has_waited = self.backup_due_since.is_some_and(|since| now - since >= delay);
+        own.is_current && !is_another_uploading && has_waited
     }
 }
 
 /// The pause after the `failures`th failed backup in a row.
 pub fn retry_after(failures: u32, interval: Duration) -> Duration {
-    let doubled = RETRY_MIN.saturating_mul(1 << failures.saturating_sub(1).min(16));
+    let doubled = RETRY_MIN.saturating_mul(1 << failures.saturating_sub(1).min(DOUBLINGS_MAX));
     doubled.min(RETRY_MAX).min(interval)
 }
 
@@ -185,16 +216,21 @@ mod tests {
     const INTERVAL: Duration = Duration::from_secs(10);
 
     /// One of the members 1, 2 and 3, which has applied index 100.
-    fn own(id: u64) -> Own {
+    fn own(id: u64) -> OwnMember {
         let voters = (1..=3).map(|id| Voter { id, name: format!("m{id}") }).collect();
-        Own {
+        OwnMember {
             id,
             applied_index: 100,
             commit_index: 100,
             is_current: true,
             voters,
-            ..Own::default()
+            ..OwnMember::default()
         }
+    }
+
+    /// The index that every member has applied at `second`: ten more entries each second.
+    fn applied_at(second: u64) -> u64 {
+        100 + 10 * second
     }
 
     /// The first second in which member `id` stores the log. `stored` gives the last stored index
@@ -204,13 +240,13 @@ mod tests {
         let mut waits = Waits::default();
         (0..600).find(|&second| {
             let now = start + Duration::from_secs(second);
-            let own = Own { applied_index: 100 + 10 * second, ..own(id) };
+            let own = OwnMember { applied_index: applied_at(second), ..own(id) };
             waits.note_log(&own, stored(second), INTERVAL, now);
             waits.stores_log(&own, uploader, INTERVAL, now)
         })
     }
 
-    fn takes_backup(own: &Own, uploader: Option<u64>) -> Option<u64> {
+    fn takes_backup(own: &OwnMember, uploader: Option<u64>) -> Option<u64> {
         let start = Instant::now();
         let mut waits = Waits::default();
         (0..600).find(|&second| {
@@ -222,7 +258,11 @@ mod tests {
 
     #[test]
     fn a_healthy_uploader_stays() {
-        let every_ten_seconds = |second: u64| 100 + second.saturating_sub(1) / 10 * 100;
+        // The uploader stores everything in every tenth second. The others see that a second later.
+        let every_ten_seconds = |second: u64| {
+            let last_seen_upload = second.saturating_sub(1) / 10 * 10;
+            applied_at(last_seen_upload)
+        };
         let seconds = [1, 2, 3].map(|id| takes_log(id, Some(2), every_ten_seconds));
         assert_eq!(seconds, [None, Some(0), None]);
     }
@@ -238,6 +278,7 @@ mod tests {
 
     #[test]
     fn an_uploader_that_stores_but_lags_is_replaced() {
+        // The uploader stores only three of the ten entries of each second.
         assert!(takes_log(1, Some(2), |second| 90 + 3 * second).is_some_and(|second| second < 60));
     }
 
@@ -259,7 +300,7 @@ mod tests {
 
     #[test]
     fn a_member_without_a_leader_makes_no_backup() {
-        assert_eq!(takes_backup(&Own { is_current: false, ..own(1) }, Some(1)), None);
+        assert_eq!(takes_backup(&OwnMember { is_current: false, ..own(1) }, Some(1)), None);
     }
 
     #[test]

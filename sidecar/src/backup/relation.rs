@@ -44,10 +44,10 @@ pub(super) fn relation(log: &dyn Log, head: &Head) -> Result<Relation> {
     let Some(tip) = head.tip else { return Ok(Relation::Gone) };
     let to_log = relation_to(log, tip)?;
     if to_log == Relation::Continues
-        && let Some(last) = head.last
-        && last != tip
+        && let Some(backup_tip) = head.newest_backup_tip
+        && backup_tip != tip
     {
-        return Ok(match relation_to(log, last)? {
+        return Ok(match relation_to(log, backup_tip)? {
             Relation::Gone => Relation::Continues,
             to_backup => to_backup,
         });
@@ -67,25 +67,28 @@ fn relation_to(log: &dyn Log, tip: Tip) -> Result<Relation> {
     Ok(relation)
 }
 
-/// Compares the entry at `position` with the member's, and reads those after it.
+/// Compares the stored entry at `position` with the member's, and reads those after it. `term` is
+/// the stored entry's term, if that is to be compared too.
 pub(super) fn read_after(
     log: &dyn Log,
     position: Position,
     term: Option<u64>,
     consistency: Consistency,
 ) -> Result<Following> {
-    let is_other_term = |own: u64| term.is_some_and(|term| term != own);
+    let is_other_term = |members_term: u64| term.is_some_and(|term| term != members_term);
     let mut response = log.read_log(position.index, consistency)?;
+    // Only a linearizable read can tell a member that lags from a cluster that lacks the entry.
     if response.applied_index < position.index && consistency == Consistency::Local {
         response = log.read_log(position.index, Consistency::Linearizable)?;
     }
     let applied_index = response.applied_index;
     let is_linearized = response.is_linearized();
 
-    let own =
+    // The response begins with the entry at `position`, if the member has that entry.
+    let members_entry =
         if response.entries.is_empty() { None } else { Some(entry(response.entries.remove(0))) };
-    let relation = match &own {
-        Some(own) if is_other_term(own.term) || !position.agrees_with(own.position().checksum) => {
+    let relation = match &members_entry {
+        Some(it) if is_other_term(it.term) || !position.agrees_with(it.position().checksum) => {
             Relation::Differs
         }
         Some(_) => Relation::Continues,

@@ -9,13 +9,13 @@ use tracing::{debug, info};
 use super::context::Context;
 use super::head::Head;
 use super::make::{Job, Outcome};
-use super::policy::Own;
+use super::policy::OwnMember;
 use super::state::BackupStep;
 
 pub struct Backup {
     pub(super) context: Arc<Context>,
     pub(super) archive: Archive,
-    pub(super) own: Own,
+    pub(super) own: OwnMember,
     pub(super) head: Head,
     /// The timeline to continue, if that is not the newest one.
     pub(super) timeline: Option<Id>,

@@ -12,6 +12,8 @@ use super::relation::{Relation, read_after};
 
 /// What an entry takes in memory besides its data.
 const ENTRY_BYTES: u64 = size_of::<Entry>() as u64;
+/// The value of a time in milliseconds that is not known.
+const UNKNOWN_TIME: i64 = 0;
 
 #[derive(Debug, Default)]
 pub(super) struct Shipper {
@@ -22,14 +24,14 @@ pub(super) struct Shipper {
     /// Until this time, the cluster had no entries beyond the buffered ones; 0 if that is not
     /// known.
     complete_ms: i64,
-    /// The entries up to this index were created before `complete_ms`. It is 0 if this host's clock
-    /// disagreed with the object store's.
-    older_index: u64,
+    /// The entries up to this index are known to have been created before `complete_ms`. It is 0 if
+    /// this host's clock disagreed with the object store's.
+    dated_index: u64,
 }
 
 /// How far [`Shipper::fill`] reads: what the member had applied at the first response.
 #[derive(Clone, Copy)]
-struct Goal {
+struct ReadGoal {
     index: u64,
     /// `index` includes every write that was acknowledged before the call.
     is_linearized: bool,
@@ -47,10 +49,10 @@ impl Shipper {
         if tip == self.tip {
             return;
         }
-        let stored = self.entries.iter().position(|it| it.index == tip.position.index);
+        let same_index = self.entries.iter().position(|it| it.index == tip.position.index);
         let is_tip =
             |at: &usize| self.entries.get(*at).is_some_and(|it| it.position() == tip.position);
-        match stored.filter(is_tip) {
+        match same_index.filter(is_tip) {
             Some(at) => {
                 self.entries = self.entries.split_off(at + 1);
                 self.tip = tip;
@@ -93,7 +95,7 @@ impl Shipper {
         bytes_max: u64,
         now: Option<Reading>,
     ) -> Result<Relation> {
-        let mut goal: Option<Goal> = None;
+        let mut goal: Option<ReadGoal> = None;
         while self.bytes < bytes_max {
             let consistency = if now.is_some() && goal.is_none() {
                 Consistency::Linearizable
@@ -121,14 +123,16 @@ impl Shipper {
 
             self.bytes += following.entries.iter().map(size).sum::<u64>();
             self.entries.extend(following.entries);
-            let Goal { index, is_linearized } = *goal.get_or_insert(Goal {
+            let target = goal.unwrap_or(ReadGoal {
                 index: following.applied_index,
                 is_linearized: following.is_linearized,
             });
-            if self.last_index() >= index {
-                if is_linearized && let Some(now) = now {
-                    self.complete_ms = now.earliest_ms();
-                    self.older_index = if now.skew_ms == 0 { index } else { 0 };
+            goal = Some(target);
+            if self.last_index() >= target.index {
+                if target.is_linearized
+                    && let Some(now) = now
+                {
+                    self.mark_complete(target.index, now);
                 }
                 break;
             }
@@ -136,35 +140,44 @@ impl Shipper {
         Ok(Relation::Continues)
     }
 
+    /// Records that at the time `now`, the cluster had no entries beyond `index`.
+    fn mark_complete(&mut self, index: u64, now: Reading) {
+        self.complete_ms = now.earliest_ms();
+        self.dated_index = if now.skew_ms == 0 { index } else { 0 };
+    }
+
     /// Builds the next segment, or returns `None` if no buffered entry contains data. A segment
     /// must end with such an entry, because empty entries do not distinguish two histories. It
     /// stays within `bytes_max`, unless its first entry with data already exceeds that.
     pub(super) fn segment(&self, member: u64, bytes_max: u64) -> Option<Segment> {
         let mut bytes = 0;
-        let mut last = None;
+        let mut last_with_data = None;
         let mut until_ms = self.complete_ms;
         for (at, entry) in self.entries.iter().enumerate() {
             bytes += entry.bytes();
-            if !entry.data.is_empty() {
-                if bytes > bytes_max && last.is_some() {
-                    until_ms = 0;
-                    break;
-                }
-                // A restore assumes that a write without a time happened by `until_ms`. That is not
-                // known for this write, so the segment gets no `until_ms`.
-                if entry.unix_ms == 0 && entry.index > self.older_index && entry.is_write() {
-                    until_ms = 0;
-                }
-                last = Some(at);
+            if entry.data.is_empty() {
+                continue;
             }
+            if bytes > bytes_max && last_with_data.is_some() {
+                // Data stays in the buffer, so this segment does not complete the log.
+                until_ms = UNKNOWN_TIME;
+                break;
+            }
+            // A restore assumes that a write without a time happened by `until_ms`. That is not
+            // known for this write, so the segment gets no `until_ms`.
+            if entry.unix_ms == UNKNOWN_TIME && entry.index > self.dated_index && entry.is_write() {
+                until_ms = UNKNOWN_TIME;
+            }
+            last_with_data = Some(at);
         }
+        let entries = self.entries.get(..=last_with_data?)?.to_vec();
         Some(Segment {
             timeline: self.tip.timeline,
             member: Id(member),
             number: self.tip.next_number,
             follows: self.tip.position,
             until_ms,
-            entries: self.entries.get(..=last?)?.to_vec(),
+            entries,
         })
     }
 }

@@ -12,14 +12,14 @@ use metastore_messages::admin::{
     ReadLogRequest, ReadLogResponse,
 };
 use metastore_messages::sequential::SequentialFile;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 
 use super::member::{Checkpoint, Consistency, Log, Member};
-use super::policy::Own;
+use super::policy::OwnMember;
 use crate::admin::client::{CoreError, SocketCore, within};
 
 /// The timeout of a read of the log. Core serves it between two iterations of its consensus loop.
@@ -45,9 +45,25 @@ pub struct SocketMember {
 struct OpenCheckpoint {
     held: HeldCheckpoint,
     /// Set when core ends the call, and thereby withdraws the checkpoint.
-    ended: Arc<OnceLock<Error>>,
+    withdrawal: Arc<OnceLock<Error>>,
     /// Owns the call. Dropping it closes the call.
     _task: JoinSet<()>,
+}
+
+impl OpenCheckpoint {
+    /// Keeps `stream` open in a task, which records when core ends it.
+    fn new(held: HeldCheckpoint, mut stream: Streaming<HeldCheckpoint>, runtime: &Handle) -> Self {
+        let withdrawal = Arc::new(OnceLock::new());
+        let set_by_task = Arc::clone(&withdrawal);
+        let wait_for_end = async move {
+            let status = stream.message().await.err();
+            let status = status.unwrap_or_else(|| Status::aborted("the checkpoint has ended"));
+            set_by_task.get_or_init(|| unavailable_error(status.into()));
+        };
+        let mut task = JoinSet::new();
+        task.spawn_on(wait_for_end, runtime);
+        Self { held, withdrawal, _task: task }
+    }
 }
 
 impl Checkpoint for OpenCheckpoint {
@@ -65,7 +81,7 @@ impl Checkpoint for OpenCheckpoint {
     }
 
     fn check(&self) -> Result<()> {
-        match self.ended.get() {
+        match self.withdrawal.get() {
             Some(error) => Err(error.clone()),
             None => Ok(()),
         }
@@ -106,22 +122,14 @@ impl Member for SocketMember {
             Ok::<_, Status>((held, stream))
         });
         for _ in 0..CHECKPOINT_DEADLINE.as_secs() / WAIT_SLICE.as_secs() {
-            let Ok(made) = self.runtime.block_on(async { timeout(WAIT_SLICE, &mut call).await })
-            else {
-                meanwhile()?;
-                continue;
-            };
-            let (held, mut stream) = made.map_err(|status| unavailable_error(status.into()))?;
-            let ended = Arc::new(OnceLock::new());
-            let mut task = JoinSet::new();
-            let end = Arc::clone(&ended);
-            let wait_for_end = async move {
-                let status = stream.message().await.err();
-                let status = status.unwrap_or_else(|| Status::aborted("the checkpoint has ended"));
-                end.get_or_init(|| unavailable_error(status.into()));
-            };
-            task.spawn_on(wait_for_end, self.runtime.handle());
-            return Ok(Box::new(OpenCheckpoint { held, ended, _task: task }));
+            match self.runtime.block_on(async { timeout(WAIT_SLICE, &mut call).await }) {
+                Ok(response) => {
+                    let (held, stream) =
+                        response.map_err(|status| unavailable_error(status.into()))?;
+                    return Ok(Box::new(OpenCheckpoint::new(held, stream, self.runtime.handle())));
+                }
+                Err(_slice_elapsed) => meanwhile()?,
+            }
         }
         Err(unavailable_error(CoreError::Silent(CHECKPOINT_DEADLINE)))
     }
@@ -142,13 +150,13 @@ impl Log for SocketMember {
 
         // An earlier release of core cannot linearize the read. It only reports whether it has a
         // leader, and that leader's commit index, so this waits until core has applied that index.
-        let Some(own) = Own::of(&self.observe()?).filter(|own| own.is_current) else {
+        let Some(own) = OwnMember::of(&self.observe()?).filter(|own| own.is_current) else {
             return Ok(response);
         };
         for _ in 0..APPLY_ATTEMPTS {
-            let response = read()?;
-            if response.applied_index >= own.commit_index {
-                return Ok(ReadLogResponse { is_linearized: Some(true), ..response });
+            let repeated = read()?;
+            if repeated.applied_index >= own.commit_index {
+                return Ok(ReadLogResponse { is_linearized: Some(true), ..repeated });
             }
             std::thread::sleep(APPLY_PAUSE);
         }

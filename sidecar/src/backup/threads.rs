@@ -19,7 +19,7 @@ use tracing::{debug, warn};
 
 use super::context::{Context, Reporter, RetentionGate};
 use super::metrics::BackupMetrics;
-use super::policy::Own;
+use super::policy::OwnMember;
 use super::socket::SocketMember;
 use super::state::{BackupState, BackupStep};
 use super::stop::{self, Phase, Round};
@@ -60,7 +60,7 @@ impl Backups {
         if let Some(location) = settings.backup.url.clone() {
             let socket = settings.admin.socket.clone();
             let settings = settings.backup.clone();
-            let main = Main {
+            let backup_thread = BackupThread {
                 location,
                 settings,
                 socket,
@@ -70,7 +70,8 @@ impl Backups {
                 report: report.clone(),
             };
             let started = spawn("backup", move || {
-                main.supervise();
+                backup_thread.supervise();
+                // This closes `flushed`.
                 drop(done);
             });
             report.record(BackupStep::Backup, started.map(drop));
@@ -87,6 +88,7 @@ impl Backups {
     /// cancelled.
     pub async fn stop(self) {
         self.retention.close();
+        // The thread replaces the zero with the time for which it has been exiting.
         self.phase.send_replace(Phase::Exiting(Duration::ZERO));
         if timeout(FLUSH_DEADLINE, self.flushed).await.is_err() {
             warn!("the sidecar stops although the end of the log may not be stored");
@@ -109,7 +111,7 @@ fn panic_error() -> Error {
 }
 
 /// The state of the thread `backup`.
-struct Main {
+struct BackupThread {
     location: Location,
     settings: BackupSettings,
     socket: PathBuf,
@@ -119,7 +121,7 @@ struct Main {
     report: Reporter,
 }
 
-impl Main {
+impl BackupThread {
     fn is_exiting(&self) -> bool {
         matches!(*self.phases.borrow(), Phase::Exiting(_))
     }
@@ -153,35 +155,28 @@ impl Main {
             retention: Arc::clone(&self.retention),
         });
         let repository = Repository::open(&self.location)?;
-        let keeper = Keeper::start(member, &context, repository.clocks())?;
+        let keeper = LogKeeper::start(member, &context, repository.clocks())?;
         let mut runner = Runner { context, repository, task: None, backup: None };
-        let mut last_own = None::<Own>;
+        let mut last_own = None::<OwnMember>;
         let mut exits_since = None::<Instant>;
         loop {
-            let mut phase = *self.phases.borrow();
-            if let Phase::Exiting(time) = &mut phase {
-                let since = exits_since.get_or_insert_with(|| {
-                    // Core may have received its signal at the same time, so wait a moment and then
-                    // ask whether it is stopping.
-                    sleep(TICK);
-                    keeper.report();
-                    Instant::now()
-                });
-                *time = since.elapsed();
-            }
+            let phase = self.timed_phase(&mut exits_since, &keeper);
             let Round { urgency, releases_core, exits } =
                 stop::round(phase, *keeper.response.borrow(), keeper.is_done.load(Relaxed));
 
             // If core no longer responds, its last known state is used, so that the entries that
             // were already read are still stored.
-            let stale = last_own.take().map(|own| Own { is_current: false, ..own });
+            let stale = last_own.take().map(|own| OwnMember { is_current: false, ..own });
             last_own = self.own().or(stale);
             let had_clock = keeper.clocks.store_ms().is_some();
-            let has_more = last_own.as_ref().is_some_and(|own| runner.step(own, urgency));
+            let has_more = match &last_own {
+                Some(own) => runner.step(own, urgency),
+                None => false,
+            };
             if !had_clock && keeper.clocks.store_ms().is_some() {
                 // Core gets the object store's time as soon as it is known, because core cannot
                 // notice without it that its own clock is wrong.
-                keeper.report();
+                keeper.send_to_core();
             }
             if has_more {
                 continue;
@@ -189,7 +184,7 @@ impl Main {
 
             keeper.is_done.store(releases_core, Relaxed);
             if urgency == Urgency::Now {
-                keeper.report();
+                keeper.send_to_core();
             }
             if exits {
                 self.retention.wait();
@@ -199,13 +194,30 @@ impl Main {
         }
     }
 
+    /// The sidecar's phase. While the sidecar exits, the phase contains the time since
+    /// `exits_since`, which the first such call sets.
+    fn timed_phase(&self, exits_since: &mut Option<Instant>, keeper: &LogKeeper) -> Phase {
+        let phase = *self.phases.borrow();
+        if !matches!(phase, Phase::Exiting(_)) {
+            return phase;
+        }
+        if exits_since.is_none() {
+            // Core may have received its signal at the same time, so wait a moment and then ask
+            // whether it is stopping.
+            sleep(TICK);
+            keeper.send_to_core();
+        }
+        let since = exits_since.get_or_insert_with(Instant::now);
+        Phase::Exiting(since.elapsed())
+    }
+
     /// The state of this member, or `None` while core does not respond or has no open store.
-    fn own(&self) -> Option<Own> {
+    fn own(&self) -> Option<OwnMember> {
         let observation = self.observed.borrow();
         if observation.silence.is_some() {
             return None;
         }
-        Own::of(observation.response()?)
+        OwnMember::of(observation.response()?)
     }
 }
 
@@ -214,17 +226,18 @@ struct Runner {
     context: Arc<Context>,
     repository: Repository,
     task: Option<Task>,
-    /// Returns whether the backup succeeded.
+    /// The thread of a running backup. It returns whether the backup succeeded.
     backup: Option<JoinHandle<bool>>,
 }
 
 impl Runner {
     /// Returns whether another step is due at once.
-    fn step(&mut self, own: &Own, urgency: Urgency) -> bool {
+    fn step(&mut self, own: &OwnMember, urgency: Urgency) -> bool {
         let Self { context, repository, task, backup } = self;
         // If core now belongs to another cluster, the old task is dropped and its backup is
         // detached.
-        if task.take_if(|task| task.cluster_id() != own.cluster_id).is_some() {
+        if task.as_ref().is_some_and(|task| task.cluster_id() != own.cluster_id) {
+            *task = None;
             *backup = None;
         }
         let new = || Task::new(Arc::clone(context), repository.archive(own.cluster_id));
@@ -234,10 +247,13 @@ impl Runner {
         };
 
         if let Some(thread) = backup.take_if(|thread| thread.is_finished()) {
-            let has_succeeded = thread.join().unwrap_or_else(|_| {
-                record_failure(panic_error());
-                false
-            });
+            let has_succeeded = match thread.join() {
+                Ok(has_succeeded) => has_succeeded,
+                Err(_panic) => {
+                    record_failure(panic_error());
+                    false
+                }
+            };
             task.backup_ended(has_succeeded);
         }
 
@@ -256,7 +272,7 @@ impl Runner {
 }
 
 /// Tells core which entries to keep, also while the backup thread waits for the object store.
-struct Keeper {
+struct LogKeeper {
     member: Arc<SocketMember>,
     context: Arc<Context>,
     clocks: Arc<Clocks>,
@@ -266,7 +282,7 @@ struct Keeper {
     response: watch::Sender<KeepLogResponse>,
 }
 
-impl Keeper {
+impl LogKeeper {
     /// Starts a thread that reports periodically, and that ends when the keeper is dropped.
     fn start(
         member: Arc<SocketMember>,
@@ -283,7 +299,7 @@ impl Keeper {
         let weak = Arc::downgrade(&keeper);
         spawn("backup-keep-log", move || {
             while let Some(keeper) = weak.upgrade() {
-                if catch_unwind(AssertUnwindSafe(|| keeper.report())).is_err() {
+                if catch_unwind(AssertUnwindSafe(|| keeper.send_to_core())).is_err() {
                     keeper.context.report.record::<()>(BackupStep::Log, Err(panic_error()));
                 }
                 drop(keeper);
@@ -294,7 +310,7 @@ impl Keeper {
     }
 
     /// Sends core the index to keep, the object store's time and `is_done`, and saves the response.
-    fn report(&self) {
+    fn send_to_core(&self) {
         if !self.context.settings.stores_log() {
             return;
         }

@@ -11,7 +11,7 @@ use metastore_settings::Settings;
 
 use crate::backup::head::Head;
 use crate::backup::make::{Job, Outcome};
-use crate::backup::policy::Own;
+use crate::backup::policy::OwnMember;
 use crate::backup::socket::SocketMember;
 use crate::cli::process::with_repository;
 
@@ -22,7 +22,7 @@ pub fn execute(is_full: bool) -> ExitCode {
 fn make(settings: &Settings, repository: &Repository, is_full: bool) -> Result<String> {
     let member = SocketMember::new(settings.admin.socket.clone())?;
     let not_open = || Error::new(ErrorKind::Unavailable, "core has not opened its store yet");
-    let own = Own::of(&member.observe()?).ok_or_else(not_open)?;
+    let own = OwnMember::of(&member.observe()?).ok_or_else(not_open)?;
     let archive = repository.archive(own.cluster_id);
     // The running sidecar must be able to read a backup that root makes, and to write beside it.
     for directory in archive.upload_directories(&settings.backup.recipients) {

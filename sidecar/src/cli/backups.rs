@@ -66,21 +66,22 @@ pub fn execute(is_json: bool) -> ExitCode {
 
 fn list(repository: &Repository) -> Result<Listing> {
     repository.check_root()?;
-    let mut clusters = repository.archives()?.iter().map(cluster).collect::<Result<Vec<_>>>()?;
+    let mut clusters =
+        repository.archives()?.iter().map(describe_cluster).collect::<Result<Vec<_>>>()?;
     clusters.retain(|cluster| !cluster.backups.is_empty());
     clusters.sort_by_key(|cluster| cluster.backups.last().map(|backup| backup.time.clone()));
     Ok(Listing { url: repository.location().to_string(), clusters })
 }
 
-fn cluster(archive: &Archive) -> Result<Cluster> {
+fn describe_cluster(archive: &Archive) -> Result<Cluster> {
     let catalog = archive.catalog()?;
     // A backup's files are stored in pieces, before its manifest. Listing the pieces after the
     // manifests thus ensures that a new backup does not appear to lack any.
-    let missing = archive.missing_pieces()?;
+    let count_missing = archive.missing_pieces()?;
     let mut backups = Vec::new();
     let mut intact = Vec::new();
     for name in catalog.backups() {
-        let Some(backup) = backup(archive, name, &missing)? else { continue };
+        let Some(backup) = describe_backup(archive, name, &count_missing)? else { continue };
         if backup.error.is_none() {
             intact.push(*name);
         }
@@ -108,32 +109,39 @@ fn cluster(archive: &Archive) -> Result<Cluster> {
     })
 }
 
-/// Describes one backup, or returns `None` if retention has just deleted it. `missing` counts the
-/// pieces of a manifest that the object store lacks.
-fn backup(
+/// Describes one backup, or returns `None` if retention has just deleted it. `count_missing`
+/// counts the pieces of a manifest that the object store lacks.
+fn describe_backup(
     archive: &Archive,
     name: &BackupName,
-    missing: &dyn Fn(&Manifest) -> usize,
+    count_missing: &dyn Fn(&Manifest) -> usize,
 ) -> Result<Option<Backup>> {
-    // A damaged backup is listed with a description of the damage. Other errors fail the listing.
-    let manifest: std::result::Result<Manifest, String> = match archive.manifest(name) {
-        Err(error) if error.kind == ErrorKind::Missing => return Ok(None),
-        Err(error) if error.kind != ErrorKind::Damaged => return Err(error),
-        Err(error) => Err(error.message),
-        Ok(manifest) => match missing(&manifest) {
-            0 => Ok(manifest),
-            count => Err(counted(count as u64, "piece is missing", "pieces are missing")),
-        },
-    };
-    Ok(Some(Backup {
+    let mut backup = Backup {
         time: shown_time(name.unix_ms),
         revision: name.revision,
         timeline: name.timeline,
         encrypted: name.recipients != Id(0),
-        bytes: manifest.as_ref().ok().map(|it| it.bytes()),
-        member: manifest.as_ref().ok().map(|it| it.member_name.clone()),
-        error: manifest.err(),
-    }))
+        bytes: None,
+        member: None,
+        error: None,
+    };
+    // A damaged backup is listed with a description of the damage. Other errors fail the listing.
+    match archive.manifest(name) {
+        Ok(manifest) => match count_missing(&manifest) {
+            0 => {
+                backup.bytes = Some(manifest.bytes());
+                backup.member = Some(manifest.member_name);
+            }
+            count => {
+                backup.error =
+                    Some(counted(count as u64, "piece is missing", "pieces are missing"));
+            }
+        },
+        Err(error) if error.kind == ErrorKind::Damaged => backup.error = Some(error.message),
+        Err(error) if error.kind == ErrorKind::Missing => return Ok(None),
+        Err(error) => return Err(error),
+    }
+    Ok(Some(backup))
 }
 
 fn text(listing: &Listing) -> String {
@@ -160,6 +168,7 @@ fn lines(cluster: &Cluster) -> Vec<String> {
         let Backup { time, revision, .. } = backup;
         lines.push(format!("  {time:<24}  {revision:>12}  {size:>10}  {note}{encrypted}"));
     }
+    // A range of a single moment is left out.
     let ranges = cluster.restorable.iter().filter(|it| it.from != it.to);
     let first_timeline = ranges.clone().next().map(|range| range.timeline);
     let is_one_timeline = ranges.clone().all(|range| Some(range.timeline) == first_timeline);

@@ -40,10 +40,12 @@ const TOO_OLD: &str = "the running sidecar or its core is of a release that cann
     use status without this option";
 const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
 
+/// Decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum Outcome {
     Healthy,
     Unhealthy,
+    /// No sidecar responds, or its response is of no use for this command.
     NoSidecar,
 }
 
@@ -55,10 +57,10 @@ struct Rendered {
 
 pub fn execute(options: Status) -> ExitCode {
     match show(address(std::env::vars_os()), options) {
-        Ok(Found::Healthy) => ExitCode::SUCCESS,
-        Ok(Found::NoSidecar) => ExitCode::from(EXIT_UNAVAILABLE),
+        Ok(Outcome::Healthy) => ExitCode::SUCCESS,
+        Ok(Outcome::NoSidecar) => ExitCode::from(EXIT_UNAVAILABLE),
         // An error means that the output is closed.
-        Ok(Found::Unhealthy) | Err(_) => ExitCode::FAILURE,
+        Ok(Outcome::Unhealthy) | Err(_) => ExitCode::FAILURE,
     }
 }
 
@@ -69,23 +71,23 @@ fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketA
 }
 
 /// Shows the status once, or with `watch` until its output is closed.
-fn show(address: SocketAddr, options: Status) -> io::Result<Found> {
+fn show(address: SocketAddr, options: Status) -> io::Result<Outcome> {
     let Status { watch, format, .. } = options;
     let mut out = io::stdout().lock();
     let is_terminal = out.is_terminal();
     let colour = colour(is_terminal, std::env::var_os("NO_COLOR"));
     loop {
-        let (found, text) = fetch_and_render(address, options, colour);
+        let (outcome, text) = fetch_and_render(address, options, colour);
         if watch && is_terminal && format == Format::Text {
             out.write_all(overwriting(&text).as_bytes())?;
-        } else if found == Found::NoSidecar {
+        } else if outcome == Outcome::NoSidecar {
             drop(io::stderr().write_all(text.as_bytes()));
         } else {
             out.write_all(text.as_bytes())?;
         }
         out.flush()?;
         if !watch {
-            return Ok(found);
+            return Ok(outcome);
         }
         thread::sleep(PERIOD);
     }
@@ -103,18 +105,18 @@ fn overwriting(text: &str) -> String {
     format!("\x1b[H{lines}\x1b[J")
 }
 
-fn fetch_and_render(address: SocketAddr, options: Status, colour: Colour) -> (Found, String) {
+fn fetch_and_render(address: SocketAddr, options: Status, colour: Colour) -> (Outcome, String) {
     let rendered = match options {
         Status { may_stop: true, format, .. } => may_stop(address, format, colour),
         Status { check: true, format, .. } => check(address, format, colour),
         Status { format, .. } => whole_report(address, format, colour),
     };
     match rendered {
-        Ok(Rendered { passes: true, text }) => (Found::Healthy, text),
-        Ok(Rendered { passes: false, text }) => (Found::Unhealthy, text),
+        Ok(Rendered { passes: true, text }) => (Outcome::Healthy, text),
+        Ok(Rendered { passes: false, text }) => (Outcome::Unhealthy, text),
         // The error may quote another program.
         Err(error) => {
-            (Found::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)))
+            (Outcome::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)))
         }
     }
 }
@@ -145,18 +147,20 @@ fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered
 /// only after [`SETTLE`], because the operator may just have started one.
 fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered, String> {
     let started = Instant::now();
-    let mut refused_at = Duration::ZERO;
+    // The time from `started` to the last refusal; zero without a refusal.
+    let mut waited_until_refusal = Duration::ZERO;
     loop {
         let waited = started.elapsed();
         let (_body, report) = fetch_report(address)?;
         let mut answer = report.may_stop.clone().ok_or(TOO_OLD)?;
-        let age = Duration::from_millis(answer.age_ms).saturating_add(page::AGE_MAX);
+        // The sidecar caches its report, so the facts may be that much older than they say.
+        let facts_age = Duration::from_millis(answer.age_ms).saturating_add(page::AGE_MAX);
         if !answer.allowed {
-            refused_at = waited;
+            waited_until_refusal = waited;
         }
         // A permission is stale if its facts are older than this command, or than the last refusal.
         // A voter that keeps disconnecting thus cannot cause a permission in one good moment.
-        let is_stale = answer.allowed && age.saturating_add(refused_at) > waited;
+        let is_stale = answer.allowed && facts_age.saturating_add(waited_until_refusal) > waited;
         let awaits_newer_facts = is_stale && waited < FRESH_TIMEOUT;
         let may_yet_be_allowed = !answer.allowed && waited < SETTLE;
         if awaits_newer_facts || may_yet_be_allowed {
@@ -258,9 +262,9 @@ mod tests {
         let fields = report.as_object_mut().unwrap();
         fields.retain(|name, _| !["findings", "advice", "may_stop"].contains(&name.as_str()));
         for (check, may_stop, expected) in [
-            (false, false, Found::Healthy),
-            (true, false, Found::NoSidecar),
-            (false, true, Found::NoSidecar),
+            (false, false, Outcome::Healthy),
+            (true, false, Outcome::NoSidecar),
+            (false, true, Outcome::NoSidecar),
         ] {
             let address = server(format!("HTTP/1.0 200 OK\r\n\r\n{report}"));
             let options = Status { check, may_stop, ..Status::default() };
@@ -292,7 +296,7 @@ mod tests {
         }
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let (found, text) = fetch_and_render(free, Status::default(), Colour::Off);
-        assert_eq!(found, Found::NoSidecar);
+        assert_eq!(found, Outcome::NoSidecar);
         assert!(text.contains("no sidecar answers on 127.0.0.1:"), "{text}");
     }
 
@@ -304,7 +308,7 @@ mod tests {
         let (found, json) =
             fetch_and_render(server(response.clone()), as_format(Format::Json), Colour::Off);
         let read: Report = serde_json::from_str(&json).unwrap();
-        assert_eq!((found, read.member.unwrap().name), (Found::Unhealthy, name));
+        assert_eq!((found, read.member.unwrap().name), (Outcome::Unhealthy, name));
         let unreadable = "HTTP/1.0 200 \u{1b}[2J\u{9b}\r\n\r\n{\"\u{1b}".to_owned();
         for (response, format) in
             [(response.clone(), Format::Json), (response, Format::Text), (unreadable, Format::Text)]

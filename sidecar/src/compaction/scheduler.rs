@@ -61,9 +61,15 @@ struct Skipped {
     counted_until: Instant,
 }
 
-struct Plan {
-    revision: i64,
-    removed: u64,
+/// What a run that is due does.
+enum Plan {
+    /// Compacts to `revision`, which removes `removed` revisions.
+    Compact {
+        revision: i64,
+        removed: u64,
+    },
+    NothingToCompact,
+    Skip(Skip),
 }
 
 impl<C: CoreClient> Scheduler<C> {
@@ -76,7 +82,7 @@ impl<C: CoreClient> Scheduler<C> {
             tokio::select! {
                 () = schedule.wait() => {}
                 () = changed(&mut self.observed) => {}
-                () = changed(&mut self.tunable) => self.tune(&mut schedule),
+                () = changed(&mut self.tunable) => self.apply_settings(&mut schedule),
             }
             let is_due = schedule.due <= Instant::now() || self.is_urgent(&schedule);
             if schedule.settings.auto_compact && is_due {
@@ -86,7 +92,7 @@ impl<C: CoreClient> Scheduler<C> {
     }
 
     /// Changed compaction settings restart the schedule: the next run is due after [`FIRST_RUN`].
-    fn tune(&mut self, schedule: &mut Schedule) {
+    fn apply_settings(&mut self, schedule: &mut Schedule) {
         let settings = self.tunable.borrow_and_update().compaction.clone();
         if settings == schedule.settings {
             return;
@@ -103,9 +109,9 @@ impl<C: CoreClient> Scheduler<C> {
     async fn run_once(&mut self, schedule: &mut Schedule) {
         let started = Instant::now();
         let outcome = match self.plan(&schedule.settings) {
-            Ok(Some(plan)) => self.compact(plan).await,
-            Ok(None) => Outcome::Nothing,
-            Err(skip) => {
+            Plan::Compact { revision, removed } => self.compact(revision, removed).await,
+            Plan::NothingToCompact => Outcome::Nothing,
+            Plan::Skip(skip) => {
                 self.skip(schedule, skip);
                 return;
             }
@@ -113,7 +119,7 @@ impl<C: CoreClient> Scheduler<C> {
         schedule.failures =
             if matches!(outcome, Outcome::Failed(_)) { schedule.failures + 1 } else { 0 };
         schedule.skipped = None;
-        let pause = pause(schedule.settings.check_interval, schedule.failures);
+        let pause = pause_after_run(schedule.settings.check_interval, schedule.failures);
         schedule.due = Instant::now() + with_jitter(pause);
         self.finish(outcome, started.elapsed());
     }
@@ -136,27 +142,30 @@ impl<C: CoreClient> Scheduler<C> {
         self.finish(Outcome::Skipped(skip), Duration::ZERO);
     }
 
-    /// Decides what a run does now. `Ok(None)` means that there is nothing to compact.
-    fn plan(&self, settings: &CompactionSettings) -> Result<Option<Plan>, Skip> {
+    /// Decides what a run does now.
+    fn plan(&self, settings: &CompactionSettings) -> Plan {
         let observation = self.observed.borrow();
         let verdict = evaluate(&observation, &self.tunable.borrow().health, Instant::now());
         if let Some(reason) = verdict.reason(Probe::Ready) {
-            return Err(Skip::NotReady(reason.to_owned()));
+            return Plan::Skip(Skip::NotReady(reason.to_owned()));
         }
         let response = observation.response();
         if response.is_some_and(|it| it.standby.is_some()) {
-            return Err(Skip::Standby);
+            return Plan::Skip(Skip::Standby);
         }
         if verdict.role != Role::Leader && !stands_in(response, settings) {
-            return Err(Skip::NotLeader);
+            return Plan::Skip(Skip::NotLeader);
         }
         if let Some(skip) = response.and_then(skip_if_behind) {
-            return Err(skip);
+            return Plan::Skip(skip);
         }
-        Ok(response.and_then(|response| {
-            let revision = self.target(response, settings)?;
-            Some(Plan { revision, removed: policy::removed(response.history.as_ref()?, revision) })
-        }))
+        if let Some(response) = response
+            && let Some(revision) = self.target(response, settings)
+            && let Some(history) = &response.history
+        {
+            return Plan::Compact { revision, removed: policy::removed(history, revision) };
+        }
+        Plan::NothingToCompact
     }
 
     /// The revision to which a run would compact now; `None` if there is nothing to compact.
@@ -191,9 +200,9 @@ impl<C: CoreClient> Scheduler<C> {
             && !stands_in(response, &schedule.settings)
     }
 
-    async fn compact(&self, plan: Plan) -> Outcome {
-        match self.core.compact(plan.revision).await {
-            Ok(revision) => Outcome::Compacted { revision, removed: plan.removed },
+    async fn compact(&self, target: i64, removed: u64) -> Outcome {
+        match self.core.compact(target).await {
+            Ok(revision) => Outcome::Compacted { revision, removed },
             // A client has compacted to the same revision since core's newest response.
             Err(CoreError::Refused { code: Code::OutOfRange, .. }) => Outcome::Nothing,
             Err(error) => Outcome::Failed(error),
@@ -215,20 +224,20 @@ impl<C: CoreClient> Scheduler<C> {
 
     /// Publishes the schedule.
     fn show(&self, schedule: &Schedule) {
-        let lag = self.lag(&schedule.settings);
+        let removable = self.removable_revisions(&schedule.settings);
         let stands_in = stands_in(self.observed.borrow().response(), &schedule.settings);
         let due = schedule.settings.auto_compact.then(|| wall_time(schedule.due, (self.clock)()));
         self.publish.send_modify(|state| {
             state.enabled = schedule.settings.auto_compact;
             state.next_due = due;
-            state.lag = lag;
+            state.lag = removable;
             state.stands_in = stands_in;
             self.metrics.show(state);
         });
     }
 
     /// The number of revisions that a run would remove now; `None` before core has reported them.
-    fn lag(&self, settings: &CompactionSettings) -> Option<u64> {
+    fn removable_revisions(&self, settings: &CompactionSettings) -> Option<u64> {
         let observation = self.observed.borrow();
         let response = observation.response()?;
         let history = response.history.as_ref()?;
@@ -280,16 +289,17 @@ async fn changed<T>(receiver: &mut watch::Receiver<T>) {
 }
 
 /// The pause before the next run: `interval` after a success, and a backoff after failures.
-fn pause(interval: Duration, failures: u32) -> Duration {
+fn pause_after_run(interval: Duration, failures: u32) -> Duration {
     match failures.checked_sub(1) {
         None => interval,
-        Some(before) => interval.min(RETRY.saturating_mul(2_u32.saturating_pow(before))),
+        Some(doublings) => interval.min(RETRY.saturating_mul(2_u32.saturating_pow(doublings))),
     }
 }
 
 /// The time of day at a moment of the monotonic clock.
 fn wall_time(at: Instant, now: std::time::SystemTime) -> std::time::SystemTime {
     let mono = Instant::now();
+    // `at` may be in the future or in the past. One of the two differences is zero.
     now + at.saturating_duration_since(mono) - mono.saturating_duration_since(at)
 }
 

@@ -356,11 +356,11 @@ async fn history_is_compacted_at_once_when_core_needs_free_space() {
 
 #[test]
 fn a_retry_never_waits_longer_than_the_interval() {
-    assert_eq!(pause(INTERVAL, 0), INTERVAL);
-    assert_eq!(pause(INTERVAL, 1), RETRY);
-    assert_eq!(pause(INTERVAL, 9), 2560 * SECOND);
-    assert_eq!(pause(INTERVAL, u32::MAX), INTERVAL);
-    assert_eq!(pause(SECOND, 1), SECOND);
+    assert_eq!(pause_after_run(INTERVAL, 0), INTERVAL);
+    assert_eq!(pause_after_run(INTERVAL, 1), RETRY);
+    assert_eq!(pause_after_run(INTERVAL, 9), 2560 * SECOND);
+    assert_eq!(pause_after_run(INTERVAL, u32::MAX), INTERVAL);
+    assert_eq!(pause_after_run(SECOND, 1), SECOND);
 }
 
 #[tokio::test(start_paused = true)]

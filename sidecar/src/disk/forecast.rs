@@ -16,6 +16,13 @@ const INTERVALS_MIN: usize = 5;
 /// No forecast is made if the disk would last longer than this.
 const HORIZON: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// The number of samples in `Forecast::seconds`, and their least distance.
+const SECONDS_SAMPLES: usize = 15;
+const SECONDS_SPACING: Duration = Duration::from_millis(500);
+/// The same for `Forecast::minutes`.
+const MINUTES_SAMPLES: usize = 60;
+const MINUTES_SPACING: Duration = Duration::from_secs(10);
+
 /// Recent samples of free bytes.
 #[derive(Clone, Debug)]
 pub struct Forecast {
@@ -27,9 +34,10 @@ pub struct Forecast {
 
 impl Default for Forecast {
     fn default() -> Self {
-        let brief = Duration::from_millis(500);
-        let long = Duration::from_secs(10);
-        Self { seconds: Ring::new(brief, 15), minutes: Ring::new(long, 60) }
+        Self {
+            seconds: Ring::new(SECONDS_SPACING, SECONDS_SAMPLES),
+            minutes: Ring::new(MINUTES_SPACING, MINUTES_SAMPLES),
+        }
     }
 }
 
@@ -116,8 +124,8 @@ fn trend(intervals: &[Interval]) -> Option<f64> {
     intervals.sort_by(|a, b| a.slope().total_cmp(&b.slope()));
     let [lowest, middle @ .., _second, _steepest] = intervals.as_slice() else { return None };
     // The interval with the lowest slope is ignored only if free space really rose in it.
-    let flattest = (lowest.consumed >= 0.0).then_some(lowest);
-    let kept = middle.iter().chain(flattest);
+    let lowest_unless_rise = (lowest.consumed >= 0.0).then_some(lowest);
+    let kept = middle.iter().chain(lowest_unless_rise);
     let seconds: f64 = kept.clone().map(|interval| interval.seconds).sum();
     let consumed: f64 = kept.map(|interval| interval.consumed).sum();
     Some(consumed / seconds).filter(|slope| *slope > 0.0)

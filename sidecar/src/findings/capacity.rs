@@ -7,7 +7,7 @@ use super::facts::Reporting;
 use super::{Facts, Finding, Kind, Severity};
 use crate::compaction::stand_in;
 use crate::compaction::state::policy_in_words;
-use crate::health::response::is_short;
+use crate::health::response::is_near_limit;
 
 /// The store or a prefix is almost full when it uses this part of its quota. The alert
 /// `MetastorePrefixQuotaAlmostFull` has the same threshold.
@@ -49,7 +49,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
 }
 
 fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
-    let report = member.facts;
+    let report = member.report;
     let mut found = Vec::new();
     if !report.refuses_connections.is_empty() {
         let title = "Connections are refused";
@@ -62,7 +62,7 @@ fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = 
     }
     // For this sidecar's own member, `findings` reports memory and disk from local data, which is
     // available before core knows the members.
-    if !facts.is_own(member.member) {
+    if !facts.is_own(member.listed) {
         if let Some(finding) = low_memory(report.memory) {
             found.push(finding);
         }
@@ -77,8 +77,8 @@ fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = 
 }
 
 fn low_memory(memory: Option<Memory>) -> Option<Finding> {
-    let memory =
-        memory.filter(|it| it.limit_bytes > 0 && is_short(it.resident_bytes, it.limit_bytes))?;
+    let memory = memory
+        .filter(|it| it.limit_bytes > 0 && is_near_limit(it.resident_bytes, it.limit_bytes))?;
     let evidence = format!(
         "core uses {} of {} of memory, and is killed at its limit",
         bytes(memory.resident_bytes),
@@ -108,6 +108,19 @@ fn refused_calls(response: &ObserveResponse) -> Option<Finding> {
     Some(Finding::new(Kind::CallsRefused, "Calls are refused", evidence, THROTTLING))
 }
 
+/// The quota of the store at one member.
+struct MemberQuota<'a> {
+    member_name: &'a str,
+    /// `None` if the member has no quota.
+    bytes: Option<u64>,
+}
+
+impl<'a> MemberQuota<'a> {
+    fn new(member_name: &'a str, quota_bytes: i64) -> Self {
+        Self { member_name, bytes: u64::try_from(quota_bytes).ok().filter(|bytes| *bytes > 0) }
+    }
+}
+
 /// Warns if the store has almost reached its quota. The smallest quota of all members applies,
 /// because that member raises the alarm NOSPACE for the whole cluster.
 fn store_quota(
@@ -116,15 +129,13 @@ fn store_quota(
     reporting: &[Reporting<'_>],
 ) -> Option<Finding> {
     let disk = response.disk?;
-    let limit = |quota: i64| u64::try_from(quota).ok().filter(|quota| *quota > 0);
-    // Each entry is a quota, or `None` for a member without one, and the member's name.
-    let mut quotas = vec![(limit(disk.quota_bytes), facts.own_name())];
+    let mut quotas = vec![MemberQuota::new(facts.own_name(), disk.quota_bytes)];
     for member in reporting {
-        if let Some(settings) = member.facts.settings {
-            quotas.push((limit(settings.quota_bytes), member.name.as_str()));
+        if let Some(settings) = member.report.settings {
+            quotas.push(MemberQuota::new(&member.name, settings.quota_bytes));
         }
     }
-    let (quota, name) = quotas.iter().filter_map(|&(quota, name)| Some((quota?, name))).min()?;
+    let (quota, name) = quotas.iter().filter_map(|it| Some((it.bytes?, it.member_name))).min()?;
 
     let used = disk.logical_bytes.unsigned_abs();
     let history = disk.history_bytes.map(i64::unsigned_abs);
@@ -140,8 +151,20 @@ fn store_quota(
         bytes(quota),
         history.map(|size| format!(", of which {} are history", bytes(size))).unwrap_or_default()
     );
-    // `history` is `None` if core has not reported its size.
-    let remedy = match history {
+    let remedy = quota_remedy(facts, used, history);
+    let advice = format!(
+        "At 100 % core refuses writes. {remedy}; a larger METASTORE_QUOTA_BACKEND_BYTES needs no \
+         restart."
+    );
+    let finding = Finding::new(Kind::QuotaAlmostFull, "Store almost full", evidence, &advice);
+    let is_same_everywhere = quotas.iter().all(|other| other.bytes == Some(quota));
+    Some(if is_same_everywhere { finding } else { finding.about(name) })
+}
+
+/// How to free space in a store that uses `used` bytes. `history` is the part of them that is
+/// history, or `None` if core has not reported it.
+fn quota_remedy(facts: &Facts<'_>, used: u64, history: Option<u64>) -> String {
+    match history {
         _ if facts.is_standby() => "A standby needs the quota of its source".to_owned(),
         None => {
             "Run metastore-sidecar usage to see whether a compaction or deletes would free more"
@@ -155,14 +178,7 @@ fn store_quota(
         Some(_) => {
             "Find the largest prefixes with metastore-sidecar usage, and delete keys".to_owned()
         }
-    };
-    let advice = format!(
-        "At 100 % core refuses writes. {remedy}; a larger METASTORE_QUOTA_BACKEND_BYTES needs no \
-         restart."
-    );
-    let finding = Finding::new(Kind::QuotaAlmostFull, "Store almost full", evidence, &advice);
-    let is_common = quotas.iter().all(|&(other, _)| other == Some(quota));
-    Some(if is_common { finding } else { finding.about(name) })
+    }
 }
 
 fn prefix_quotas(quotas: &[PrefixQuota]) -> impl Iterator<Item = Finding> {

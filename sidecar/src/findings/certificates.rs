@@ -24,8 +24,8 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         add(facts.own_name(), &response.tls_ports);
     }
     for other in facts.reporting() {
-        if !facts.is_own(other.member) {
-            add(&other.name, &other.facts.tls_ports);
+        if !facts.is_own(other.listed) {
+            add(&other.name, &other.report.tls_ports);
         }
     }
     found

@@ -12,7 +12,7 @@ const ADVICE: &str = "Consensus and leases do not depend on the clocks, but cert
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let reporting = facts.reporting();
-    let offsets = || reporting.iter().filter_map(|it| it.member.clock_offset_ms);
+    let offsets = || reporting.iter().filter_map(|it| it.listed.clock_offset_ms);
     let differ = |one: i64, other: i64| one.abs_diff(other) > SKEW_MAX_MS;
     let dissenters = |offset: i64| offsets().filter(|other| differ(offset, *other)).count();
     // Each offset is relative to this member's clock. The reference is the clock with which the
@@ -21,7 +21,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
 
     let mut found = Vec::new();
     for other in &reporting {
-        if let Some(offset_ms) = other.member.clock_offset_ms
+        if let Some(offset_ms) = other.listed.clock_offset_ms
             && differ(offset_ms, common_ms)
         {
             let direction = if offset_ms > common_ms { "ahead of" } else { "behind" };

@@ -41,18 +41,20 @@ pub struct Facts<'a> {
 /// A member, with a recent report of its own.
 pub(super) struct Reporting<'a> {
     pub name: String,
-    pub member: &'a ClusterMember,
-    pub facts: &'a MemberFacts,
+    /// The member's entry in the member list of this sidecar's core.
+    pub listed: &'a ClusterMember,
+    /// What the member has reported about itself.
+    pub report: &'a MemberFacts,
 }
 
 impl Reporting<'_> {
     pub(super) fn is_throttled(&self) -> bool {
-        self.facts.throttled_permille >= THROTTLED_PERMILLE
+        self.report.throttled_permille >= THROTTLED_PERMILLE
     }
 
     /// Whether the member lacks CPU, or its disk is slow.
     pub(super) fn is_slow(&self) -> bool {
-        self.is_throttled() || self.facts.sync_us > SYNC_SLOW_US
+        self.is_throttled() || self.report.sync_us > SYNC_SLOW_US
     }
 }
 
@@ -107,8 +109,8 @@ impl<'a> Facts<'a> {
             if age > REPORT_AGE_MAX {
                 return None;
             }
-            let facts = member.facts.as_ref()?;
-            Some(Reporting { name: name(member), member, facts })
+            let report = member.facts.as_ref()?;
+            Some(Reporting { name: name(member), listed: member, report })
         };
         consensus.members.iter().filter_map(reporting).collect()
     }

@@ -18,6 +18,9 @@ const LASTING_MS: u64 = 10_000;
 /// A stall is blamed on the leader's link only if that link has been down for this long. A
 /// connection that a wrong MTU has blocked is replaced sooner.
 const RECONNECT_MS: u64 = 2000;
+/// A report shows that its member reaches a voter only if it is younger than this. The limit is
+/// well below [`LASTING_MS`], so that the report was made after this member's link broke.
+const WITNESS_AGE_MAX_MS: u64 = LASTING_MS / 2;
 
 const MEMBER_DOWN: &str = "Start the member if it is down. If it runs, check whether it hangs, and the \
     network to its peer port, including the MTU.";
@@ -58,7 +61,8 @@ impl Quorum {
 
     /// How many more voters may fail; `None` if the remaining voters are already no majority.
     pub(super) fn spare(&self) -> Option<usize> {
-        (self.voters.saturating_sub(1) / 2).checked_sub(self.absent)
+        let largest_minority = self.voters.saturating_sub(1) / 2;
+        largest_minority.checked_sub(self.absent)
     }
 
     /// Such as `2 of 3 members`.
@@ -113,7 +117,7 @@ fn links_to<'r>(
 ) -> impl Iterator<Item = (&'r ClusterMember, &'r Link)> {
     let id = to.id;
     let link = move |from: &'r Reporting<'_>| {
-        Some((from.member, from.facts.links.iter().find(|link| link.to == id)?))
+        Some((from.listed, from.report.links.iter().find(|link| link.to == id)?))
     };
     reporting.iter().filter_map(link)
 }
@@ -128,15 +132,15 @@ fn stalled(
     }
     let time = milliseconds(voter.stalled_ms);
     let cause = format!("it responds, but has received no entries for {time}, and cannot serve");
-    let report = reporting.iter().find(|member| member.member.id == voter.id);
-    let is_cut = |(from, link): (&ClusterMember, &Link)| {
+    let reporter = reporting.iter().find(|member| member.listed.id == voter.id);
+    let is_cut_from_leader = |(from, link): (&ClusterMember, &Link)| {
         facts.may_lead(from) && !link.failure.is_empty() && link.unchanged_ms >= RECONNECT_MS
     };
-    let remedy = if report.is_some_and(|it| it.facts.disk_hangs || it.is_slow()) {
+    let remedy = if reporter.is_some_and(|it| it.report.disk_hangs || it.is_slow()) {
         "It does not keep up with the leader: check its disk and its CPU."
     } else if !voter.waits_for.is_empty() && connection_failure(voter).is_none() {
         NEEDS_SNAPSHOT
-    } else if links_to(reporting, voter).any(is_cut) {
+    } else if links_to(reporting, voter).any(is_cut_from_leader) {
         LINK_DOWN
     } else {
         STALLED
@@ -163,7 +167,7 @@ fn unreachable(
     // crash the others' last reports still show working links.
     let links = || links_to(reporting, voter);
     let has_lasted = links().any(|(from, link)| facts.is_own(from) && is_broken(link));
-    let is_recent = |from: &ClusterMember| from.facts_age_ms < LASTING_MS / 2;
+    let is_recent = |from: &ClusterMember| from.facts_age_ms < WITNESS_AGE_MAX_MS;
     if has_lasted
         && let Some((witness, _)) = links().find(|(from, link)| link.works && is_recent(from))
     {
@@ -177,7 +181,7 @@ fn unreachable(
 /// Reports another member that says that it serves no clients. For this sidecar's own member, the
 /// probes report that.
 fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
-    let Reporting { member, name, facts: report } = other;
+    let Reporting { listed: member, name, report } = other;
     let is_explained = facts.is_own(member) || is_unreachable(member) || is_stalled(member);
     if report.unready.is_empty() || is_explained {
         return None;
@@ -188,19 +192,19 @@ fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
 
 /// Reports the broken links that other members open, if this member has a steady link to both ends.
 fn broken(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
-    let Some(own) = reporting.iter().find(|member| facts.is_own(member.member)) else {
+    let Some(own) = reporting.iter().find(|member| facts.is_own(member.listed)) else {
         return Vec::new();
     };
     // The link must have been up for a while, because just after a member restarts, the others'
     // last reports do not show their new links to it yet.
     let is_steady = |id: u64| {
         let is_up = |link: &Link| link.failure.is_empty() && link.unchanged_ms >= LASTING_MS;
-        own.member.id == id || own.facts.links.iter().any(|link| link.to == id && is_up(link))
+        own.listed.id == id || own.report.links.iter().any(|link| link.to == id && is_up(link))
     };
     let mut pairs = Vec::new();
-    for from in reporting.iter().filter(|it| !facts.is_own(it.member) && is_steady(it.member.id)) {
-        let links = from.facts.links.iter().filter(|link| is_broken(link) && is_steady(link.to));
-        pairs.extend(links.filter_map(|link| Pair::new(facts, from.member, link)));
+    for from in reporting.iter().filter(|it| !facts.is_own(it.listed) && is_steady(it.listed.id)) {
+        let links = from.report.links.iter().filter(|link| is_broken(link) && is_steady(link.to));
+        pairs.extend(links.filter_map(|link| Pair::new(facts, from.listed, link)));
     }
     let finding = |group: pairs::Group<'_>| {
         let Pair { from, to, link } = group.pairs.first()?;

@@ -25,7 +25,7 @@ const COMMON: [(&str, Shown); 5] = [
 pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
     let reporting = facts.reporting();
     let is_finding = |warning: &&String| {
-        let mut reports = reporting.iter().map(|member| member.facts);
+        let mut reports = reporting.iter().map(|member| member.report);
         reports.any(|report| [&report.damage, &report.refuses_connections].contains(warning))
     };
     let of_core = facts.current().into_iter().flat_map(|response| &response.warnings);
@@ -57,7 +57,7 @@ fn is_about_a_value(sentence: &str) -> bool {
 }
 
 fn difference(members: &[Reporting<'_>], name: &str, shown: Shown) -> Option<String> {
-    let values = members.iter().filter_map(|it| Some((&it.name, shown(&it.facts.settings?))));
+    let values = members.iter().filter_map(|it| Some((&it.name, shown(&it.report.settings?))));
     let (_, first) = values.clone().next()?;
     if values.clone().all(|(_, value)| value == first) {
         return None;

@@ -23,9 +23,9 @@ const OVERDUE: &str = "History grows until core refuses writes. Read the last ru
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let advice = if facts.tunable.is_in_pod { LOST_IN_POD } else { LOST };
     let lost = |member: &Reporting<'_>| {
-        let sidecar = member.facts.sidecar.as_ref()?;
+        let sidecar = member.report.sidecar.as_ref()?;
         let is_lost = sidecar.is_expected && stand_in::is_silent(sidecar);
-        if !is_lost || facts.is_own(member.member) {
+        if !is_lost || facts.is_own(member.listed) {
             return None;
         }
         let evidence = format!(
@@ -41,7 +41,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
 /// Advice that names the members that have had no sidecar since their start.
 pub(super) fn advice(members: &[Reporting<'_>]) -> Option<String> {
     let has_none = |member: &&Reporting<'_>| {
-        member.facts.sidecar.as_ref().is_some_and(|it| !it.is_expected && stand_in::is_silent(it))
+        member.report.sidecar.as_ref().is_some_and(|it| !it.is_expected && stand_in::is_silent(it))
     };
     let names: Vec<_> =
         members.iter().filter(has_none).map(|member| member.name.as_str()).collect();

@@ -19,6 +19,9 @@ const LAG_LONG_MS: u64 = 5000;
 /// the default heartbeat interval.
 const ROUND_TRIP_SLOW_US: u64 = 150_000;
 
+/// 1.5 heartbeat intervals, in microseconds for each millisecond of the interval.
+const ROUND_TRIP_US_PER_HEARTBEAT_MS: u64 = 1500;
+
 const CPU: &str = "Its clients wait, and all clients do while it leads. Raise its CPU limit or \
     remove it. As the leader, it steps aside only if another voter is far less throttled.";
 const DISK: &str = "Its clients wait, and all writes do if the quorum needs it. Find what else uses \
@@ -45,22 +48,25 @@ fn cpu(member: &Reporting<'_>) -> Option<Finding> {
     if !member.is_throttled() {
         return None;
     }
-    let percent = member.facts.throttled_permille / 10;
+    let percent = member.report.throttled_permille / 10;
     let evidence = format!("its CPU limit pauses it in {percent} % of the scheduler's periods");
     Some(Finding::new(Kind::CpuThrottled, "CPU is throttled", evidence, CPU))
 }
 
 fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
     let limit_us = if member.is_throttled() { SYNC_SLOW_THROTTLED_US } else { SYNC_SLOW_US };
-    if member.facts.sync_us <= limit_us {
+    if member.report.sync_us <= limit_us {
         return None;
     }
     // The newest duration is shown if it is longer, because at first the reported figure still
     // includes the faster syncs from before the slowdown.
-    let sync_us = member.facts.sync_us.max(member.member.sync_us.unwrap_or(0));
-    let others = facts.members().iter().filter(|other| other.id != member.member.id);
-    let fastest = others.filter_map(|other| other.sync_us).min().filter(|it| *it <= SYNC_SLOW_US);
-    let comparison = fastest.map(|it| format!("; another member's takes {}", microseconds(it)));
+    let newest_sync_us = member.listed.sync_us.unwrap_or(0);
+    let sync_us = member.report.sync_us.max(newest_sync_us);
+    let others = facts.members().iter().filter(|other| other.id != member.listed.id);
+    let fastest_other_us = others.filter_map(|other| other.sync_us).min();
+    let comparison = fastest_other_us
+        .filter(|sync_us| *sync_us <= SYNC_SLOW_US)
+        .map(|sync_us| format!("; another member's takes {}", microseconds(sync_us)));
     let evidence = format!(
         "its disk takes {} for a sync{}",
         microseconds(sync_us),
@@ -70,7 +76,7 @@ fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
 }
 
 fn behind(member: &Reporting<'_>) -> Option<Finding> {
-    let lag_ms = member.facts.lag_ms;
+    let lag_ms = member.report.lag_ms;
     if lag_ms < LAG_LONG_MS {
         return None;
     }
@@ -79,7 +85,7 @@ fn behind(member: &Reporting<'_>) -> Option<Finding> {
 }
 
 fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
-    let permille = member.facts.timed_out_permille;
+    let permille = member.report.timed_out_permille;
     if permille < TIMED_OUT_PERMILLE {
         return None;
     }
@@ -90,20 +96,21 @@ fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
 /// Reports slow links. The links of a throttled or stalled member are skipped: its pings are late
 /// for that reason, and it has a finding of its own.
 fn network(facts: &Facts<'_>, members: &[Reporting<'_>]) -> Vec<Finding> {
-    let is_paused = |id| {
+    let is_skipped = |id| {
         facts.member(id).is_some_and(is_stalled)
-            || members.iter().any(|member| member.member.id == id && member.is_throttled())
+            || members.iter().any(|member| member.listed.id == id && member.is_throttled())
     };
     let mut slow = Vec::new();
-    for from in members.iter().filter(|from| !is_paused(from.member.id)) {
+    for from in members.iter().filter(|from| !is_skipped(from.listed.id)) {
         // The limit rises to 1.5 heartbeat intervals, because a long interval shows that the
         // operator expects a slow network.
-        let heartbeat_ms = from.facts.settings.map_or(0, |it| it.heartbeat_interval_ms);
-        let limit_us = ROUND_TRIP_SLOW_US.max(heartbeat_ms.saturating_mul(1500));
+        let heartbeat_ms = from.report.settings.map_or(0, |it| it.heartbeat_interval_ms);
+        let heartbeat_limit_us = heartbeat_ms.saturating_mul(ROUND_TRIP_US_PER_HEARTBEAT_MS);
+        let limit_us = ROUND_TRIP_SLOW_US.max(heartbeat_limit_us);
         let is_slow = |link: &&Link| link.failure.is_empty() && link.round_trip_us > limit_us;
-        let links = from.facts.links.iter().filter(is_slow);
-        let links = links.filter(|link| !is_paused(link.to));
-        slow.extend(links.filter_map(|link| Pair::new(facts, from.member, link)));
+        let links = from.report.links.iter().filter(is_slow);
+        let links = links.filter(|link| !is_skipped(link.to));
+        slow.extend(links.filter_map(|link| Pair::new(facts, from.listed, link)));
     }
     let finding = |group: pairs::Group<'_>| {
         let least_us = group.pairs.iter().map(|pair| pair.link.round_trip_us).min().unwrap_or(0);

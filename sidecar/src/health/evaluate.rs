@@ -53,63 +53,138 @@ const PROOF_MIN: u32 = 3;
 
 /// Evaluates all checks for an observation.
 pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Instant) -> Verdict {
-    use Part::{Disk, Raft, Store};
-    use Probe::{Health, Ready, Startup};
     let age = observation.latest.as_ref().map(|latest| now.duration_since(latest.at));
-    let observed = observed(observation, age, settings.observation_max_age);
-    let current = if observed == Status::Ok { observation.response() } else { None };
-    let check = |rule: fn(&ObserveResponse) -> Status| current.map_or(Status::Unknown, rule);
-    let live = LivenessChecks {
+    let freshness = observed(observation, age, settings.observation_max_age);
+    let fresh_response = if freshness == Status::Ok { observation.response() } else { None };
+    let state = StateChecks { observation, settings, fresh_response, response_age: age };
+    let progress = LivenessChecks {
         observation,
         window: settings.liveness_window,
-        is_current: current.is_some(),
+        is_response_fresh: fresh_response.is_some(),
     };
-    let trend = &observation.trend;
-    let thresholds = Thresholds::from(settings);
-    let consensus = current.and_then(|response| response.consensus.as_ref());
-    let serves = current.is_some_and(|response| phase(response) == Phase::Serving);
-    let serving_consensus = if serves { consensus } else { None };
-    let liveness = current.and_then(|response| response.liveness.as_ref());
-    let quorum: &[Probe] = match settings.readiness_mode {
-        ReadinessMode::Quorum => &[Ready, Health],
-        ReadinessMode::Local => &[Health],
-    };
-    let opened = current.map_or(Status::Unknown, |response| opened(response, observation));
-    let leader_reading =
-        serving_consensus.is_some().then(|| contrary_responses(trend.leader, thresholds));
-    let read_reading = liveness.is_some().then(|| contrary_responses(trend.local_read, thresholds));
-    let lag_reading = current.map(|it| Reading::count(lag_behind_leader(it), LAG_MAX, "entries"));
-    let reads_linearizably = linearizable_read(serving_consensus, trend.leader);
-    let reads_locally = serializable_read(current, trend.local_read);
-    let disk_status = liveness.map_or(Status::Unknown, disk_responds);
 
-    let checks = vec![
-        Check::new(OBSERVED, Store, &[Startup, Ready, Health], observed)
-            .reading(age.map(|age| Reading::seconds(age, settings.observation_max_age))),
-        live.answering(),
-        live.ticking(),
-        live.applying(),
-        Check::new("opened", Store, &[Startup], opened),
-        Check::new("serving", Store, &[Ready, Health], check(serving)),
-        Check::new("accepting", Store, &[Ready, Health], accepting(serving_consensus)),
-        Check::new("data_corruption", Store, &[Ready, Health], check(no_corruption)),
-        Check::new("space", Disk, &[Health], check(no_other_alarm)),
-        Check::new("linearizable_read", Raft, quorum, reads_linearizably).reading(leader_reading),
-        Check::new("non_learner", Raft, &[Ready], non_learner(consensus)),
-        Check::new("serializable_read", Store, &[Startup, Ready, Health], reads_locally)
-            .reading(read_reading)
-            .aged(read_age(liveness, age)),
-        live.local_read(),
-        Check::new("caught_up", Raft, &[Ready], caught_up(current, trend.has_caught_up))
-            .reading(lag_reading),
-        Check::new("disk_responds", Disk, &[Health], disk_status),
-        Check::new("writable", Disk, &[Health], check(writable)),
+    let checks = [
+        state.observed(freshness),
+        progress.answering(),
+        progress.ticking(),
+        progress.applying(),
+        state.opened(),
+        state.serving(),
+        state.accepting(),
+        state.data_corruption(),
+        state.space(),
+        state.linearizable_read(),
+        state.non_learner(),
+        state.serializable_read(),
+        progress.local_read(),
+        state.caught_up(),
+        state.disk_responds(),
+        state.writable(),
     ];
+    // A check without an age of its own is as old as core's response.
     let checks = checks.into_iter().map(|check| match check.age {
         None => check.aged(age),
         Some(_) => check,
     });
     Verdict { checks: checks.collect(), age, role: observation.role() }
+}
+
+/// The checks that do not affect liveness. Each method builds the check of the same name: it names
+/// the probes, and takes the status from one of the functions below.
+struct StateChecks<'a> {
+    observation: &'a Observation,
+    settings: &'a HealthSettings,
+    /// Core's newest response, if the check `observed` succeeds.
+    fresh_response: Option<&'a ObserveResponse>,
+    /// The age of core's newest response, whether it is fresh or not.
+    response_age: Option<Duration>,
+}
+
+impl StateChecks<'_> {
+    fn observed(&self, status: Status) -> Check {
+        let age_max = self.settings.observation_max_age;
+        Check::new(OBSERVED, Part::Store, &[Probe::Startup, Probe::Ready, Probe::Health], status)
+            .reading(self.response_age.map(|age| Reading::seconds(age, age_max)))
+    }
+
+    fn opened(&self) -> Check {
+        let status = self.status_by(|response| opened(response, self.observation));
+        Check::new("opened", Part::Store, &[Probe::Startup], status)
+    }
+
+    fn serving(&self) -> Check {
+        Check::new("serving", Part::Store, &[Probe::Ready, Probe::Health], self.status_by(serving))
+    }
+
+    fn accepting(&self) -> Check {
+        let status = accepting(self.consensus_while_serving());
+        Check::new("accepting", Part::Store, &[Probe::Ready, Probe::Health], status)
+    }
+
+    fn data_corruption(&self) -> Check {
+        let status = self.status_by(no_corruption);
+        Check::new("data_corruption", Part::Store, &[Probe::Ready, Probe::Health], status)
+    }
+
+    fn space(&self) -> Check {
+        Check::new("space", Part::Disk, &[Probe::Health], self.status_by(no_other_alarm))
+    }
+
+    fn linearizable_read(&self) -> Check {
+        let probes: &[Probe] = match self.settings.readiness_mode {
+            ReadinessMode::Quorum => &[Probe::Ready, Probe::Health],
+            ReadinessMode::Local => &[Probe::Health],
+        };
+        let consensus = self.consensus_while_serving();
+        let has_leader = self.observation.trend.leader;
+        let thresholds = Thresholds::from(self.settings);
+        let status = linearizable_read(consensus, has_leader);
+        Check::new("linearizable_read", Part::Raft, probes, status)
+            .reading(consensus.is_some().then(|| contrary_responses(has_leader, thresholds)))
+    }
+
+    fn non_learner(&self) -> Check {
+        let consensus = self.fresh_response.and_then(|response| response.consensus.as_ref());
+        Check::new("non_learner", Part::Raft, &[Probe::Ready], non_learner(consensus))
+    }
+
+    fn serializable_read(&self) -> Check {
+        let probes = &[Probe::Startup, Probe::Ready, Probe::Health];
+        let can_read = self.observation.trend.local_read;
+        let thresholds = Thresholds::from(self.settings);
+        let liveness = self.fresh_response.and_then(|response| response.liveness.as_ref());
+        let status = serializable_read(self.fresh_response, can_read);
+        Check::new("serializable_read", Part::Store, probes, status)
+            .reading(liveness.is_some().then(|| contrary_responses(can_read, thresholds)))
+            .aged(read_age(liveness, self.response_age))
+    }
+
+    fn caught_up(&self) -> Check {
+        let status = caught_up(self.fresh_response, self.observation.trend.has_caught_up);
+        let lag = self.fresh_response.map(lag_behind_leader);
+        Check::new("caught_up", Part::Raft, &[Probe::Ready], status)
+            .reading(lag.map(|lag| Reading::count(lag, LAG_MAX, "entries")))
+    }
+
+    fn disk_responds(&self) -> Check {
+        let liveness = self.fresh_response.and_then(|response| response.liveness.as_ref());
+        let status = liveness.map_or(Status::Unknown, disk_responds);
+        Check::new("disk_responds", Part::Disk, &[Probe::Health], status)
+    }
+
+    fn writable(&self) -> Check {
+        Check::new("writable", Part::Disk, &[Probe::Health], self.status_by(writable))
+    }
+
+    /// Applies `rule` to the fresh response. Without one, the status is unknown.
+    fn status_by(&self, rule: impl FnOnce(&ObserveResponse) -> Status) -> Status {
+        self.fresh_response.map_or(Status::Unknown, rule)
+    }
+
+    fn consensus_while_serving(&self) -> Option<&Consensus> {
+        let response = self.fresh_response.filter(|response| phase(response) == Phase::Serving)?;
+        response.consensus.as_ref()
+    }
 }
 
 /// Fails at once if core does not listen, and otherwise if no response is newer than `age_max`.
@@ -132,7 +207,7 @@ struct LivenessChecks<'a> {
     window: Duration,
     /// Whether core's newest response is fresh. In a stale response a failure still counts, and a
     /// success becomes unknown.
-    is_current: bool,
+    is_response_fresh: bool,
 }
 
 impl LivenessChecks<'_> {
@@ -166,7 +241,7 @@ impl LivenessChecks<'_> {
     fn ticking(&self) -> Check {
         let stuck = |response| stuck_for(response).filter(|age| *age > self.window);
         let previous = self.observation.previous.as_ref();
-        let status = self.newest().map_or(Status::Unknown, |newest| {
+        let status = self.response_with_liveness().map_or(Status::Unknown, |newest| {
             let previous = previous.filter(|previous| is_same_process(previous, newest));
             match (stuck(newest), previous.and_then(stuck)) {
                 (Some(age), Some(_)) => Status::Failed(format!(
@@ -176,7 +251,8 @@ impl LivenessChecks<'_> {
                 _ => self.success(),
             }
         });
-        let liveness = self.newest().and_then(|response| response.liveness.as_ref());
+        let liveness =
+            self.response_with_liveness().and_then(|response| response.liveness.as_ref());
         let age = liveness.map(|liveness| Duration::from_millis(liveness.tick_age_ms));
         Check::new("ticking", Part::Raft, &[Probe::Live, Probe::Health], status)
             .reading(age.map(|age| Reading::seconds(age, self.window)))
@@ -200,11 +276,11 @@ impl LivenessChecks<'_> {
     }
 
     fn success(&self) -> Status {
-        if self.is_current { Status::Ok } else { Status::Unknown }
+        if self.is_response_fresh { Status::Ok } else { Status::Unknown }
     }
 
-    /// The newest response, if it has the field `liveness`.
-    fn newest(&self) -> Option<&ObserveResponse> {
+    /// Core's newest response, however old it is, if it has the field `liveness`.
+    fn response_with_liveness(&self) -> Option<&ObserveResponse> {
         self.observation.response().filter(|response| response.liveness.is_some())
     }
 
@@ -215,7 +291,7 @@ impl LivenessChecks<'_> {
         streak: Option<&Streak>,
         reason: impl FnOnce(u64) -> String,
     ) -> (Status, Option<Reading>) {
-        if self.newest().is_none() {
+        if self.response_with_liveness().is_none() {
             return (Status::Unknown, None);
         }
         let lasted = streak.map(|streak| streak.until.duration_since(streak.since));
@@ -325,8 +401,8 @@ fn non_learner(consensus: Option<&Consensus>) -> Status {
 }
 
 /// Core reads its own store only while it serves.
-fn serializable_read(current: Option<&ObserveResponse>, local_read: Debounced) -> Status {
-    match current {
+fn serializable_read(fresh_response: Option<&ObserveResponse>, local_read: Debounced) -> Status {
+    match fresh_response {
         Some(response) if response.liveness.is_some() && phase(response) == Phase::Serving => {
             ok_if(local_read.holds(), || "RANGE ERROR:a local read failed".to_owned())
         }
@@ -334,6 +410,7 @@ fn serializable_read(current: Option<&ObserveResponse>, local_read: Debounced) -
     }
 }
 
+/// The age of core's last local read: its age in the response, plus the `age` of the response.
 fn read_age(liveness: Option<&Liveness>, age: Option<Duration>) -> Option<Duration> {
     Some(Duration::from_millis(liveness?.local_read_age_ms) + age?)
 }
@@ -341,8 +418,8 @@ fn read_age(liveness: Option<&Liveness>, age: Option<Duration>) -> Option<Durati
 /// For 10 s after its start, a member may not have heard from an existing leader yet.
 const LEADER_HEARD_MS: u64 = 10_000;
 
-fn caught_up(current: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
-    let Some(response) = current.filter(|response| phase(response) == Phase::Serving) else {
+fn caught_up(fresh_response: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
+    let Some(response) = fresh_response.filter(|response| phase(response) == Phase::Serving) else {
         return Status::Unknown;
     };
     let Some(consensus) = &response.consensus else { return Status::Unknown };

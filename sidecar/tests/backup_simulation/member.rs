@@ -7,7 +7,7 @@ use metastore_backups::{Entry, Error, ErrorKind, Reading, Result};
 use metastore_messages::admin::{CheckpointFile, HeldCheckpoint, LogEntry, ReadLogResponse};
 use metastore_messages::replicated::Envelope;
 use metastore_sidecar::backup::member::{Checkpoint, Consistency, Log, Member};
-use metastore_sidecar::backup::policy::{Own, Voter};
+use metastore_sidecar::backup::policy::{OwnMember, Voter};
 use prost::Message;
 use rand::Rng;
 
@@ -81,12 +81,12 @@ impl World {
         ));
     }
 
-    pub(crate) fn own(&self, at: usize) -> Own {
+    pub(crate) fn own(&self, at: usize) -> OwnMember {
         let pod = &self.pods[at];
         let has_leader = self.has_leader(at);
         let log = &self.clusters[pod.cluster].log;
         let voter = |it: usize| Voter { id: self.pods[it].id, name: format!("m{it}") };
-        Own {
+        OwnMember {
             cluster_id: CLUSTER_ID,
             id: pod.id,
             boot_id: pod.boot_id,

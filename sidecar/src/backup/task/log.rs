@@ -12,8 +12,12 @@ use super::state::{OwnHeartbeat, Task, Urgency};
 use crate::backup::context::Context;
 use crate::backup::head::Tip;
 use crate::backup::member::Consistency;
-use crate::backup::policy::Own;
+use crate::backup::policy::OwnMember;
 use crate::backup::state::{BackupStep, age};
+
+/// How much a member buffers while it only watches: 8 KiB. One entry with data is enough to show
+/// that something is unstored.
+const WATCH_BYTES: u64 = SEGMENT_BYTES / 1024;
 
 /// Why a member reads its log.
 #[derive(Clone, Copy)]
@@ -28,13 +32,14 @@ impl Task {
     /// Reads core's new entries into the buffer, unless core's log does not continue the stored
     /// log.
     pub(super) fn read_log(&mut self, purpose: Purpose, consistency: Consistency) {
-        if !self.continues() {
+        if !self.continues_stored_log() {
             return;
         }
         let bytes_max = match purpose {
             Purpose::Upload => SEGMENT_BYTES,
+            // It is already known that there is something to store, so nothing is read.
             Purpose::Watch if self.shipper.has_data() => 0,
-            Purpose::Watch => SEGMENT_BYTES / 1024,
+            Purpose::Watch => WATCH_BYTES,
         };
         let now = match consistency {
             Consistency::Linearizable => Some(self.archive.clocks().now()),
@@ -50,8 +55,9 @@ impl Task {
     /// starting a new timeline, because that timeline will need all entries after the backup's
     /// checkpoint.
     pub(super) fn advance_keep_from(&self) {
-        let may_start_timeline = self.running.is_some_and(|backup| backup.may_start_timeline);
-        if self.continues() && !may_start_timeline {
+        let may_start_timeline =
+            self.running_backup.is_some_and(|backup| backup.may_start_timeline);
+        if self.continues_stored_log() && !may_start_timeline {
             self.context.keep_from.store(self.shipper.tip().position.index, Ordering::Relaxed);
         }
     }
@@ -60,43 +66,36 @@ impl Task {
     /// `is_just_listed` says that this step has just listed the object store.
     pub(super) fn store_log_if_due(
         &mut self,
-        own: &Own,
+        own: &OwnMember,
         urgency: Urgency,
         is_just_listed: bool,
     ) -> bool {
-        let is_turn = self.poll_log_turn(own) || urgency == Urgency::Now;
+        let is_regular_turn = self.poll_log_turn(own);
+        let is_turn = is_regular_turn || urgency == Urgency::Now;
         if is_turn && (urgency == Urgency::Soon || own.applied_index > self.shipper.last_index()) {
             self.read_log(Purpose::Upload, Consistency::Local);
         }
 
-        let has_interval_passed =
-            self.is_older(self.log_attempted_at, self.context.settings.log_interval);
         let is_due = if self.shipper.has_data() {
-            let has_failed =
-                self.context.report.state.borrow().failures.contains_key(&BackupStep::Log);
-            let is_full = self.shipper.has_at_least(self.archive.body_bytes_max());
-            // A full buffer is stored early, but a failed upload waits for the interval.
-            let stores_early = urgency != Urgency::Scheduled || (is_full && !has_failed);
-            is_turn && (has_interval_passed || stores_early)
+            is_turn && self.is_segment_due(urgency)
         } else {
-            urgency == Urgency::Now
-                || (has_interval_passed && self.is_heartbeat_turn(own, is_just_listed))
+            self.is_heartbeat_due(own, urgency, is_just_listed)
         };
-        if !is_due || !self.continues() {
+        if !is_due || !self.continues_stored_log() {
             return false;
         }
 
         let started = self.now();
         // The object store is listed again, because another member may have stored these entries.
-        let is_just_listed = is_just_listed || self.refresh(own);
-        if !is_just_listed || self.lacks_recipients() {
+        let has_fresh_listing = is_just_listed || self.refresh(own);
+        if !has_fresh_listing || self.lacks_recipients() {
             self.log_attempted_at = Some(started);
             return false;
         }
         let is_still_turn = if self.shipper.has_data() {
             self.poll_log_turn(own)
         } else {
-            self.is_heartbeat_turn(own, is_just_listed)
+            self.is_heartbeat_turn(own, has_fresh_listing)
         };
         if !is_still_turn && urgency != Urgency::Now {
             return false;
@@ -104,14 +103,38 @@ impl Task {
 
         self.log_attempted_at = Some(started);
         self.read_log(Purpose::Upload, Consistency::Linearizable);
-        self.continues() && self.store(own, urgency)
+        // That read may have shown that core's log no longer continues the stored one.
+        if !self.continues_stored_log() {
+            return false;
+        }
+        self.store_segment_or_heartbeat(own, urgency)
+    }
+
+    fn has_log_interval_passed(&self) -> bool {
+        self.has_elapsed(self.log_attempted_at, self.context.settings.log_interval)
+    }
+
+    /// Whether the buffered entries are to be stored now, by the member whose turn it is.
+    fn is_segment_due(&self, urgency: Urgency) -> bool {
+        let has_failed = self.context.report.state.borrow().failures.contains_key(&BackupStep::Log);
+        let is_full = self.shipper.has_at_least(self.archive.body_bytes_max());
+        // A full buffer is stored early, but a failed upload waits for the interval.
+        let stores_early = urgency != Urgency::Scheduled || (is_full && !has_failed);
+        self.has_log_interval_passed() || stores_early
+    }
+
+    /// Whether this member, which has no data to store, is to store a heartbeat now.
+    fn is_heartbeat_due(&self, own: &OwnMember, urgency: Urgency, is_just_listed: bool) -> bool {
+        urgency == Urgency::Now
+            || (self.has_log_interval_passed() && self.is_heartbeat_turn(own, is_just_listed))
     }
 
     /// Updates the age of the unstored entries, and returns whether it is this member's turn to
     /// store them.
-    pub(super) fn poll_log_turn(&mut self, own: &Own) -> bool {
+    pub(super) fn poll_log_turn(&mut self, own: &OwnMember) -> bool {
         let interval = self.context.settings.log_interval;
         let now = self.now();
+        // Empty entries alone make no segment, so they count as settled although they are unstored.
         let settled = if self.shipper.has_data() {
             self.shipper.tip().position.index
         } else {
@@ -123,23 +146,24 @@ impl Task {
 
     /// Whether this member stores the next heartbeat: it is the uploader, has already stepped in
     /// for the uploader, or steps in now.
-    fn is_heartbeat_turn(&self, own: &Own, is_just_listed: bool) -> bool {
+    fn is_heartbeat_turn(&self, own: &OwnMember, is_just_listed: bool) -> bool {
         let head = self.head();
         let now = self.archive.clocks().now();
         let delay = own.log_delay(head.uploader(), self.context.settings.log_interval);
-        let last_ms = head.logged_ms(now.other_ms()).max(head.backups.first().map(|it| it.unix_ms));
+        let timeline_start_ms = head.backups.first().map(|it| it.unix_ms);
+        let stored_until_ms = head.logged_ms(now.other_ms()).max(timeline_start_ms);
         let tip_index = self.shipper.tip().position.index;
 
         let is_uploader = head.uploader() == Some(own.id);
         let has_stepped_in =
             head.heartbeat.is_some_and(|it| it.member.0 == own.id && it.index == tip_index);
         let is_overdue =
-            is_just_listed && last_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay);
+            is_just_listed && stored_until_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay);
         own.has_leader && (is_uploader || has_stepped_in || is_overdue)
     }
 
     /// Stores a segment, or else a heartbeat. Returns whether another segment is due.
-    fn store(&mut self, own: &Own, urgency: Urgency) -> bool {
+    fn store_segment_or_heartbeat(&mut self, own: &OwnMember, urgency: Urgency) -> bool {
         let context = Arc::clone(&self.context);
         let bytes_max = self.archive.body_bytes_max();
         let Context { settings, report, .. } = &*context;
@@ -153,7 +177,8 @@ impl Task {
             self.log_attempted_at = None;
             return true;
         }
-        let Some((name, bytes)) = report.record(BackupStep::Log, stored) else { return false };
+        let recorded = report.record(BackupStep::Log, stored);
+        let Some((name, bytes)) = recorded else { return false };
         debug!(first = name.first, last = name.last, bytes, "a log segment is stored");
         report.metrics.uploaded_bytes.inc_by(bytes);
 
@@ -167,7 +192,7 @@ impl Task {
         was_full || (urgency != Urgency::Scheduled && self.shipper.has_data())
     }
 
-    fn store_heartbeat(&mut self, own: &Own) {
+    fn store_heartbeat(&mut self, own: &OwnMember) {
         let Some(until_ms) = self.shipper.complete_ms() else { return };
         let Tip { timeline, position, .. } = self.shipper.tip();
         let member = Id(own.id);
@@ -183,10 +208,11 @@ impl Task {
         // before and after that step are both kept, because a restore may have no other sign of it.
         let went_back = last_ms - until_ms > STEP_BACK_MS;
         let new = Heartbeat { timeline, index, until_ms, checksum, member };
-        let old = self.heartbeat.filter(|old| old.timeline == timeline && !went_back);
+        let old = self.replaceable_heartbeat.filter(|old| old.timeline == timeline && !went_back);
         let stored = self.archive.put_heartbeat(&new, old);
-        if self.context.report.record(BackupStep::Log, stored).is_some() {
-            self.heartbeat = if went_back { None } else { Some(new) };
+        let recorded = self.context.report.record(BackupStep::Log, stored);
+        if recorded.is_some() {
+            self.replaceable_heartbeat = if went_back { None } else { Some(new) };
             self.last_own_heartbeat =
                 Some(OwnHeartbeat { heartbeat: new, after: self.head().segment });
             self.publish(own);

@@ -81,47 +81,49 @@ pub struct Task {
     pub(super) archive: Archive,
     pub(super) timelines: Timelines,
     /// The last attempt to list the object store.
-    pub(super) listed: Option<Listing>,
+    pub(super) last_listing: Option<Listing>,
     /// When the results of `verify` were last read.
     pub(super) verification_read_at: Option<Instant>,
     /// The time of the last sign that another process is uploading a backup.
-    pub(super) upload_activity: Option<i64>,
+    pub(super) other_upload_activity_ms: Option<i64>,
     pub(super) waits: Waits,
     /// The buffer of entries that are not stored yet.
     pub(super) shipper: Shipper,
     /// When this member last tried to store a segment or a heartbeat.
     pub(super) log_attempted_at: Option<Instant>,
     /// The heartbeat that the next one replaces.
-    pub(super) heartbeat: Option<Heartbeat>,
+    pub(super) replaceable_heartbeat: Option<Heartbeat>,
     /// The last heartbeat of this process.
     pub(super) last_own_heartbeat: Option<OwnHeartbeat>,
     pub(super) abandoned: Option<Abandoned>,
-    /// When the last backup started that was to run retention even after a failure.
+    /// At most one backup in each interval runs retention even if it fails. This is when the last
+    /// such backup started.
     pub(super) pruned_at: Option<Instant>,
-    pub(super) running: Option<RunningBackup>,
+    pub(super) running_backup: Option<RunningBackup>,
     /// The last backup of this process.
-    pub(super) ended: Option<EndedBackup>,
+    pub(super) last_ended_backup: Option<EndedBackup>,
 }
 
 impl Task {
     pub fn new(context: Arc<Context>, archive: Archive) -> Self {
+        // Core keeps its whole log until this task knows what is stored.
         context.keep_from.store(0, Ordering::Relaxed);
         Self {
             context,
             archive,
             timelines: Timelines::default(),
-            listed: None,
+            last_listing: None,
             verification_read_at: None,
-            upload_activity: None,
+            other_upload_activity_ms: None,
             waits: Waits::default(),
             shipper: Shipper::default(),
             log_attempted_at: None,
-            heartbeat: None,
+            replaceable_heartbeat: None,
             last_own_heartbeat: None,
             abandoned: None,
             pruned_at: None,
-            running: None,
-            ended: None,
+            running_backup: None,
+            last_ended_backup: None,
         }
     }
 
@@ -134,7 +136,7 @@ impl Task {
     }
 
     /// Whether at least `time` has passed since `since`. True if `since` is `None`.
-    pub(super) fn is_older(&self, since: Option<Instant>, time: Duration) -> bool {
+    pub(super) fn has_elapsed(&self, since: Option<Instant>, time: Duration) -> bool {
         since.is_none_or(|since| self.now() - since >= time)
     }
 
@@ -143,7 +145,7 @@ impl Task {
     }
 
     /// Whether the member's log continues the stored one.
-    pub(super) fn continues(&self) -> bool {
+    pub(super) fn continues_stored_log(&self) -> bool {
         self.timelines.relation == Some(Relation::Continues)
     }
 
@@ -156,6 +158,9 @@ impl Task {
     /// Whether a copy of this cluster, with the same id, was recently seen writing to the same
     /// prefix.
     pub(super) fn has_recent_rival(&self) -> bool {
-        !self.is_older(self.timelines.rivalled, self.context.settings.interval.max(IDLE_POLL))
+        !self.has_elapsed(
+            self.timelines.rival_seen_at,
+            self.context.settings.interval.max(IDLE_POLL),
+        )
     }
 }

@@ -14,38 +14,59 @@ use tracing::warn;
 use super::log::Purpose;
 use super::state::{DUE_POLL, EndedBackup, IDLE_POLL, Listing, Next, RunningBackup, Task, Urgency};
 use crate::backup::member::Consistency;
-use crate::backup::policy::{Own, Waits, retry_after};
+use crate::backup::policy::{OwnMember, Waits, retry_after};
 use crate::backup::relation::Relation;
 use crate::backup::scheduled::Backup;
 use crate::backup::state::{BackupStep, age};
 
+/// While nothing is due or unstored, the object store is listed once in this many log intervals, or
+/// after [`IDLE_POLL`] if that is sooner.
+const IDLE_LOG_INTERVALS: u32 = 6;
+
 impl Task {
-    pub fn step(&mut self, own: &Own, urgency: Urgency) -> Next {
+    pub fn step(&mut self, own: &OwnMember, urgency: Urgency) -> Next {
         if urgency == Urgency::Now && self.context.settings.stores_log() {
             // The log is read first, because core may exit before the object store responds.
             self.read_log(Purpose::Upload, Consistency::Linearizable);
         }
 
-        let is_due = self.is_older(self.listed.map(|it| it.at), self.poll_interval());
-        let is_just_listed = (is_due || urgency == Urgency::Now) && self.refresh(own);
-        let is_listed = self.listed.is_some_and(|it| it.has_succeeded);
-        if !is_listed && urgency == Urgency::Scheduled {
+        let is_listing_due =
+            self.has_elapsed(self.last_listing.map(|it| it.at), self.poll_interval());
+        let mut is_just_listed = false;
+        if is_listing_due || urgency == Urgency::Now {
+            is_just_listed = self.refresh(own);
+        }
+        let has_last_listing_succeeded = self.last_listing.is_some_and(|it| it.has_succeeded);
+        if !has_last_listing_succeeded && urgency == Urgency::Scheduled {
             return Next::default();
         }
         if self.lacks_recipients() {
             return Next::default();
         }
 
-        let has_more = self.context.settings.stores_log()
-            && self.store_log_if_due(own, urgency, is_just_listed);
+        let mut next = Next::default();
+        if self.context.settings.stores_log() {
+            next.has_more = self.store_log_if_due(own, urgency, is_just_listed);
+        }
+        if urgency == Urgency::Scheduled {
+            next.backup = self.start_backup_if_due(own);
+        }
+        next
+    }
+
+    fn start_backup_if_due(&mut self, own: &OwnMember) -> Option<Backup> {
+        let is_turn = self.poll_backup_turn(own);
+        if !is_turn {
+            return None;
+        }
         // The decision is repeated after a new listing, because another member may have stored a
         // backup meanwhile.
-        let starts = urgency == Urgency::Scheduled
-            && self.poll_backup_turn(own)
-            && self.refresh(own)
-            && !self.lacks_recipients()
-            && self.poll_backup_turn(own);
-        Next { has_more, backup: starts.then(|| self.start_backup(own)) }
+        let has_listed = self.refresh(own);
+        if !has_listed || self.lacks_recipients() {
+            return None;
+        }
+        let is_still_turn = self.poll_backup_turn(own);
+        if is_still_turn { Some(self.start_backup(own)) } else { None }
     }
 
     /// The pause between two listings of the object store. It is shortest while something fails or
@@ -53,25 +74,25 @@ impl Task {
     fn poll_interval(&self) -> Duration {
         let BackupSettings { interval, log_interval, .. } = self.context.settings;
         // The stored log cannot be continued, or a copy of the cluster has a newer timeline.
-        let is_interrupted =
-            !log_interval.is_zero() && (!self.continues() || self.timelines.is_overtaken());
+        let is_interrupted = !log_interval.is_zero()
+            && (!self.continues_stored_log() || self.timelines.is_overtaken());
         let log_interval = if log_interval.is_zero() { IDLE_POLL } else { log_interval };
-        let has_failed = self.listed.is_some_and(|it| !it.has_succeeded);
+        let has_failed = self.last_listing.is_some_and(|it| !it.has_succeeded);
         if has_failed || is_interrupted || self.waits.is_backup_due() {
             DUE_POLL.min(log_interval).min(interval)
         } else if self.waits.has_unstored_log() && !self.context.report.state.borrow().is_uploader {
             log_interval.min(IDLE_POLL)
         } else {
-            IDLE_POLL.min(log_interval.saturating_mul(6)).min(interval)
+            IDLE_POLL.min(log_interval.saturating_mul(IDLE_LOG_INTERVALS)).min(interval)
         }
     }
 
     /// Lists the object store, and compares its log with core's. Returns whether that succeeded.
-    pub(super) fn refresh(&mut self, own: &Own) -> bool {
-        let listed = self.list(own);
-        let is_listed = self.context.report.record(BackupStep::List, listed).is_some();
-        self.listed = Some(Listing { at: self.now(), has_succeeded: is_listed });
-        if !is_listed {
+    pub(super) fn refresh(&mut self, own: &OwnMember) -> bool {
+        let result = self.list(own);
+        let has_succeeded = self.context.report.record(BackupStep::List, result).is_some();
+        self.last_listing = Some(Listing { at: self.now(), has_succeeded });
+        if !has_succeeded {
             // An outage of the object store is not the uploader's fault, so the waits after which
             // this member takes over start again.
             self.waits = Waits::default();
@@ -91,22 +112,16 @@ impl Task {
         true
     }
 
-    fn list(&mut self, own: &Own) -> Result<()> {
-        if !self.context.report.state.borrow().is_listed {
-            self.archive.create_root()?;
-            // An earlier release wrote its objects with the default mode.
-            if let Some(directory) = self.archive.location().directory()
-                && let Err(error) = deny_others_below(&directory)
-            {
-                let directory = directory.display();
-                warn!(%directory, %error, "cannot restrict the permissions of the backups");
-            }
+    fn list(&mut self, own: &OwnMember) -> Result<()> {
+        let was_ever_listed = self.context.report.state.borrow().is_listed;
+        if !was_ever_listed {
+            self.prepare_location()?;
         }
         self.timelines.refresh(&self.context, &self.archive, own)?;
-        if self.waits.is_backup_due() && self.running.is_none() {
+        if self.waits.is_backup_due() && self.running_backup.is_none() {
             let activity = self.archive.last_upload_activity(self.context.holder())?;
-            if activity.is_some() && activity != self.upload_activity {
-                self.upload_activity = activity;
+            if activity.is_some() && activity != self.other_upload_activity_ms {
+                self.other_upload_activity_ms = activity;
                 self.waits.note_upload(self.now());
             }
         }
@@ -114,10 +129,22 @@ impl Task {
         Ok(())
     }
 
+    fn prepare_location(&self) -> Result<()> {
+        self.archive.create_root()?;
+        // An earlier release wrote its objects with the default mode.
+        if let Some(directory) = self.archive.location().directory()
+            && let Err(error) = deny_others_below(&directory)
+        {
+            let directory = directory.display();
+            warn!(%directory, %error, "cannot restrict the permissions of the backups");
+        }
+        Ok(())
+    }
+
     /// Whether a backup must start a new timeline: because the member's log cannot continue the
     /// stored one, or because a copy of the cluster has started a newer timeline and then fallen
     /// silent.
-    fn needs_new_timeline(&mut self, own: &Own) -> bool {
+    fn needs_new_timeline(&mut self, own: &OwnMember) -> bool {
         let Some(tip) = self.head().tip else { return true };
         if !self.context.settings.stores_log() {
             return false;
@@ -138,45 +165,52 @@ impl Task {
     }
 
     /// Records whether a backup is due, and returns whether this member should start it now.
-    fn poll_backup_turn(&mut self, own: &Own) -> bool {
+    fn poll_backup_turn(&mut self, own: &OwnMember) -> bool {
         let needs_timeline = self.needs_new_timeline(own);
         let author = self.head().author();
         let interval = self.context.settings.interval;
-        let recipients = self.context.settings.recipients.id();
-        let now_ms = self.archive.clocks().now().other_ms();
-        let is_scheduled = self.head().last_backup(now_ms).is_none_or(|last| {
-            // Changed public keys make a backup due at the member that stored the last one. If that
-            // backup is unencrypted, any sidecar with keys may turn encryption on, after which the
-            // sidecars without keys store nothing.
-            let may_change = author == Some(own.id) || last.recipients == Id(0);
-            age(last.unix_ms, now_ms) >= interval || (may_change && last.recipients != recipients)
-        });
+        let is_scheduled = self.is_backup_scheduled(own);
         let damage = self.context.report.state.borrow().damage;
         let needs_full = damage.is_some_and(|it| !it.has_full_backup);
         self.waits.note_backup(needs_timeline || needs_full || is_scheduled, self.now());
 
-        let pause = match self.ended {
+        let pause = match self.last_ended_backup {
             Some(ended) if ended.failures > 0 => retry_after(ended.failures, interval),
+            // After a success the pause is capped, so that it does not stretch a short interval.
             _ => DUE_POLL.min(interval / 2),
         };
-        self.running.is_none()
-            && self.is_older(self.ended.map(|it| it.at), pause)
+        self.running_backup.is_none()
+            && self.has_elapsed(self.last_ended_backup.map(|it| it.at), pause)
             && self.waits.makes_backup(own, author, self.now())
     }
 
-    fn start_backup(&mut self, own: &Own) -> Backup {
+    /// Whether there is no backup, the last one is an interval old, or the keys have changed.
+    fn is_backup_scheduled(&self, own: &OwnMember) -> bool {
+        let settings = &self.context.settings;
+        let now_ms = self.archive.clocks().now().other_ms();
+        let Some(last) = self.head().last_backup(now_ms) else { return true };
+        // Changed public keys make a backup due at the member that stored the last one. If that
+        // backup is unencrypted, any sidecar with keys may turn encryption on, after which the
+        // sidecars without keys store nothing.
+        let may_change_keys = self.head().author() == Some(own.id) || last.recipients == Id(0);
+        let have_keys_changed = last.recipients != settings.recipients.id();
+        age(last.unix_ms, now_ms) >= settings.interval || (may_change_keys && have_keys_changed)
+    }
+
+    fn start_backup(&mut self, own: &OwnMember) -> Backup {
         let timeline = self.timelines.stays_with(&self.context, self.now());
         let starts_timeline =
-            !self.continues() || (self.timelines.is_overtaken() && timeline.is_none());
+            !self.continues_stored_log() || (self.timelines.is_overtaken() && timeline.is_none());
         if starts_timeline {
+            // Core keeps its whole log: the new timeline needs all entries after the checkpoint.
             self.context.keep_from.store(0, Ordering::Relaxed);
         }
         let prunes_after_failure = !self.head().backups.is_empty()
-            && self.is_older(self.pruned_at, self.context.settings.interval);
+            && self.has_elapsed(self.pruned_at, self.context.settings.interval);
         if prunes_after_failure {
             self.pruned_at = Some(self.now());
         }
-        self.running = Some(RunningBackup { may_start_timeline: starts_timeline });
+        self.running_backup = Some(RunningBackup { may_start_timeline: starts_timeline });
         self.publish(own);
         Backup {
             prunes_after_failure,
@@ -191,11 +225,11 @@ impl Task {
 
     /// Records the end of a backup, and makes the next step read the object store again.
     pub fn backup_ended(&mut self, has_succeeded: bool) {
-        let failures_before = self.ended.map_or(0, |it| it.failures);
+        let failures_before = self.last_ended_backup.map_or(0, |it| it.failures);
         let failures = if has_succeeded { 0 } else { failures_before.saturating_add(1) };
-        self.ended = Some(EndedBackup { at: self.now(), failures });
-        self.running = None;
-        self.listed = None;
+        self.last_ended_backup = Some(EndedBackup { at: self.now(), failures });
+        self.running_backup = None;
+        self.last_listing = None;
         self.verification_read_at = None;
     }
 }

@@ -46,6 +46,7 @@ pub struct Start {
     pub verbosity: Verbosity,
     /// The receiver of SIGHUP. It is installed early, because an unhandled SIGHUP ends the process.
     pub hangup: Signal,
+    /// Reads the settings again, for a reload.
     pub read: ReadEnvironment,
 }
 
@@ -73,45 +74,45 @@ fn spawn(
     observed: &watch::Receiver<Observation>,
     backups: &Backups,
 ) -> JoinSet<()> {
-    let Start { settings, warnings: at_start, listener, verbosity, hangup, read } = start;
-    let (tune, tunable) = watch::channel(Tunable::from(&settings));
-    let (warn, warnings) = watch::channel(at_start.texts().collect());
-    let mut parts = Parts {
+    let Start { settings, warnings: warnings_at_start, listener, verbosity, hangup, read } = start;
+    let (tunable_sender, tunable) = watch::channel(Tunable::from(&settings));
+    let (warnings_sender, warnings) = watch::channel(warnings_at_start.texts().collect());
+    let mut spawner = Spawner {
         tasks: JoinSet::new(),
         families: backups.metrics.families(),
         socket: settings.admin.socket.clone(),
         tunable,
         observed: observed.clone(),
     };
-    let disk = parts.spawn_disk_watch(&settings.member.data_dir);
-    parts.spawn_observer(settings.sidecar.observe_interval, disk.clone(), publish);
-    let hour = parts.spawn_sampler(&disk, &backups.state);
-    let core_metrics = parts.spawn_core_metrics();
-    let compaction = parts.spawn_compaction();
-    let (for_core, wanted) = watch::channel(None);
-    let core_settings = parts.spawn_core_settings(&wanted);
-    let scaling = parts.spawn_scaling(settings.pod.as_ref());
-    let pod = parts.spawn_pod_watch(&settings);
-    parts.spawn_process_metrics();
+    let disk = spawner.spawn_disk_watch(&settings.member.data_dir);
+    spawner.spawn_observer(settings.sidecar.observe_interval, disk.clone(), publish);
+    let hour = spawner.spawn_sampler(&disk, &backups.state);
+    let core_metrics = spawner.spawn_core_metrics();
+    let compaction = spawner.spawn_compaction();
+    let (for_core, settings_for_core) = watch::channel(None);
+    let core_settings = spawner.spawn_core_settings(&settings_for_core);
+    let scaling = spawner.spawn_scaling(settings.pod.as_ref());
+    let pod = spawner.spawn_pod_watch(&settings);
+    spawner.spawn_process_metrics();
 
     let reloads = ReloadMetrics::default();
-    parts.families.extend(reloads.families());
+    spawner.families.extend(reloads.families());
     let log_level = Box::new(move |level| verbosity.set(level));
     let reloader = Reloader {
         current: settings,
         read,
         hangup,
-        tune,
+        tune: tunable_sender,
         log_level,
-        warnings: at_start,
-        warn,
+        warnings: warnings_at_start,
+        warn: warnings_sender,
         for_core,
         metrics: reloads,
     };
     // The reloader owns the receiver of SIGHUP, so `spawn_supervised` cannot restart it.
-    parts.tasks.spawn(reloader.run());
+    spawner.tasks.spawn(reloader.run());
 
-    let Parts { mut tasks, families, tunable, observed, .. } = parts;
+    let Spawner { mut tasks, families, tunable, observed, .. } = spawner;
     let metrics = Arc::new(Metrics::new(families));
     let state = AppState {
         observed,
@@ -128,6 +129,12 @@ fn spawn(
         metrics,
         clock: CLOCK,
     };
+    spawn_http_server(&mut tasks, listener, state);
+    tasks
+}
+
+/// Tells systemd that the sidecar is ready, and serves the probes, the metrics and the page.
+fn spawn_http_server(tasks: &mut JoinSet<()>, listener: TcpListener, state: AppState) {
     if let Ok(address) = listener.local_addr() {
         info!(%address, "the sidecar serves probes, metrics and its page");
     }
@@ -137,18 +144,17 @@ fn spawn(
     let guard = Guard::default();
     let listener = Arc::new(listener);
     let router = router(state, &guard);
-    spawn_supervised(&mut tasks, "guard", move || guard.clone().tidy());
-    spawn_supervised(&mut tasks, "http", move || {
+    spawn_supervised(tasks, "guard", move || guard.clone().tidy());
+    spawn_supervised(tasks, "http", move || {
         serve(Arc::clone(&listener), router.clone(), CONNECTIONS_MAX)
     });
-    tasks
 }
 
 const CLOCK: WallClock = SystemTime::now;
 
 /// The inputs that several tasks share. Each method starts one task, and most return a receiver of
 /// the state that the task publishes.
-struct Parts {
+struct Spawner {
     tasks: JoinSet<()>,
     /// The metrics of all tasks.
     families: Vec<Box<dyn Collector>>,
@@ -157,7 +163,7 @@ struct Parts {
     observed: watch::Receiver<Observation>,
 }
 
-impl Parts {
+impl Spawner {
     fn spawn_observer(
         &mut self,
         interval: Duration,
@@ -311,6 +317,7 @@ fn spawn_supervised<F>(
 {
     tasks.spawn(async move {
         loop {
+            // A panic ends only the inner task. Its set aborts it when the outer task is dropped.
             let mut alone = JoinSet::new();
             alone.spawn(make());
             let ended = alone.join_next().await;
@@ -376,7 +383,8 @@ pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
             && setting.source != ValueSource::Default
     });
     // Core needs the sidecar while it waits for the quorum, and to leave its cluster.
-    let quorum_wait = if own_revision().is_some() { QUORUM_WAIT_MAX } else { Duration::ZERO };
+    let knows_pod_revision = own_revision().is_some();
+    let quorum_wait = if knows_pod_revision { QUORUM_WAIT_MAX } else { Duration::ZERO };
     let leaving = match &settings.pod {
         Some(pod) if pod.manage_members => pod.leave_timeout.saturating_add(quorum_wait),
         _ => Duration::ZERO,

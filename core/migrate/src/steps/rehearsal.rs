@@ -5,7 +5,7 @@
 //! where metastore's server, core, runs: in its own systemd units, in etcd's unit, or in kubeadm's
 //! static Pod.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -95,11 +95,20 @@ impl Rehearsal<'_> {
         self.problems.push(Refusal::new(text.to_string()));
     }
 
+    fn add_problems(&mut self, texts: impl IntoIterator<Item = impl ToString>) {
+        for text in texts {
+            self.add_problem(text);
+        }
+    }
+
     /// Prints each distinct note. Returns the record, or one error that lists all problems.
     fn finish(self) -> Result<Record> {
-        let mut known = std::collections::BTreeSet::new();
-        for note in self.notes.iter().filter(|note| known.insert(*note)) {
-            say(&format!("Note: {note}"));
+        let mut printed = BTreeSet::new();
+        for note in &self.notes {
+            let is_new = printed.insert(note);
+            if is_new {
+                say(&format!("Note: {note}"));
+            }
         }
         if self.problems.is_empty() {
             say(&format!("This host is prepared. {}", Order::of(&self.record.sources)));
@@ -138,6 +147,7 @@ impl Rehearsal<'_> {
         {
             self.add_problem(format!("this host cannot reach its own peer URL: {cause}"));
         }
+        // `others` lacks every member with this name, and there must be exactly one.
         if others.len() + 1 != view.members.len() {
             self.add_problem("several members have the same name; give each its own");
         }
@@ -158,18 +168,8 @@ impl Rehearsal<'_> {
     fn rehearse_move_in(&mut self, etcd: &Service, request: &Request) -> Result<()> {
         self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Etcd));
         self.note_what_is_dropped(etcd);
-        let old = etcd.data.join(OLD_MEMBER);
-        if self.host.route != Route::OwnUnits && old.exists() {
-            self.add_problem(format!("{} exists; move it away", old.display()));
-        }
-        if self.host.route != Route::OwnUnits
-            && let Ok(Some(foreign)) = foreign_entries(&etcd.data)
-        {
-            self.add_problem(format!(
-                "in {}, {}; move it away",
-                etcd.data.display(),
-                foreign.reason
-            ));
+        if self.host.route != Route::OwnUnits {
+            self.check_shared_data_directory(etcd);
         }
 
         let configured;
@@ -200,7 +200,23 @@ impl Rehearsal<'_> {
         }
         self.attempt(|rehearsal| rehearsal.validate(metastore));
         let converted = self.convert_a_snapshot(metastore);
+        // The temporary files are removed even if the conversion has failed.
         files::remove_scratch(&metastore.data).and(converted)
+    }
+
+    /// Checks that metastore can take over etcd's data directory.
+    fn check_shared_data_directory(&mut self, etcd: &Service) {
+        let old = etcd.data.join(OLD_MEMBER);
+        if old.exists() {
+            self.add_problem(format!("{} exists; move it away", old.display()));
+        }
+        if let Ok(Some(foreign)) = foreign_entries(&etcd.data) {
+            self.add_problem(format!(
+                "in {}, {}; move it away",
+                etcd.data.display(),
+                foreign.reason
+            ));
+        }
     }
 
     /// Adds a note for each feature, setting or state of etcd that the migration does not carry
@@ -216,6 +232,7 @@ impl Rehearsal<'_> {
                 log.display()
             ));
         }
+        // Warnings that name etcd's own settings are about settings that metastore ignores.
         let is_ignored = |warning: &&Finding| !warning.variable.starts_with("METASTORE_");
         let ignored: Vec<_> = etcd.warnings.iter().filter(is_ignored).cloned().collect();
         self.note_warnings(&ignored);
@@ -235,7 +252,9 @@ impl Rehearsal<'_> {
                 // Omitted: this warning only explains how to run `validate` by hand.
             } else if warning.variable.starts_with("METASTORE_") {
                 self.notes.push(warning.to_string());
-            } else if !name.to_lowercase().replace('_', "-").ends_with("wal-dir") {
+            } else if name.to_lowercase().replace('_', "-").ends_with("wal-dir") {
+                // Omitted: `note_what_is_dropped` has a separate note for this setting.
+            } else {
                 self.notes.push(format!("{name}: {}", warning.reason));
             }
         }
@@ -244,16 +263,17 @@ impl Rehearsal<'_> {
     /// Copies etcd's settings to metastore's own units, and checks the result. Returns metastore's
     /// service with the new settings.
     fn configure_own_units(&mut self, etcd: &Service) -> Result<Service> {
-        let before = self.host.service(Server::Metastore)?;
-        require_no_store(before)?;
+        let unconfigured = self.host.service(Server::Metastore)?;
+        require_no_store(unconfigured)?;
         if Path::new(DROP_IN).exists() {
             self.add_problem(format!(
                 "{DROP_IN} makes etcd's unit run core; remove it, or add --in-place"
             ));
         }
-        etcd.errors.iter().for_each(|error| self.add_problem(error));
-        if before.data.join(Name::Restoring).exists() {
-            set_own_store_aside(before)?;
+        self.add_problems(&etcd.errors);
+        // An interrupted conversion has left an incomplete store.
+        if unconfigured.data.join(Name::Restoring).exists() {
+            set_own_store_aside(unconfigured)?;
         }
 
         // These values are taken from the running cluster. etcd ignores the corresponding settings
@@ -264,7 +284,7 @@ impl Rehearsal<'_> {
             actual.insert("METASTORE_INITIAL_ADVERTISE_PEER_URLS", own.peer_urls.join(","));
         }
         if etcd.errors.is_empty() {
-            settings::copy(etcd, before, actual)?;
+            settings::copy(etcd, unconfigured, actual)?;
         }
 
         let metastore = Service::of_unit(CORE)?;
@@ -272,6 +292,13 @@ impl Rehearsal<'_> {
         if etcd.errors.is_empty() {
             self.attempt(|_rehearsal| require_existing_state(&metastore));
         }
+        self.check_sidecar_address(&metastore)?;
+        self.note_change_of_disk(etcd, &metastore);
+        Ok(metastore)
+    }
+
+    /// Checks that no other program listens at the sidecar's address.
+    fn check_sidecar_address(&mut self, metastore: &Service) -> Result<()> {
         let sidecar = metastore.settings.sidecar.listen;
         let is_in_use =
             TcpListener::bind(sidecar).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
@@ -284,6 +311,10 @@ impl Rehearsal<'_> {
                 "{sidecar} is in use; change METASTORE_SIDECAR_LISTEN in {SETTINGS_FILE}"
             ));
         }
+        Ok(())
+    }
+
+    fn note_change_of_disk(&mut self, etcd: &Service, metastore: &Service) {
         let volume =
             |path: &Path| path.metadata().ok().map(|directory| files::id(&directory).device);
         if volume(&etcd.data) != volume(&metastore.data) {
@@ -294,7 +325,6 @@ impl Rehearsal<'_> {
                 metastore.data.display()
             ));
         }
-        Ok(metastore)
     }
 
     fn check_listed_members(&mut self, etcd: &Service) {
@@ -311,9 +341,10 @@ impl Rehearsal<'_> {
 
     fn validate(&mut self, metastore: &Service) -> Result<()> {
         let validation = metastore.validate()?;
-        validation.errors_of_settings().for_each(|error| self.add_problem(error));
+        self.add_problems(validation.errors_of_settings());
+        // On the other routes, the data directory still contains etcd's data.
         if self.host.route == Route::OwnUnits {
-            validation.errors_of_data().for_each(|error| self.add_problem(error));
+            self.add_problems(validation.errors_of_data());
         }
         self.note_warnings(&validation.warnings);
         Ok(())
@@ -363,12 +394,13 @@ impl Rehearsal<'_> {
         }
         let tool = etcd_data::tool(self.host, &self.record.details)?;
         let restored = self.restore_a_snapshot(tool, etcd);
+        // The temporary files are removed even if the restore has failed.
         files::remove_scratch(&etcd.data).and(restored)
     }
 
     fn check_etcds_unit(&mut self, etcd: &Service) -> Result<()> {
         let targets = self.record.targets.clone();
-        etcd_data::obstacles(etcd, &targets).into_iter().for_each(|text| self.add_problem(text));
+        self.add_problems(etcd_data::obstacles(etcd, &targets));
         let Some(own) = members::named(&targets, &self.record.target_name) else {
             fail!("if etcd's members have other names than metastore's, add --initial-cluster");
         };
@@ -378,7 +410,8 @@ impl Rehearsal<'_> {
                     && url.starts_with("https") == listened.has_tls()
             })
         };
-        if let Some(url) = own.peer_urls.iter().find(|url| targets.len() > 1 && !is_listened(url)) {
+        let has_peers = targets.len() > 1;
+        if has_peers && let Some(url) = own.peer_urls.iter().find(|url| !is_listened(url)) {
             self.add_problem(format!(
                 "etcd would not listen at {url}; correct its --listen-peer-urls, or add \
                  --initial-cluster to this command"
@@ -390,7 +423,7 @@ impl Rehearsal<'_> {
         let validation = etcd.validate()?;
         let errors =
             validation.errors_of_settings().filter(|error| error.variable != INITIAL_CLUSTER);
-        errors.for_each(|error| self.add_problem(error));
+        self.add_problems(errors);
         Ok(())
     }
 

@@ -19,21 +19,21 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     // `undo stop` must be able to stop metastore in an emergency. It therefore needs neither a
     // readable record nor facts about other hosts.
     let is_undo_stop = request.step == Step::UndoStop;
-    let stored = match records::load() {
+    let stored_record = match records::load() {
         Err(_unreadable) if is_undo_stop => None,
         loaded => loaded?,
     };
     // An earlier run may have been killed after it changed the drop-in of etcd's unit, but before
     // it made systemd reload the unit.
-    let may_have_changed_drop_in = stored
+    let may_have_changed_drop_in = stored_record
         .as_ref()
         .is_some_and(|record| record.is_in_outage() && record.route == Route::EtcdUnit);
     if may_have_changed_drop_in {
         systemd::systemctl(&["daemon-reload"])?;
     }
 
-    let mut host = Host::detect(stored.as_ref());
-    let mut facts = local_facts(&host, stored.clone())?;
+    let mut host = Host::detect(stored_record.as_ref());
+    let mut facts = local_facts(&host, stored_record.clone())?;
     if !is_undo_stop {
         require_readable_settings(&host, request.step)?;
         match request.step {
@@ -49,6 +49,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     if actions.is_empty() {
         say(&format!("`{}` has nothing to do on this host.", request.step.command()));
     } else if let Some(route) = request.route {
+        // A route on the command line overrides the one that was detected.
         host = Host::new(route, None);
     }
     let mut performer = Performer { host: &host, request, record: facts.record };
@@ -76,7 +77,9 @@ fn require_readable_settings(host: &Host, step: Step) -> Result<()> {
         (_, Step::Prepare(_)) => Ok(()),
         // etcd's settings are required only if its unit exists: its package may have been removed.
         (Route::OwnUnits, Step::UndoStart | Step::Cancel) if systemd::is_loaded(systemd::ETCD)? => {
-            host.service(Server::Etcd).and(host.service(Server::Metastore)).map(drop)
+            let etcd = host.service(Server::Etcd);
+            let metastore = host.service(Server::Metastore);
+            etcd.and(metastore).map(drop)
         }
         _ => host.service(Server::Metastore).map(drop),
     }
@@ -84,9 +87,9 @@ fn require_readable_settings(host: &Host, step: Step) -> Result<()> {
 
 /// The facts for the step that is pending on this host.
 fn current_facts() -> Result<Facts> {
-    let stored = records::load()?;
-    let host = Host::detect(stored.as_ref());
-    let mut facts = local_facts(&host, stored)?;
+    let stored_record = records::load()?;
+    let host = Host::detect(stored_record.as_ref());
+    let mut facts = local_facts(&host, stored_record)?;
     if let Some(step) = facts.record.as_ref().map(pending_step) {
         require_readable_settings(&host, step)?;
         add_remote_facts(&host, &step.into(), &mut facts)?;
@@ -122,7 +125,11 @@ fn say_what_is_next(facts: &Facts) {
                 say("If you have not done so yet, run `metastore-migrate kubeadm configure` once.");
             }
         }
-        Ok(next) => next.iter().for_each(|advice| say(&advice_line(advice, Some(record)))),
+        Ok(next) => {
+            for command in &next {
+                say(&advice_line(command, Some(record)));
+            }
+        }
     }
 }
 

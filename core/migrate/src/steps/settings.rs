@@ -29,7 +29,7 @@ type Values = BTreeMap<&'static str, String>;
 
 /// Returns the settings that were given explicitly, or that take etcd's default instead of
 /// metastore's.
-fn chosen(service: &Service) -> Values {
+fn chosen_values(service: &Service) -> Values {
     let is_chosen = |setting: &&Effective| {
         setting.source.is_given() || setting.source == ValueSource::EtcdDefault
     };
@@ -41,22 +41,22 @@ fn chosen(service: &Service) -> Values {
 /// kept. The exception is `actual`: these values were read from the running cluster, and override
 /// both etcd's settings and the file.
 pub(super) fn copy(etcd: &Service, metastore: &Service, actual: Values) -> Result<()> {
-    let present = chosen(metastore);
-    let mut added = chosen(etcd);
+    let present = chosen_values(metastore);
+    let mut added = chosen_values(etcd);
     added.insert(CLUSTER_STATE, "existing".to_owned());
     added.retain(|name, _value| {
         let short = name.trim_start_matches("METASTORE_");
         let is_left_out = LEFT_OUT.contains(&short) || short.starts_with("DEFAULT_");
         !is_left_out && !actual.contains_key(name)
     });
-    // Drop the settings that the file already contains, and report those that differ from etcd's.
-    added.retain(|name, value| {
-        let Some(kept) = present.get(name) else { return true };
-        if kept != value && !kept.contains(COPIES_DIR) {
+    // The settings that the file already contains are kept, and differences are reported. A value
+    // that names the copy of a file is expected to differ.
+    for (name, kept) in &present {
+        let Some(etcds_value) = added.remove(name) else { continue };
+        if *kept != etcds_value && !kept.contains(COPIES_DIR) {
             say(&format!("{name} remains as it is in {SETTINGS_FILE}, although etcd's differs."));
         }
-        false
-    });
+    }
     added.extend(actual.into_iter().filter(|(name, value)| present.get(name) != Some(value)));
     // Each value is written on one line, in single quotes.
     if let Some((name, _value)) = added.iter().find(|(_name, value)| value.contains(['\'', '\n'])) {
@@ -85,16 +85,31 @@ fn with_values(old: &str, added: &Values) -> String {
     kept.chain(["\n# From etcd.service.\n".to_owned()]).chain(new).collect()
 }
 
-/// Returns a pair for each file that a setting names: the file name for its copy, and its current
-/// path.
-fn files_of(name: &str, value: &str) -> Vec<(String, String)> {
+/// A file that a setting names.
+struct NamedFile {
+    path: String,
+    /// The file name for its copy in [`COPIES_DIR`].
+    copy_name: String,
+}
+
+/// Returns the files that the setting `name` names in its `value`.
+fn files_of(name: &str, value: &str) -> Vec<NamedFile> {
     if name == AUTH_TOKEN {
         let options = value.split(',').filter_map(|option| option.split_once('='));
         let keys = options.filter(|(option, _path)| ["pub-key", "priv-key"].contains(option));
-        return keys.map(|(option, path)| (format!("jwt-{option}"), path.to_owned())).collect();
+        return keys
+            .map(|(option, path)| NamedFile {
+                path: path.to_owned(),
+                copy_name: format!("jwt-{option}"),
+            })
+            .collect();
     }
-    let copy = name.trim_start_matches("METASTORE_").to_lowercase().replace('_', "-");
-    if name.ends_with("_FILE") { vec![(copy, value.to_owned())] } else { Vec::new() }
+    let copy_name = name.trim_start_matches("METASTORE_").to_lowercase().replace('_', "-");
+    if name.ends_with("_FILE") {
+        vec![NamedFile { path: value.to_owned(), copy_name }]
+    } else {
+        Vec::new()
+    }
 }
 
 /// Whether metastore can use `path` as it is: the path is absolute, is outside etcd's data
@@ -115,22 +130,24 @@ fn stays_readable(etcd: &Service, path: &str) -> bool {
 /// of the originals could leave a certificate with a key that does not match.
 fn copy_files(etcd: &Service, added: &mut Values) -> Result<()> {
     let named: Vec<_> = added.iter().flat_map(|(name, value)| files_of(name, value)).collect();
-    if let Some((_copy, path)) = named.iter().find(|(_copy, path)| !etcd.absolute(path).is_file()) {
+    if let Some(NamedFile { path, .. }) = named.iter().find(|it| !etcd.absolute(&it.path).is_file())
+    {
         fail!("{} names {path}, which is missing", etcd.label);
     }
-    if named.iter().all(|(_copy, path)| stays_readable(etcd, path)) {
+    if named.iter().all(|file| stays_readable(etcd, &file.path)) {
         return Ok(());
     }
     output_of("install", &["-d", "-m", "750", "-g", "metastore", COPIES_DIR])?;
     for (name, value) in added {
-        for (copy, path) in files_of(name, value) {
-            let target = format!("{COPIES_DIR}/{copy}");
+        for NamedFile { path, copy_name } in files_of(name, value) {
+            let target = format!("{COPIES_DIR}/{copy_name}");
             let options = ["--backup=numbered", "-m", "640", "-g", "metastore"];
             programs::output(
                 programs::command("install", &options)?.arg(etcd.absolute(&path)).arg(&target),
             )?;
             say(&format!("Copied {path} to {target}. Renew that file from now on."));
-            *value = match copy.strip_prefix("jwt-") {
+            // The path of a JWT key is only one option within the value of its setting.
+            *value = match copy_name.strip_prefix("jwt-") {
                 Some(option) => {
                     value.replace(&format!("{option}={path}"), &format!("{option}={target}"))
                 }

@@ -25,6 +25,7 @@ pub(super) fn to_metastore(host: &Host, record: &Record) -> Result<()> {
     let etcd = host.service(Server::Etcd)?;
     rename_member(etcd)?;
     let Some(unit) = &etcd.unit else {
+        // Without a unit, etcd runs in kubeadm's static Pod.
         let changed = kubeadm::cores_manifest(record)?;
         return files::write(&changed.path, &changed.text, 0o600);
     };
@@ -56,28 +57,9 @@ pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
     let etcd = host.service(Server::Etcd)?;
     let metastore = host.service(Server::Metastore)?;
     files::remove_scratch(&etcd.data)?;
-    // Set aside what belongs to etcd. If an interrupted switch has moved only a part of the data,
-    // the rest is moved too.
-    let is_restored = etcd.member_directory().is_dir();
-    let is_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
-    files::set_aside(&etcd.data, |name| {
-        name == OLD_MEMBER
-            || (is_restored && name == Name::EtcdMember.as_str())
-            || (is_half_moved && is_data(name))
-    })?;
-    // If the switch has set metastore's store aside, find it among the `left.*` directories and
-    // move it back. A move that was interrupted is completed first.
+    set_etcds_data_aside(etcd)?;
     if !has_store(&metastore.data) {
-        if files::is_setting_aside(&metastore.data) {
-            set_own_store_aside(metastore)?;
-        }
-        let mut kept = files::entries(&metastore.data)?.into_iter().map(|left| left.join("old"));
-        let is_ours =
-            |old: &PathBuf| has_store(old) && identity_inode(old) == details.identity_inode;
-        let Some(old) = kept.find(is_ours) else {
-            fail!("metastore's data is no longer in {}/left.*", metastore.data.display());
-        };
-        files::move_store(&old, &metastore.data, |name| name != OLD_MEMBER)?;
+        bring_own_store_back(metastore, details.identity_inode)?;
     }
     let text = details.cores_configuration.as_deref().unwrap_or_default();
     match host.route {
@@ -85,6 +67,34 @@ pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
         Route::EtcdUnit => write_drop_in(text),
         Route::Kubeadm => files::write(&manifest::stopped_path(manifest::ETCD), text, 0o600),
     }
+}
+
+/// Sets aside etcd's data from before the migration, and the data that was restored for etcd. If
+/// an interrupted switch has moved only a part of the data, the rest is moved too.
+fn set_etcds_data_aside(etcd: &Service) -> Result<()> {
+    let is_restored = etcd.member_directory().is_dir();
+    let is_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
+    files::set_aside(&etcd.data, |name| {
+        name == OLD_MEMBER
+            || (is_restored && name == Name::EtcdMember.as_str())
+            || (is_half_moved && is_data(name))
+    })?;
+    Ok(())
+}
+
+/// Finds the store whose [`identity_inode`] is `inode` among the `left.*` directories, and moves it
+/// back. If setting it aside was interrupted, that is completed first.
+fn bring_own_store_back(metastore: &Service, inode: Option<u64>) -> Result<()> {
+    if files::is_setting_aside(&metastore.data) {
+        set_own_store_aside(metastore)?;
+    }
+    let mut candidates = files::entries(&metastore.data)?.into_iter().map(|left| left.join("old"));
+    let is_ours = |old: &PathBuf| has_store(old) && identity_inode(old) == inode;
+    let Some(store) = candidates.find(is_ours) else {
+        fail!("metastore's data is no longer in {}/left.*", metastore.data.display());
+    };
+    files::move_store(&store, &metastore.data, |name| name != OLD_MEMBER)?;
+    Ok(())
 }
 
 /// Undoes a migration to metastore: sets metastore's store aside, and puts etcd's earlier data and

@@ -28,25 +28,26 @@ pub struct BackupsService {
     checkpoints: Arc<Checkpoints>,
     /// Allows one read at a time on the consensus thread. The permit is released when the read
     /// ends, not when its caller gives up, so reads do not pile up while the thread hangs.
-    reading: Arc<Semaphore>,
+    read_permit: Arc<Semaphore>,
 }
 
 impl BackupsService {
     pub fn new(admin: AdminService) -> Self {
-        Self { admin, checkpoints: Arc::default(), reading: Arc::new(Semaphore::new(1)) }
+        Self { admin, checkpoints: Arc::default(), read_permit: Arc::new(Semaphore::new(1)) }
     }
 
     /// Asks the consensus thread for the log entries that start at `from_index`.
-    async fn read(&self, context: &Context, from_index: u64) -> Result<LogBatch, Status> {
-        let permit = Arc::clone(&self.reading).acquire_owned().await.map_err(stopping_error)?;
-        let (sender, batch) = oneshot::channel();
-        let respond = Box::new(move |read| {
-            drop(sender.send(read));
+    async fn fetch_entries(&self, context: &Context, from_index: u64) -> Result<LogBatch, Status> {
+        let permit = Arc::clone(&self.read_permit).acquire_owned().await.map_err(stopping_error)?;
+        let (sender, receiver) = oneshot::channel();
+        let respond = Box::new(move |batch| {
+            drop(sender.send(batch));
             drop(permit);
         });
-        let read = Input::ReadLog(LogRead { from_index, respond });
-        context.replica.inbox.put(read).map_err(stopping_error)?;
-        batch.await.map_err(stopping_error)?.map_err(|fault| unreadable_error(&fault))
+        let input = Input::ReadLog(LogRead { from_index, respond });
+        context.replica.inbox.put(input).map_err(stopping_error)?;
+        let batch = receiver.await.map_err(stopping_error)?;
+        batch.map_err(|fault| unreadable_error(&fault))
     }
 }
 
@@ -84,14 +85,17 @@ impl Backups for BackupsService {
         let worker = self.admin.worker()?;
         let pb::ReadLogRequest { from_index, linearizable } = request.into_inner();
         let context = &worker.context;
+        // Data that is damaged, or differs from that of other members, must not get into a backup.
         if let Some(why) = self.admin.status.distrust() {
             return Err(Status::failed_precondition(why));
         }
-        let is_linearized = linearizable
-            && context.replica.status.leader() != 0
-            && matches!(timeout(READ_INDEX_TIMEOUT, worker.linearize()).await, Ok(Ok(())));
+        let is_linearized = if linearizable && context.replica.status.leader() != 0 {
+            matches!(timeout(READ_INDEX_TIMEOUT, worker.linearize()).await, Ok(Ok(())))
+        } else {
+            false
+        };
         let LogBatch { entries, previous_term, first_index, applied_index, revision } =
-            self.read(context, from_index).await?;
+            self.fetch_entries(context, from_index).await?;
         // `date` adds a revision and a time to each entry. It reads from the disk, so it must not
         // run on the admin thread.
         let reader = context.replica.reader.clone();
@@ -120,9 +124,11 @@ impl Backups for BackupsService {
         let status = &self.admin.status;
         let now_ms = clock::monotonic_ms();
         status.stored_log.report(stored_index, now_ms);
+        // This is the time by the clock of the object store, or 0 if it is unknown.
         if store_unix_ms != 0 {
             status.stored_log.report_clock(store_unix_ms, now_ms);
         }
+        // A sidecar of an earlier release does not set `is_done`, and core never waits for it.
         let is_waiting = status.stored_log.report_presence(is_done.unwrap_or(true), now_ms);
         let is_draining = status.phase() == Phase::Draining;
         Ok(Response::new(pb::KeepLogResponse { is_draining, is_waiting }))

@@ -47,12 +47,12 @@ pub(super) struct Checkpoints {
     permits: Arc<Semaphore>,
     /// The hash of the last checkpoint. The lock also lets only one thread hash at a time: a hash
     /// takes up to 48 MiB.
-    hash: Mutex<Option<KvHash>>,
+    last_hash: Mutex<Option<KvHash>>,
 }
 
 impl Default for Checkpoints {
     fn default() -> Self {
-        Self { permits: Arc::new(Semaphore::new(HELD_MAX)), hash: Mutex::default() }
+        Self { permits: Arc::new(Semaphore::new(HELD_MAX)), last_hash: Mutex::default() }
     }
 }
 
@@ -83,12 +83,15 @@ impl Checkpoints {
         let context = Arc::clone(context);
         let runtime = Handle::current();
         let thread = std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
+            // The log after the checkpoint is kept until the sidecar has had time to upload it.
             let log = &context.replica.status.stored_log;
             let began_ms = clock::monotonic_ms();
             log.begin_backup();
             let ended = checkpoints.serve(&context, &stream, &runtime);
             let now_ms = clock::monotonic_ms();
-            log.end_backup(if ended.is_ok() { now_ms - began_ms } else { 0 }, now_ms);
+            // A failed backup reports 0, because no entries need to be uploaded after it.
+            let took_ms = if ended.is_ok() { now_ms - began_ms } else { 0 };
+            log.end_backup(took_ms, now_ms);
             drop(permit);
             if let Err(error) = ended {
                 tracing::warn!(reason = error.message(), "core gives up a backup's checkpoint");
@@ -108,19 +111,9 @@ impl Checkpoints {
         runtime: &Handle,
     ) -> Result<(), Status> {
         let status = &*context.replica.status;
-        let since_ms = clock::monotonic_ms();
+        let began_ms = clock::monotonic_ms();
         let was_low = status.space.level() == Level::Low;
-        // Waits for up to `POLL_INTERVAL`, and returns whether the sidecar's stream is still open.
-        // Fails if the checkpoint must be given up.
-        let wait_and_check_stream = || {
-            let held_ms = clock::monotonic_ms() - since_ms;
-            if let Some(why) =
-                reason_to_give_up(status, was_low, held_ms).or_else(|| status.distrust())
-            {
-                return Err(Status::aborted(why));
-            }
-            Ok(runtime.block_on(async { timeout(POLL_INTERVAL, stream.closed()).await }).is_err())
-        };
+        let holding = Holding { status, stream, runtime, began_ms, was_low };
         let failed = |fault: Fault| {
             if fault.is_damaged_store() {
                 status.update(|state| state.is_check_requested = true);
@@ -128,15 +121,17 @@ impl Checkpoints {
             Status::internal(format!("the checkpoint cannot be read: {}", fault.cause()))
         };
         let taken = loop {
-            match take(context).map_err(failed)? {
-                Some(taken) => break taken,
-                // A large delete is in progress, so try again after the wait.
-                None if wait_and_check_stream()? => {}
-                None => return Ok(()),
+            if let Some(taken) = take(context).map_err(failed)? {
+                break taken;
+            }
+            // A large delete is in progress, so try again after a wait.
+            if holding.wait()? == StreamState::Closed {
+                return Ok(());
             }
         };
-        drop(stream.try_send(Ok(self.describe(context, &taken).map_err(failed)?)));
-        while wait_and_check_stream()? {}
+        let description = self.describe(context, &taken).map_err(failed)?;
+        drop(stream.try_send(Ok(description)));
+        while holding.wait()? == StreamState::Open {}
         Ok(())
     }
 
@@ -145,9 +140,9 @@ impl Checkpoints {
         // The priority is lowered only now, because the flush for the checkpoint took locks that
         // the consensus thread needs. A failure leaves the priority unchanged.
         let _same_priority = setpriority_process(None, NICE);
-        let mut known = self.hash.lock();
-        let Summary { state, keys, users } = Summary::of(frozen.reads(), *known)?;
-        *known = Some(keys);
+        let mut last_hash = self.last_hash.lock();
+        let Summary { state, keys: kv_hash, users } = Summary::of(frozen.reads(), *last_hash)?;
+        *last_hash = Some(kv_hash);
         Ok(pb::HeldCheckpoint {
             directory: frozen.path().to_string_lossy().into_owned(),
             files: files.clone(),
@@ -158,13 +153,46 @@ impl Checkpoints {
             revision: state.revision,
             compacted_revision: state.compacted,
             unix_ms: *unix_ms,
-            hash_kv: keys.hash,
+            hash_kv: kv_hash.hash,
             auth_changes: users.changes,
             auth_checksum: users.sum,
             keys: state.totals.live_rows,
             storage_format: FORMAT,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         })
+    }
+}
+
+/// What decides how long a checkpoint is kept.
+struct Holding<'h> {
+    status: &'h MemberStatus,
+    stream: &'h mpsc::Sender<Message>,
+    runtime: &'h Handle,
+    began_ms: i64,
+    /// Whether disk space was already low at `began_ms`.
+    was_low: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum StreamState {
+    Open,
+    Closed,
+}
+
+impl Holding<'_> {
+    /// Waits for up to [`POLL_INTERVAL`] for the sidecar to close its stream. Fails if the
+    /// checkpoint must be given up.
+    fn wait(&self) -> Result<StreamState, Status> {
+        let held_ms = clock::monotonic_ms() - self.began_ms;
+        let reason = reason_to_give_up(self.status, self.was_low, held_ms);
+        if let Some(why) = reason.or_else(|| self.status.distrust()) {
+            return Err(Status::aborted(why));
+        }
+        let closing = async { timeout(POLL_INTERVAL, self.stream.closed()).await };
+        match self.runtime.block_on(closing) {
+            Ok(()) => Ok(StreamState::Closed),
+            Err(_elapsed) => Ok(StreamState::Open),
+        }
     }
 }
 
@@ -193,14 +221,18 @@ fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
     // `names()` begins with the table files, in the same order as `tables()`. The other files get
     // the default `end_hash`.
     let mut tables = checkpoint.tables()?.into_iter();
-    let file = |name: String| {
+    let mut files = Vec::new();
+    for name in checkpoint.names()? {
+        // The OPTIONS file is left out. RocksDB never reads it, and it would make up most of an
+        // idle store's backup.
+        if name.starts_with("OPTIONS-") {
+            continue;
+        }
         let bytes = checkpoint.path().join(&name).metadata()?.len();
         let end_hash = tables.next().map(|table| table.end_hash).unwrap_or_default();
-        Ok(pb::CheckpointFile { name, bytes, end_hash })
-    };
-    // The OPTIONS file is left out. RocksDB never reads it, and it would make up most of an idle
-    // store's backup.
-    checkpoint.names()?.into_iter().filter(|name| !name.starts_with("OPTIONS-")).map(file).collect()
+        files.push(pb::CheckpointFile { name, bytes, end_hash });
+    }
+    Ok(files)
 }
 
 /// Returns why a checkpoint must be given up now, or `None` if it may stay.

@@ -14,7 +14,7 @@ use crate::api::transport::Peer;
 use crate::api::transport::peer_facts::shortened;
 use crate::api::worker::context::{AdmissionControl, Context};
 use crate::clock;
-use crate::rpc::names::had_same_address;
+use crate::rpc::names::have_same_cached_address;
 
 /// Adds the use of each rate limit, the busiest clients and the newest slow calls to `report`.
 pub(super) fn add_clients(context: &Context, report: &mut pb::ObserveResponse) {
@@ -38,6 +38,7 @@ pub(super) fn add_clients(context: &Context, report: &mut pb::ObserveResponse) {
 /// levels, which is as much as a caller without a user may see.
 fn client(client: &ClientUse, depth: u32) -> pb::Client {
     let key = client.listed.as_deref().unwrap_or_default();
+    let deepest_prefix = prefixes(key, b"").take(depth as usize).last();
     pb::Client {
         address: client.name.to_string(),
         calls_per_second: client.calls_per_second,
@@ -47,11 +48,7 @@ fn client(client: &ClientUse, depth: u32) -> pb::Client {
         calls_refused: client.refused,
         watchers: client.watchers,
         has_lagging_watchers: client.has_lagging_watchers,
-        listed_prefix: prefixes(key, b"")
-            .take(depth as usize)
-            .last()
-            .map(shown)
-            .unwrap_or_default(),
+        listed_prefix: deepest_prefix.map(shown).unwrap_or_default(),
     }
 }
 
@@ -89,9 +86,9 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
         let contact_at = peer.as_ref().map_or(0, |peer| peer.contact_at());
         let connection_failure = peer.as_deref().and_then(connection_failure);
         let measurements = if is_own {
-            own_state(context, now_ms)
+            own_measurements(context, now_ms)
         } else {
-            peer.as_deref().map(|peer| peer_state(peer, now_ms)).unwrap_or_default()
+            peer.as_deref().map(|peer| peer_measurements(peer, now_ms)).unwrap_or_default()
         };
         pb::ClusterMember {
             id: member.id,
@@ -112,7 +109,7 @@ pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
 }
 
 /// Returns this member's measurements. [`members`] fills in the other fields.
-fn own_state(context: &Context, now_ms: i64) -> pb::ClusterMember {
+fn own_measurements(context: &Context, now_ms: i64) -> pb::ClusterMember {
     let status = &context.replica.status;
     pb::ClusterMember {
         sync_us: Some(status.last_sync_us()).filter(|sync_us| *sync_us > 0),
@@ -125,7 +122,7 @@ fn own_state(context: &Context, now_ms: i64) -> pb::ClusterMember {
 }
 
 /// Returns the measurements of another member. [`members`] fills in the other fields.
-fn peer_state(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
+fn peer_measurements(peer: &Peer, now_ms: i64) -> pb::ClusterMember {
     let is_linked = peer.is_linked();
     let known = peer.facts.lock();
     let reported = known.reported.as_ref();
@@ -151,12 +148,16 @@ pub fn wrong_peer_url(context: &Context) -> Option<String> {
     let own_urls = &settings.member.advertise_peer_urls;
     // Outside Kubernetes, a listed URL is also accepted if it resolves to the same address as an
     // advertised one. Until the names are resolved, it is accepted if the settings list it too.
-    let is_configured = listed.is_at(settings.member.listed_peer_urls());
-    let is_alias = |url: &String| {
-        settings.pod.is_none()
-            && own_urls.iter().any(|it| had_same_address(url, it).unwrap_or(is_configured))
+    let is_listed_in_settings = listed.is_at(settings.member.listed_peer_urls());
+    let is_alias_of_own_url = |url: &String| {
+        own_urls
+            .iter()
+            .any(|own| have_same_cached_address(url, own).unwrap_or(is_listed_in_settings))
     };
-    if listed.is_at(own_urls) || listed.peer_urls.iter().any(is_alias) {
+    let is_in_kubernetes = settings.pod.is_some();
+    if listed.is_at(own_urls)
+        || (!is_in_kubernetes && listed.peer_urls.iter().any(is_alias_of_own_url))
+    {
         return None;
     }
     Some(format!(
@@ -168,12 +169,15 @@ pub fn wrong_peer_url(context: &Context) -> Option<String> {
     ))
 }
 
+const NAMES_SHOWN_MAX: usize = 5;
+
 /// Returns a warning if `METASTORE_LEADER_PRIORITY` contains names that no member has.
 pub(super) fn unknown_priority_names(context: &Context) -> Option<String> {
     let members = context.replica.status.members();
     let settings = context.settings();
     let is_unknown = |name: &&str| members.iter().all(|member| member.name != *name);
-    let unknown: Vec<_> = settings.leader.priority.names().filter(is_unknown).take(5).collect();
+    let names = settings.leader.priority.names();
+    let unknown: Vec<_> = names.filter(is_unknown).take(NAMES_SHOWN_MAX).collect();
     // A member has no name until it has started, so an unknown name may belong to such a member.
     let are_all_named = members.iter().all(|member| member.has_started());
     if !are_all_named || unknown.is_empty() {

@@ -33,7 +33,7 @@ struct Sample {
     at_ms: i64,
     reads: Vec<Bucket>,
     writes: Vec<Bucket>,
-    /// The number of failed calls, by the name of their code.
+    /// The number of failed calls, by the name of their code. The order is the same in each sample.
     failed: Vec<(&'static str, u64)>,
 }
 
@@ -50,36 +50,46 @@ impl Requests {
     /// about once a second.
     pub(super) fn report(&self, metrics: &Metrics, now_ms: i64) -> pb::Requests {
         let mut samples = self.0.lock();
-        // No sidecar has asked for five minutes, so the samples are stale.
-        if samples.back().is_some_and(|last| now_ms - last.at_ms > FAILURES_WINDOW_MS) {
-            samples.clear();
-        }
-        if samples.back().is_none_or(|last| now_ms - last.at_ms >= SAMPLE_MS) {
-            samples.push_back(Sample {
-                at_ms: now_ms,
-                reads: buckets(&metrics.durations, &READS),
-                writes: buckets(&metrics.durations, &WRITES),
-                failed: RpcMetrics::failed(metrics.rpcs),
-            });
-        }
-        while samples.get(1).is_some_and(|second| now_ms - second.at_ms >= FAILURES_WINDOW_MS) {
-            samples.pop_front();
-        }
-        let is_old = |sample: &&Sample| now_ms - sample.at_ms >= RATE_WINDOW_MS;
-        let (Some(first), Some(last)) = (samples.front(), samples.back()) else {
+        update_samples(&mut samples, metrics, now_ms);
+        let (Some(oldest), Some(newest)) = (samples.front(), samples.back()) else {
             return pb::Requests::default();
         };
-        let before = samples.iter().rfind(is_old).unwrap_or(first);
+        let is_a_minute_old = |sample: &&Sample| now_ms - sample.at_ms >= RATE_WINDOW_MS;
+        let minute_ago = samples.iter().rfind(is_a_minute_old).unwrap_or(oldest);
         // Divides by at least a minute: a rate extrapolated from a few seconds would mislead.
-        let span_ms = (last.at_ms - before.at_ms).max(RATE_WINDOW_MS).unsigned_abs();
-        let failed: u64 = failures(before, last).iter().map(|failure| failure.calls).sum();
+        let span_ms = (newest.at_ms - minute_ago.at_ms).max(RATE_WINDOW_MS).unsigned_abs();
+        let failed: u64 = failures(minute_ago, newest).iter().map(|failure| failure.calls).sum();
         pb::Requests {
-            reads: Some(rate(&before.reads, &last.reads, span_ms)),
-            writes: Some(rate(&before.writes, &last.writes, span_ms)),
-            failures: failures(first, last),
-            failed_per_minute: Some((failed * 60_000).div_ceil(span_ms)),
+            reads: Some(rate(&minute_ago.reads, &newest.reads, span_ms)),
+            writes: Some(rate(&minute_ago.writes, &newest.writes, span_ms)),
+            failures: failures(oldest, newest),
+            failed_per_minute: Some(per_minute(failed, span_ms)),
         }
     }
+}
+
+/// Takes a new sample if one is due, and removes the samples that are no longer needed.
+fn update_samples(samples: &mut VecDeque<Sample>, metrics: &Metrics, now_ms: i64) {
+    // No sidecar has asked for five minutes, so the samples are stale.
+    if samples.back().is_some_and(|last| now_ms - last.at_ms > FAILURES_WINDOW_MS) {
+        samples.clear();
+    }
+    if samples.back().is_none_or(|last| now_ms - last.at_ms >= SAMPLE_MS) {
+        samples.push_back(Sample {
+            at_ms: now_ms,
+            reads: buckets(&metrics.durations, &READS),
+            writes: buckets(&metrics.durations, &WRITES),
+            failed: RpcMetrics::failed(metrics.rpcs),
+        });
+    }
+    // One sample from before the window stays, as the base of the differences.
+    while samples.get(1).is_some_and(|second| now_ms - second.at_ms >= FAILURES_WINDOW_MS) {
+        samples.pop_front();
+    }
+}
+
+fn per_minute(count: u64, span_ms: u64) -> u64 {
+    (count * 60_000).div_ceil(span_ms)
 }
 
 /// Adds up the histograms of the given kinds of requests, bucket by bucket.
@@ -123,7 +133,7 @@ fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
         u64::try_from(longest.as_millis()).ok()
     };
     pb::RequestRate {
-        per_minute: (all * 60_000).div_ceil(span_ms),
+        per_minute: per_minute(all, span_ms),
         half_within_ms: within(50),
         most_within_ms: within(99),
     }

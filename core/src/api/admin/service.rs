@@ -20,6 +20,7 @@ use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
 use crate::api::usage::quotas;
+use crate::api::worker::context::Context;
 use crate::api::worker::state::{AS_MEMBER, Worker};
 use crate::clock;
 use crate::replica::MemberStatus;
@@ -68,6 +69,34 @@ impl AdminService {
         let text = "metastore: the store is not open yet; try again later";
         self.worker.get().ok_or_else(|| Status::unavailable(text))
     }
+
+    /// Adds the parts of the report that are available only when the store is open.
+    fn complete_report(&self, context: &Context, now_ms: i64, report: &mut pb::ObserveResponse) {
+        reports::add_clients(context, report);
+        report.usage = context.public_usage().map(|it| it.heaviest(PREFIXES_OBSERVED));
+        report.queues.get_or_insert_default().leases = Some(context.replica.leases.count() as u64);
+        report.quotas = quotas::report(&self.status);
+        report.standby = context.standby_report();
+        report.warnings.extend(wrong_peer_url(context));
+        report.warnings.extend(reports::unknown_priority_names(context));
+        report.warnings.extend(context.peer_port_warning().map(str::to_owned));
+        report.warnings.extend(context.readiness.refusal_warning().map(str::to_owned));
+        let data_dir = context.settings().member.absolute_data_dir();
+        report.data_dir = data_dir.to_string_lossy().into_owned();
+        report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));
+        if let Some(consensus) = &mut report.consensus {
+            consensus.members = members(context);
+            consensus.stop_check = Some(stopping::check(context, now_ms));
+            consensus.voluntary_transfer = context.peers.backoff.to_wire(now_ms).last;
+            let has_caught_up = self.status.state().has_caught_up;
+            consensus.read_failure = match context.read_failure() {
+                Some(why) => why,
+                None if has_caught_up => String::new(),
+                None => NO_READ_YET.to_owned(),
+            };
+            consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();
+        }
+    }
 }
 
 /// Returns the placeholder identity that is reported until the data directory has been read.
@@ -102,35 +131,11 @@ impl Admin for AdminService {
         self.status.set_admin_call(now_ms);
         let process = self.process.get().cloned().unwrap_or_else(|| unknown_process(&self.name));
         let context = self.worker.get().map(|worker| &worker.context);
-        let physical = context.map_or(0, |context| context.replica.quota.physical_bytes());
-        let waiting = context.map_or(0, |context| context.replica.inbox.waiting());
-        let mut report = observe(&self.status, &process, physical, waiting);
+        let physical_bytes = context.map_or(0, |context| context.replica.quota.physical_bytes());
+        let waiting_proposals = context.map_or(0, |context| context.replica.inbox.waiting());
+        let mut report = observe(&self.status, &process, physical_bytes, waiting_proposals);
         if let Some(context) = context {
-            reports::add_clients(context, &mut report);
-            report.usage = context.public_usage().map(|it| it.heaviest(PREFIXES_OBSERVED));
-            report.queues.get_or_insert_default().leases =
-                Some(context.replica.leases.count() as u64);
-            report.quotas = quotas::report(&self.status);
-            report.standby = context.standby_report();
-            report.warnings.extend(wrong_peer_url(context));
-            report.warnings.extend(reports::unknown_priority_names(context));
-            report.warnings.extend(context.peer_port_warning().map(str::to_owned));
-            report.warnings.extend(context.readiness.refusal_warning().map(str::to_owned));
-            let data_dir = context.settings().member.absolute_data_dir();
-            report.data_dir = data_dir.to_string_lossy().into_owned();
-            report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));
-            if let Some(consensus) = &mut report.consensus {
-                consensus.members = members(context);
-                consensus.stop_check = Some(stopping::check(context, now_ms));
-                consensus.voluntary_transfer = context.peers.backoff.to_wire(now_ms).last;
-                let has_caught_up = self.status.state().has_caught_up;
-                consensus.read_failure = match context.read_failure() {
-                    Some(why) => why,
-                    None if has_caught_up => String::new(),
-                    None => NO_READ_YET.to_owned(),
-                };
-                consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();
-            }
+            self.complete_report(context, now_ms, &mut report);
         }
         Ok(Response::new(report))
     }
@@ -225,8 +230,8 @@ impl Admin for AdminService {
             return Err(Status::failed_precondition(text));
         }
         let change = AuthChange::ResetRoot { password: PasswordHash(hash) };
-        let line = Actor::local("SetRootPassword").begin_change(audit::subject(&change));
-        line.finish(worker.propose(Command::Auth(change), AS_MEMBER).await)?;
+        let audit_line = Actor::local("SetRootPassword").begin_change(audit::subject(&change));
+        audit_line.finish(worker.propose(Command::Auth(change), AS_MEMBER).await)?;
         Ok(Response::new(pb::SetRootPasswordResponse {}))
     }
 

@@ -38,7 +38,7 @@ pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
         Outcome::Electing => pb::StopOutcome::Electing,
         Outcome::Needed => pb::StopOutcome::Needed,
     };
-    let voter = |(name, absence)| {
+    let absent_voter = |(name, absence)| {
         let absence = match absence {
             Absence::Unavailable => pb::Absence::Unavailable,
             Absence::Unreachable => pb::Absence::Unreachable,
@@ -47,7 +47,7 @@ pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
         };
         pb::AbsentVoter { name, absence: absence.into() }
     };
-    let absent = absent.into_iter().map(voter).collect();
+    let absent = absent.into_iter().map(absent_voter).collect();
     pb::StopCheck { outcome: outcome.into(), absent, age_ms: age.as_millis() as u64 }
 }
 
@@ -58,7 +58,7 @@ pub(super) fn is_voter(context: &Context) -> bool {
 pub(super) fn other_voters(context: &Context, now_ms: i64) -> Vec<Voter> {
     let members = context.replica.status.members();
     let others = members.iter().filter(|it| !it.is_learner && it.id != context.identity.member_id);
-    others.map(|member| voter(context, member, now_ms)).collect()
+    others.map(|member| describe_voter(context, member, now_ms)).collect()
 }
 
 /// Returns the time between two clock readings, or zero if they are in the wrong order.
@@ -67,7 +67,7 @@ pub(super) fn between(earlier_ms: i64, later_ms: i64) -> Duration {
 }
 
 /// Collects what this member knows about another voter.
-fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
+fn describe_voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     // A member that has never started has only an id.
     let name = if member.name.is_empty() { id(member.id) } else { member.name.clone() };
     // A report is trusted only while it is younger than `FRESH`, so this age marks a voter without
@@ -84,26 +84,35 @@ fn voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     voter.has_lower_ordinal = context.settings().pod.as_ref().is_some_and(|pod| {
         pod.ordinal_at(&member.peer_urls).is_some_and(|ordinal| ordinal < pod.ordinal)
     });
-    // Older releases report only this list. A detailed report replaces it below.
+    // Older releases report only the members that they cannot reach. A detailed report replaces
+    // this list below.
     voter.unlinked = peer.unlinked_members();
-    let known = peer.facts.lock();
-    voter.is_stalled = known.is_stalled(now_ms);
-    voter.is_older = !known.will_report;
-    if let Some(ReportedFacts { facts, at_ms: reported_ms }) = &known.reported {
-        let targets_where =
-            |test: fn(&&pb::Link) -> bool| facts.links.iter().filter(test).map(|it| it.to);
-        voter.unlinked = targets_where(|link| !link.works).collect();
-        voter.sound = targets_where(|link| link.is_sound).collect();
-        let own_id = context.identity.member_id;
-        let links = facts.links.iter().filter(|link| link.works && link.to != own_id);
-        let oldest = Duration::from_millis(links.map(|it| it.response_age_ms).max().unwrap_or(0));
-        voter.links_age = between(*reported_ms, now_ms).saturating_add(oldest);
-        voter.is_unready = !facts.unready.is_empty();
-        let settings = facts.settings.unwrap_or_default();
-        voter.election_timeout = Duration::from_millis(settings.election_timeout_ms);
-    } else if known.will_report {
+    let peer_facts = peer.facts.lock();
+    voter.is_stalled = peer_facts.is_stalled(now_ms);
+    // Only an older release sends no detailed reports.
+    voter.is_older = !peer_facts.will_report;
+    if let Some(reported) = &peer_facts.reported {
+        add_reported_facts(&mut voter, reported, context.identity.member_id, now_ms);
+    } else if peer_facts.will_report {
         // The voter sends its first report after the handshake. Its links are unknown until then.
         voter.availability = Availability::Unavailable;
     }
     voter
+}
+
+/// Fills in what a voter has reported about itself and its links to other members.
+fn add_reported_facts(voter: &mut Voter, reported: &ReportedFacts, own_id: u64, now_ms: i64) {
+    let ReportedFacts { facts, at_ms: reported_at_ms } = reported;
+    let links = &facts.links;
+    voter.unlinked = links.iter().filter(|link| !link.works).map(|link| link.to).collect();
+    voter.sound = links.iter().filter(|link| link.is_sound).map(|link| link.to).collect();
+    // The knowledge of the links is as old as the report plus the oldest response in it. The link
+    // to this member is left out, because this member is the one that would stop.
+    let remaining_links = links.iter().filter(|link| link.works && link.to != own_id);
+    let oldest_response_ms = remaining_links.map(|link| link.response_age_ms).max().unwrap_or(0);
+    voter.links_age =
+        between(*reported_at_ms, now_ms).saturating_add(Duration::from_millis(oldest_response_ms));
+    voter.is_unready = !facts.unready.is_empty();
+    let settings = facts.settings.unwrap_or_default();
+    voter.election_timeout = Duration::from_millis(settings.election_timeout_ms);
 }

@@ -5,6 +5,7 @@
 
 use std::sync::OnceLock;
 
+use bytes::Bytes;
 use futures_util::{StreamExt, future, stream};
 use metastore_domain::machine::marks;
 use metastore_domain::undo::{BATCH_KEYS, Deletion, DeletionKind, Key, Scope, Write};
@@ -78,11 +79,11 @@ impl pb::undo_server::Undo for AdminService {
         let keys = writes.len();
         let subject =
             format!("prefix '{prefix}', revision {to_revision} of {source}, keys: {keys}");
-        let mut line = Actor::local("Undo").begin_change(subject);
+        let mut audit_line = Actor::local("Undo").begin_change(subject);
         let (mut response, result) = propose_writes(worker, writes).await;
-        line.add_to_subject(&format!(", written: {}", response.written));
+        audit_line.add_to_subject(&format!(", written: {}", response.written));
         response.has_no_space = matches!(result, Err(RequestError::Rejected(Rejection::NoSpace)));
-        response.failure = line.finish(result).err().map(|error| error.to_string());
+        response.failure = audit_line.finish(result).err().map(|error| error.to_string());
         Ok(Response::new(response))
     }
 
@@ -169,6 +170,31 @@ fn check_writes(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), 
     }
 }
 
+/// The key of a write, and whether the write puts or deletes it.
+struct Target {
+    key: Bytes,
+    is_put: bool,
+}
+
+/// Adds the outcome of one write to `response`. `revision` is the revision of its transaction.
+fn record_outcome(
+    response: &mut pb::UndoWriteResponse,
+    target: Target,
+    applied: &Applied,
+    revision: i64,
+) {
+    let Target { key, is_put } = target;
+    if matches!(applied, Applied::Txn(txn) if txn.succeeded) {
+        response.written += 1;
+        if is_put {
+            response.puts.push(pb::UndoPut { key, revision });
+        }
+    } else {
+        response.conflicts.push(key);
+    }
+    response.revision = response.revision.max(revision);
+}
+
 /// Proposes the writes in order, up to [`IN_FLIGHT`] at a time. A write whose key has changed since
 /// it was read is reported as a conflict. After the first error, no further write begins, but the
 /// writes in flight are awaited and counted. Returns the counts and that error.
@@ -176,39 +202,41 @@ async fn propose_writes(
     worker: &Worker,
     writes: Vec<pb::UndoWrite>,
 ) -> (pb::UndoWriteResponse, Result<(), RequestError>) {
-    // Only the first error is kept.
-    let failure = &OnceLock::new();
-    let note_failure = |error: RequestError| drop(failure.set(error));
+    // `admit` and `propose` store an error here, and return `None` for that write.
+    let first_error = &OnceLock::new();
+    let note_error = |error: RequestError| drop(first_error.set(error));
     // Each write first reserves space in the quotas of its prefixes. This is done for one write at
     // a time, because a reservation may wait, and later writes must not overtake it.
     let admit = |pb::UndoWrite { key, value, mod_revision }| async move {
         let is_put = value.is_some();
         let command = Command::from(Write { key: key.clone(), value, modified: mod_revision });
-        let reservation =
-            worker.reserve_in_prefixes(None, &command).await.map_err(note_failure).ok()?;
-        Some((key, is_put, command, reservation))
+        match worker.reserve_in_prefixes(None, &command).await {
+            Ok(reservation) => Some((Target { key, is_put }, command, reservation)),
+            Err(error) => {
+                note_error(error);
+                None
+            }
+        }
     };
-    let propose = |(key, is_put, command, reservation)| async move {
+    let propose = |(target, command, reservation)| async move {
         let options = ProposeOptions { in_prefixes: Some(reservation), ..AS_MEMBER };
-        let executed = worker.propose(command, options).await.map_err(note_failure).ok()?;
-        Some((key, is_put, executed.response, executed.revision))
+        match worker.propose(command, options).await {
+            Ok(executed) => Some((target, executed.response, executed.revision)),
+            Err(error) => {
+                note_error(error);
+                None
+            }
+        }
     };
-    let writes = stream::iter(writes).take_while(|_| future::ready(failure.get().is_none()));
+    let writes = stream::iter(writes).take_while(|_| future::ready(first_error.get().is_none()));
     let mut outcomes = writes.filter_map(admit).map(propose).buffered(IN_FLIGHT).boxed();
     let mut response = pb::UndoWriteResponse::default();
     while let Some(outcome) = outcomes.next().await {
-        let Some((key, is_put, applied, revision)) = outcome else { continue };
-        if matches!(applied, Applied::Txn(txn) if txn.succeeded) {
-            response.written += 1;
-            if is_put {
-                response.puts.push(pb::UndoPut { key, revision });
-            }
-        } else {
-            response.conflicts.push(key);
+        if let Some((target, applied, revision)) = outcome {
+            record_outcome(&mut response, target, &applied, revision);
         }
-        response.revision = response.revision.max(revision);
     }
-    let result = match failure.get() {
+    let result = match first_error.get() {
         Some(error) => Err(error.clone()),
         None => Ok(()),
     };

@@ -17,9 +17,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 #[tonic::async_trait]
 impl pb::usage_server::Usage for AdminService {
-    /// With a prefix or a limit, runs a separate scan for this call. Otherwise requests a shared
-    /// scan, waits for up to `wait_ms`, and returns the newest complete report. If `wait_ms` is 0,
-    /// no shared scan is requested.
+    /// With a prefix or a limit, runs a separate scan for this call. Otherwise reports the scan
+    /// that all callers share.
     async fn measure(
         &self,
         request: Request<pb::MeasureRequest>,
@@ -27,28 +26,35 @@ impl pb::usage_server::Usage for AdminService {
         let usage = &self.worker()?.context.usage;
         let pb::MeasureRequest { wait_ms, prefix, limit } = request.into_inner();
         let wait = Duration::from_millis(wait_ms).min(WAIT_MAX);
-        if !prefix.is_empty() || limit > 0 {
-            let limit =
-                if limit > 0 { limit.min(LIMIT_MAX) as usize } else { Query::default().limit };
-            let report = Some(measure_alone(usage, Query { prefix, limit }, wait).await?);
-            return Ok(Response::new(pb::MeasureResponse { report, scanned_percent: None }));
+        if prefix.is_empty() && limit == 0 {
+            return measure_shared(usage, wait).await.map(Response::new);
         }
-        let mut scanned_percent = None;
-        if !wait.is_zero() {
-            match tokio::time::timeout(wait, usage.measure()).await {
-                // The scan has succeeded.
-                Ok(None) => {}
-                Ok(Some(failure)) => return Err(Status::data_loss(failure)),
-                Err(_elapsed) => {
-                    scanned_percent = Some(usage.scanned_percent.load(Ordering::Relaxed));
-                }
-            }
-        }
-        Ok(Response::new(pb::MeasureResponse { report: usage.private_report(), scanned_percent }))
+        let limit = if limit > 0 { limit.min(LIMIT_MAX) as usize } else { Query::default().limit };
+        let report = measure_alone(usage, Query { prefix, limit }, wait).await?;
+        Ok(Response::new(pb::MeasureResponse { report: Some(report), scanned_percent: None }))
     }
 }
 
-/// Runs a scan for this caller alone. The scan is cancelled if it takes longer than `wait`.
+/// Requests a shared scan, waits for up to `wait`, and returns the newest complete report. If the
+/// scan has not ended by then, the response also contains its progress. If `wait` is zero, no scan
+/// is requested.
+async fn measure_shared(usage: &Usage, wait: Duration) -> Result<pb::MeasureResponse, Status> {
+    let mut scanned_percent = None;
+    if !wait.is_zero() {
+        match tokio::time::timeout(wait, usage.measure()).await {
+            Ok(scan_failure) => {
+                if let Some(reason) = scan_failure {
+                    return Err(Status::data_loss(reason));
+                }
+            }
+            Err(_elapsed) => scanned_percent = Some(usage.scanned_percent.load(Ordering::Relaxed)),
+        }
+    }
+    Ok(pb::MeasureResponse { report: usage.private_report(), scanned_percent })
+}
+
+/// Runs a scan for this caller alone. The scan is cancelled if it takes longer than `wait`. A
+/// `wait` of zero is no exception, so such a call normally fails with a timeout.
 async fn measure_alone(
     usage: &Usage,
     query: Query,

@@ -124,11 +124,12 @@ impl Passwords {
 
     /// Whether the password is right. An unknown user takes as long as a wrong password.
     pub async fn verify(&self, login: Login) -> Result<bool, PasswordError> {
-        self.check(login).await.map_err(PasswordError::TooMany)
+        self.verify_in_turn(login).await.map_err(PasswordError::TooMany)
     }
 
-    async fn check(&self, login: Login) -> Result<bool, TooMany> {
-        let deadline = Instant::now() + DELAY_MAX;
+    /// Takes a login through the steps that the module comment describes.
+    async fn verify_in_turn(&self, login: Login) -> Result<bool, TooMany> {
+        let throttle_deadline = Instant::now() + DELAY_MAX;
         let Login { user, address, password, hash } = login;
         let caller = Caller { user: self.digest(&[user.as_bytes()]), address };
         // bcrypt ignores the end of an overlong password, and could accept it. Such a login
@@ -137,15 +138,15 @@ impl Passwords {
             0..=PASSWORD_BYTES_MAX => (password, hash.unwrap_or_default()),
             _ => (String::new(), Bytes::new()),
         };
-        let digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
-        let attempt = self.attempt_digest(digest, address);
+        let login_digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
+        let address_digest = self.digest_with_address(login_digest, address);
 
         let place = self.turns.enter(caller)?;
         let _turn = tokio::time::timeout(WAIT_MAX, place.turn.lock()).await.map_err(|_| BUSY)?;
         let origin = loop {
             let now = Instant::now();
-            match self.decide_and_charge(caller, digest, attempt, now) {
-                LoginStep::Wait(delay) if now + delay > deadline => {
+            match self.decide_and_charge(caller, login_digest, address_digest, now) {
+                LoginStep::Wait(delay) if now + delay > throttle_deadline => {
                     return Err(TooMany { again_after: delay });
                 }
                 LoginStep::Wait(delay) => tokio::time::sleep(delay).await,
@@ -162,10 +163,10 @@ impl Passwords {
         // result at its next attempt.
         let work = move || {
             if is_match(&password, &hash, cost) {
-                right_logins.lock().insert(digest);
+                right_logins.lock().insert(login_digest);
                 Some(hash)
             } else {
-                wrong_logins.lock().insert(attempt);
+                wrong_logins.lock().insert(address_digest);
                 None
             }
         };
@@ -176,8 +177,8 @@ impl Passwords {
         Ok(is_right)
     }
 
-    /// Decides what a login does next. `digest` identifies the user, the stored hash and the
-    /// password, and `attempt` also the address.
+    /// Decides what a login does next. `login_digest` identifies the user, the stored hash and
+    /// the password, and `address_digest` also the address.
     ///
     /// A login that needs a hash is counted as a failure now, before the hash is computed. An
     /// attacker need not wait for the hash: not being accepted at once can already reveal that a
@@ -185,8 +186,8 @@ impl Passwords {
     fn decide_and_charge(
         &self,
         caller: Caller,
-        digest: u128,
-        attempt: u128,
+        login_digest: u128,
+        address_digest: u128,
         now: Instant,
     ) -> LoginStep {
         let mut throttle = self.throttle.lock();
@@ -194,17 +195,17 @@ impl Passwords {
         if !delay.is_zero() {
             return LoginStep::Wait(delay);
         }
-        if self.right_logins.lock().touch(digest) {
+        if self.right_logins.lock().touch(login_digest) {
             return LoginStep::Accept;
         }
-        if self.wrong_logins.lock().touch(attempt) {
+        if self.wrong_logins.lock().touch(address_digest) {
             return LoginStep::Refuse;
         }
         LoginStep::Hash(throttle.charge(caller, now))
     }
 
     /// Combines the digest of a login with the client's address.
-    fn attempt_digest(&self, digest: u128, address: IpAddr) -> u128 {
+    fn digest_with_address(&self, digest: u128, address: IpAddr) -> u128 {
         self.digest(&[&digest.to_le_bytes(), address.to_string().as_bytes()])
     }
 
@@ -228,18 +229,20 @@ pub fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
 /// Whether `password` matches the `stored` hash. A mismatch takes at least as long as one hash of
 /// `cost`, so that the response time reveals nothing about what is stored.
 fn is_match(password: &str, stored: &[u8], cost: u32) -> bool {
-    let spend = |cost| _ = std::hint::black_box(new_hash(password, cost));
+    let hash_in_vain = |cost| drop(std::hint::black_box(new_hash(password, cost)));
     let usable =
         parsed(stored).filter(|(_, stored_cost)| *stored_cost <= cost.max(FOREIGN_COST_MAX));
     let Some((hash, stored_cost)) = usable else {
-        spend(cost);
+        hash_in_vain(cost);
         return false;
     };
     let is_right = bcrypt::verify(password, hash).unwrap_or(false);
     if !is_right {
         // Each cost takes twice as long as the previous one. Together with the hash above, these
         // hashes therefore take as long as one hash of `cost`.
-        (stored_cost..cost).for_each(spend);
+        for padding_cost in stored_cost..cost {
+            hash_in_vain(padding_cost);
+        }
     }
     is_right
 }

@@ -106,7 +106,7 @@ async fn a_repeated_wrong_password_counts_once_for_each_address_and_stored_hash(
 
     let elsewhere = Caller { address: IpAddr::from([192, 0, 2, 2]), ..caller(&passwords) };
     let digest = passwords.digest(&[b"root", &hash, b"old"]);
-    let attempt = passwords.attempt_digest(digest, elsewhere.address);
+    let attempt = passwords.digest_with_address(digest, elsewhere.address);
     assert!(matches!(
         passwords.decide_and_charge(elsewhere, digest, attempt, Instant::now()),
         LoginStep::Hash(_)

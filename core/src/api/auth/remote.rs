@@ -55,7 +55,7 @@ pub struct Remote {
     /// What the listener of this connection serves.
     pub serves: Serves,
     /// The identity of calls without a token.
-    caller: Caller,
+    tokenless_caller: Caller,
     /// The rate limits for calls without a token. The client is identified by its certificate, or
     /// else by its address.
     pub connection: Arc<Connection>,
@@ -118,7 +118,7 @@ impl Remote {
         let connection = Arc::new(connection);
         Self {
             serves: Serves::Everything,
-            caller,
+            tokenless_caller: caller,
             connection,
             has_tls: false,
             is_beyond_limit: false,
@@ -160,7 +160,7 @@ impl Remote {
     /// Applies [`Self::note_caller`] to the user of the certificate, who is known before the first
     /// call.
     pub fn note_certificate(&self, tables: &Tables) {
-        self.note_caller(Some(&self.caller), tables);
+        self.note_caller(Some(&self.tokenless_caller), tables);
     }
 
     /// Returns the credentials of a call, and the connection whose rate limits apply to it. A token
@@ -172,22 +172,14 @@ impl Remote {
         reader: &Reader,
         rates: &Rates,
     ) -> Result<(Credentials, Arc<Connection>), Fault> {
-        let token = match token(metadata) {
-            Some(token) if reader.status.auth().is_enabled() => token,
-            // There is no token, or auth is disabled.
-            unread => {
-                let uses_certificate =
-                    self.caller != Caller::Anonymous && !metadata.contains_key(&FROM_GATEWAY);
-                let caller = if uses_certificate { self.caller.clone() } else { Caller::Anonymous };
-                let credentials = Credentials {
-                    caller: Some(caller),
-                    token: None,
-                    has_unread_token: unread.is_some(),
-                    expires_s: None,
-                };
-                return Ok((credentials, Arc::clone(&self.connection)));
-            }
+        let Some(token) = presented_token(metadata) else {
+            return Ok((self.credentials_without_token(metadata), Arc::clone(&self.connection)));
         };
+        if !reader.status.auth().is_enabled() {
+            let credentials =
+                Credentials { has_unread_token: true, ..self.credentials_without_token(metadata) };
+            return Ok((credentials, Arc::clone(&self.connection)));
+        }
 
         let mut session = self.session.lock();
         // The comparison takes constant time, because a proxy sends the tokens of several clients
@@ -210,7 +202,17 @@ impl Remote {
             ),
             Caller::Anonymous | Caller::Member => Arc::clone(&self.connection),
         };
-        Ok(session.insert(Session { token: token.into(), verified, connection }).identity())
+        let new_session = session.insert(Session { token: token.into(), verified, connection });
+        Ok(new_session.identity())
+    }
+
+    /// Returns the credentials of the certificate's user, or else those of an anonymous caller.
+    fn credentials_without_token(&self, metadata: &HeaderMap) -> Credentials {
+        let uses_certificate =
+            self.tokenless_caller != Caller::Anonymous && !metadata.contains_key(&FROM_GATEWAY);
+        let caller =
+            if uses_certificate { self.tokenless_caller.clone() } else { Caller::Anonymous };
+        Credentials { caller: Some(caller), token: None, has_unread_token: false, expires_s: None }
     }
 }
 
@@ -224,7 +226,7 @@ impl Session {
     }
 }
 
-fn token(metadata: &HeaderMap) -> Option<&[u8]> {
+fn presented_token(metadata: &HeaderMap) -> Option<&[u8]> {
     let value = metadata.get(&TOKEN).or_else(|| metadata.get(header::AUTHORIZATION))?.as_bytes();
     Some(value.strip_prefix(b"Bearer ").unwrap_or(value))
 }

@@ -38,11 +38,13 @@ pub(super) struct Caller {
 /// The remembered failures, stored as the time at which all of them will be forgotten. Each failure
 /// moves that time one [`INTERVAL`] later.
 #[derive(Clone, Copy, Debug, Default)]
-struct Record(Option<Instant>);
+struct Record {
+    forgotten_at: Option<Instant>,
+}
 
 impl Record {
     fn remaining(self, now: Instant) -> Duration {
-        self.0.map_or(Duration::ZERO, |end| end.saturating_duration_since(now))
+        self.forgotten_at.map_or(Duration::ZERO, |end| end.saturating_duration_since(now))
     }
 }
 
@@ -64,7 +66,8 @@ struct Records {
 
 impl Records {
     fn get(&self, user: UserId) -> Record {
-        let shared = if self.users.len() >= USERS_MAX { self.other_users } else { Record(None) };
+        let shared =
+            if self.users.len() >= USERS_MAX { self.other_users } else { Record::default() };
         self.users.get(&user).copied().unwrap_or(shared)
     }
 
@@ -88,7 +91,7 @@ pub(super) struct Throttle {
     hosts: BTreeMap<Ipv6Addr, Records>,
     networks: HashMap<Address, Records>,
     other_networks: Record,
-    swept: Option<Instant>,
+    swept_at: Option<Instant>,
 }
 
 impl Throttle {
@@ -96,31 +99,34 @@ impl Throttle {
     pub(super) fn delay(&mut self, Caller { user, address }: Caller, now: Instant) -> Duration {
         self.sweep(now);
         let record = match self.origin(address) {
-            Origin::Host(host) => self.hosts.get(&host).map(|known| known.get(user)),
+            Origin::Host(host) => self.hosts.get(&host).map(|records| records.get(user)),
             Origin::Network(network) => match self.networks.get(&network) {
-                Some(known) => Some(known.get(user)),
+                Some(records) => Some(records.get(user)),
                 None if self.networks.len() >= ADDRESSES_MAX => Some(self.other_networks),
                 None => None,
             },
         };
-        record.unwrap_or_default().remaining(now).saturating_sub(INTERVAL * (FREE_FAILURES - 1))
+        // The attempt may fail too, so it waits until one less than the free failures remain.
+        let tolerated = INTERVAL * (FREE_FAILURES - 1);
+        record.unwrap_or_default().remaining(now).saturating_sub(tolerated)
     }
 
     /// Counts an attempt as a failure. Returns where it was counted.
     pub(super) fn charge(&mut self, caller: Caller, now: Instant) -> Origin {
         let origin = self.origin(caller.address);
         let record = self.record_mut(origin, caller.user);
-        record.0 = Some(now + record.remaining(now) + INTERVAL);
+        record.forgotten_at = Some(now + record.remaining(now) + INTERVAL);
         origin
     }
 
     /// Takes back the charge for an attempt that succeeded.
     pub(super) fn refund(&mut self, origin: Origin, user: UserId, now: Instant) {
         let record = match origin {
+            // The host was swept meanwhile. `record_mut` would add it without checking for room.
             Origin::Host(host) if !self.hosts.contains_key(&host) => return,
             _ => self.record_mut(origin, user),
         };
-        record.0 = Some(now + record.remaining(now).saturating_sub(INTERVAL));
+        record.forgotten_at = Some(now + record.remaining(now).saturating_sub(INTERVAL));
     }
 
     /// Decides where the failures of an address are counted. An IPv6 address is counted separately
@@ -154,12 +160,12 @@ impl Throttle {
 
     /// Removes the records without failures, at most once in an interval.
     fn sweep(&mut self, now: Instant) {
-        if self.swept.is_some_and(|swept| now < swept + INTERVAL) {
+        if self.swept_at.is_some_and(|swept_at| now < swept_at + INTERVAL) {
             return;
         }
-        self.swept = Some(now);
-        self.hosts.retain(|_, known| known.sweep(now));
-        self.networks.retain(|_, known| known.sweep(now));
+        self.swept_at = Some(now);
+        self.hosts.retain(|_, records| records.sweep(now));
+        self.networks.retain(|_, records| records.sweep(now));
     }
 }
 

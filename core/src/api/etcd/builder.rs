@@ -31,13 +31,15 @@ const HELD_BYTES: usize = 1 << 20;
 const AMPLE_HELD_BYTES: usize = 4 << 20;
 /// The number of rows that are read at a time to add up their lengths.
 const SLICE_ROWS: usize = 10_000;
+/// The cursors of a response are not charged to the memory budget up to this total size.
+const UNCOUNTED_CURSOR_BYTES: usize = 2 * UNCOUNTED_BYTES;
 
 /// A response under construction.
 #[derive(Debug)]
 pub struct ResponseBuilder {
     fields: Fields,
     /// Bytes of rows that are in memory.
-    held: usize,
+    held_bytes: usize,
     memory: Share,
     /// No further rows are held in memory: all rows that follow are deferred.
     is_full: bool,
@@ -87,7 +89,7 @@ impl ResponseBuilder {
     pub fn new(memory: Share) -> Self {
         Self {
             fields: Fields::default(),
-            held: 0,
+            held_bytes: 0,
             memory,
             is_full: false,
             refused_first_row: None,
@@ -142,9 +144,10 @@ impl ResponseBuilder {
             if count > 0 && self.fields.len - before + len > bytes_max {
                 return Taken::Refused;
             }
-            if !self.reserve_row(len) {
+            let is_reserved = self.reserve_row(len);
+            if !is_reserved {
                 self.is_full = true;
-                self.refused_first_row = if self.held == 0 { Some(len) } else { None };
+                self.refused_first_row = if self.held_bytes == 0 { Some(len) } else { None };
                 return Taken::Refused;
             }
             count += 1;
@@ -156,10 +159,10 @@ impl ResponseBuilder {
     /// Appends all remaining rows as the repeated field `tag`. Rows that are not held are deferred.
     pub fn rows(&mut self, tag: u8, rows: &mut impl Slices) -> Result<(), Unreadable> {
         if !self.is_full {
-            let held = if self.memory.is_ample() { AMPLE_HELD_BYTES } else { HELD_BYTES };
-            // Stop at `held` bytes only if the average row is large enough for its value to be
+            let target_bytes = if self.memory.is_ample() { AMPLE_HELD_BYTES } else { HELD_BYTES };
+            // Stop at `target_bytes` only if the average row is large enough for its value to be
             // stored separately. Measuring smaller rows would cost as much as reading them.
-            self.some_rows(tag, rows, |count, len| len >= held.max(count * APART_BYTES))?;
+            self.some_rows(tag, rows, |count, len| len >= target_bytes.max(count * APART_BYTES))?;
         }
         if !rows.has_more() {
             return Ok(());
@@ -171,22 +174,11 @@ impl ResponseBuilder {
         let cursor = self.reserve_cursor(size_of_val(rows) + rows.held_bytes())?;
 
         // This read only adds up the lengths. The clone reads the rows again when they are sent.
-        let sent = rows.clone();
-        let mut len = 0;
-        let mut longest = 0;
-        while rows.has_more() {
-            let mut seen = 0;
-            rows.read(Detail::Heads, &mut |row| {
-                let row_len = framed_len(row);
-                seen += 1;
-                len += row_len;
-                longest = longest.max(row_len);
-                continue_if(seen < Limit::ReadSliceRows.or(SLICE_ROWS))
-            })?;
-        }
+        let rows_to_send = rows.clone();
+        let lengths = measure(rows)?;
         self.fields.close();
-        self.fields.len += len;
-        self.fields.parts.push(Part::Later(deferred_rows(tag, sent, len, longest, cursor)));
+        self.fields.len += lengths.total;
+        self.fields.parts.push(Part::Later(deferred_rows(tag, rows_to_send, lengths, cursor)));
         Ok(())
     }
 
@@ -195,15 +187,15 @@ impl ResponseBuilder {
     fn reserve_cursor(&mut self, bytes: usize) -> Result<Share, Unreadable> {
         self.cursor_bytes += bytes;
         let mut memory = self.memory.of_kind(Held::Buffers);
-        let fits = self.cursor_bytes <= 2 * UNCOUNTED_BYTES || memory.grow(bytes);
+        let fits = self.cursor_bytes <= UNCOUNTED_CURSOR_BYTES || memory.grow(bytes);
         if fits { Ok(memory) } else { Err(Unreadable::NoMemory) }
     }
 
     /// Takes memory for a row. Returns `false` if there is none.
     fn reserve_row(&mut self, len: usize) -> bool {
-        let has_space = self.memory.reach((self.held + len).saturating_sub(UNCOUNTED_BYTES));
+        let has_space = self.memory.reach((self.held_bytes + len).saturating_sub(UNCOUNTED_BYTES));
         if has_space {
-            self.held += len;
+            self.held_bytes += len;
         }
         has_space
     }
@@ -220,22 +212,22 @@ impl ResponseBuilder {
     }
 
     pub fn into_response(mut self) -> EncodedResponse {
-        self.memory.resize(self.memory.bytes().min(self.held));
+        self.memory.resize(self.memory.bytes().min(self.held_bytes));
         self.fields.close();
         // The parts before the first deferred part are sent directly. All others keep their order
         // in `later`.
-        let mut held = Vec::new();
+        let mut ready = Vec::new();
         let mut later = VecDeque::new();
         for part in self.fields.parts {
             match part {
-                Part::Held(bytes) if later.is_empty() => held.push(bytes),
+                Part::Held(bytes) if later.is_empty() => ready.push(bytes),
                 part => later.push_back(part),
             }
         }
-        let mut held = held.into_iter();
+        let mut ready = ready.into_iter();
         EncodedResponse {
-            body: held.next().unwrap_or_default(),
-            rest: held.collect(),
+            body: ready.next().unwrap_or_default(),
+            rest: ready.collect(),
             later: if later.is_empty() { None } else { Some(joined(later)) },
             memory: Some(self.memory),
             ..EncodedResponse::default()
@@ -274,15 +266,32 @@ impl Fields {
     }
 }
 
-/// The remaining rows, read while the client takes them. `len` is their total length, `longest` the
-/// length of the longest row.
-fn deferred_rows(
-    tag: u8,
-    mut rows: impl Slices,
-    len: usize,
+/// The encoded lengths of several rows.
+#[derive(Clone, Copy)]
+struct RowLengths {
+    total: usize,
     longest: usize,
-    cursor: Share,
-) -> Later {
+}
+
+/// Reads the remaining rows without their large values, and adds up their lengths.
+fn measure(rows: &mut impl Slices) -> Result<RowLengths, Unreadable> {
+    let mut lengths = RowLengths { total: 0, longest: 0 };
+    while rows.has_more() {
+        let mut rows_in_slice = 0;
+        rows.read(Detail::Heads, &mut |row| {
+            let len = framed_len(row);
+            rows_in_slice += 1;
+            lengths.total += len;
+            lengths.longest = lengths.longest.max(len);
+            continue_if(rows_in_slice < Limit::ReadSliceRows.or(SLICE_ROWS))
+        })?;
+    }
+    Ok(lengths)
+}
+
+/// Returns a part that reads the remaining rows while the client receives them.
+fn deferred_rows(tag: u8, mut rows: impl Slices, lengths: RowLengths, cursor: Share) -> Later {
+    let RowLengths { total: len, longest } = lengths;
     let mut left = len;
     let next = move |bytes: usize| {
         // The closure owns the share, so the cursor stays charged for as long as it exists.
@@ -305,15 +314,16 @@ fn deferred_rows(
 fn joined(mut parts: VecDeque<Part>) -> Later {
     let len = parts.iter().map(Part::len).sum();
     let longest = parts.iter().map(Part::longest).max().unwrap_or(0);
-    let next = move |bytes| {
+    let next = move |wanted_bytes| {
         while let Some(part) = parts.pop_front() {
             let mut later = match part {
                 Part::Held(bytes) => return Ok(Some(bytes)),
                 Part::Later(later) => later,
             };
-            if let Some(part) = (later.next)(bytes)? {
+            if let Some(bytes) = (later.next)(wanted_bytes)? {
+                // The part stays at the front until it has no more bytes.
                 parts.push_front(Part::Later(later));
-                return Ok(Some(part));
+                return Ok(Some(bytes));
             }
         }
         Ok(None)

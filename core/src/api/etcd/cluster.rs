@@ -27,22 +27,22 @@ pub async fn member_list(
         call.linearize().await?;
     }
     let header = Some(header(&call));
-    Ok(EncodedResponse::of(&pb::MemberListResponse { header, members: listed(&call) }))
+    Ok(EncodedResponse::of(&pb::MemberListResponse { header, members: listed_members(&call) }))
 }
 
 /// Returns the members for a response. In this member's own client URLs, a wildcard address is
 /// replaced by the address that the client has used.
-fn listed(call: &Call) -> Vec<pb::Member> {
+fn listed_members(call: &Call) -> Vec<pb::Member> {
     let context = &call.worker.context;
     let members = context.replica.status.members();
     let members = members.iter().map(|member| {
         let is_this = member.id == context.identity.member_id;
-        let used = if is_this { call.metadata.uri.authority() } else { None };
+        let used_address = if is_this { call.metadata.uri.authority() } else { None };
         pb::Member {
             id: member.id,
             name: member.name.clone(),
             peer_ur_ls: member.peer_urls.clone(),
-            client_ur_ls: reachable(&member.client_urls, used),
+            client_ur_ls: reachable(&member.client_urls, used_address),
             is_learner: member.is_learner,
         }
     });
@@ -61,8 +61,8 @@ pub async fn member_add(
     let peer_urls = validate_peer_urls(request.peer_ur_ls)?;
     let is_learner = request.is_learner;
     let add = MembersRequest { peer_urls, is_learner, ..members_request(Kind::Add) };
-    let id = change(&call, add).await?;
-    let members = listed(&call);
+    let id = change_members(&call, add).await?;
+    let members = listed_members(&call);
     // Clients read the new member from the response. If this member has not applied the addition in
     // time, the call therefore fails with a timeout.
     let member = members.iter().find(|member| member.id == id).ok_or(status::TIMED_OUT)?;
@@ -74,8 +74,9 @@ pub async fn member_remove(
     call: Call,
     request: pb::MemberRemoveRequest,
 ) -> Result<EncodedResponse, Status> {
-    change(&call, MembersRequest { id: request.id, ..members_request(Kind::Remove) }).await?;
-    let members = listed(&call);
+    change_members(&call, MembersRequest { id: request.id, ..members_request(Kind::Remove) })
+        .await?;
+    let members = listed_members(&call);
     Ok(EncodedResponse::of(&pb::MemberRemoveResponse { header: Some(header(&call)), members }))
 }
 
@@ -85,8 +86,8 @@ pub async fn member_update(
 ) -> Result<EncodedResponse, Status> {
     let peer_urls = validate_peer_urls(request.peer_ur_ls)?;
     let update = MembersRequest { id: request.id, peer_urls, ..members_request(Kind::Update) };
-    change(&call, update).await?;
-    let members = listed(&call);
+    change_members(&call, update).await?;
+    let members = listed_members(&call);
     Ok(EncodedResponse::of(&pb::MemberUpdateResponse { header: Some(header(&call)), members }))
 }
 
@@ -94,8 +95,9 @@ pub async fn member_promote(
     call: Call,
     request: pb::MemberPromoteRequest,
 ) -> Result<EncodedResponse, Status> {
-    change(&call, MembersRequest { id: request.id, ..members_request(Kind::Promote) }).await?;
-    let members = listed(&call);
+    change_members(&call, MembersRequest { id: request.id, ..members_request(Kind::Promote) })
+        .await?;
+    let members = listed_members(&call);
     Ok(EncodedResponse::of(&pb::MemberPromoteResponse { header: Some(header(&call)), members }))
 }
 
@@ -105,13 +107,13 @@ fn members_request(kind: Kind) -> MembersRequest {
 
 /// Asks the leader to make the change, and then waits for a limited time until this member has
 /// applied it. Returns the id of the affected member.
-async fn change(call: &Call, mut request: MembersRequest) -> Result<u64, Status> {
+async fn change_members(call: &Call, mut request: MembersRequest) -> Result<u64, Status> {
     request.client = client::to_wire(&call.authorize_write(&Need::Root).await?);
-    let line = call.actor().begin_change(members::subject(&request));
+    let audit_line = call.actor().begin_change(members::subject(&request));
     let kind = request.kind();
     let requested_id = request.id;
     let changed = members::change(&call.worker, request, call.record.deadline).await;
-    let id = line.finish(changed)?.id;
+    let id = audit_line.finish(changed)?.id;
 
     let until = Instant::now() + call.worker.context.request_timeout();
     let status = &call.worker.context.replica.status;
@@ -140,8 +142,9 @@ fn validate_peer_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
     // As in etcd, nothing may follow the port, not even a slash.
     let is_url = |text: &String| {
         let authority = text.parse::<Uri>().ok().and_then(|url| url.into_parts().authority);
-        let rest = ["http://", "https://", "unix://"].iter().find_map(|it| text.strip_prefix(it));
-        authority.is_some_and(|it| it.port().is_some() && rest == Some(it.as_str()))
+        let after_scheme =
+            ["http://", "https://", "unix://"].iter().find_map(|it| text.strip_prefix(it));
+        authority.is_some_and(|it| it.port().is_some() && after_scheme == Some(it.as_str()))
     };
     if urls.is_empty() || !urls.iter().all(is_url) {
         return Err(status::BAD_MEMBER_URLS.into());

@@ -81,7 +81,7 @@ fn is_get(query: &Range) -> bool {
 /// then uses `list`, which reads the value while it is sent.
 async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
     let context = &call.worker.context;
-    let header = header::before_read(context);
+    let header_at = header::before_read(context);
     let reader = &context.replica.reader;
     let pools = &context.admission.read_pools;
     let key = query.range.start();
@@ -93,7 +93,7 @@ async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Stat
         let read = move || Ok(reader.get(&key)?);
         Box::pin(pools.read_short_on_pool(Some(&call.record), read)).await?
     } else {
-        pools.misses.observe(|| reader.get(key)).map_err(|fault| status::fault(&fault))?
+        pools.misses.track(|| reader.get(key)).map_err(|fault| status::fault(&fault))?
     };
     let mut memory = None;
     let len = version.as_ref().map_or(0, Version::whole_len);
@@ -104,7 +104,7 @@ async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Stat
         }
     }
     let head = pb::RangeResponse {
-        header: Some(header(revision)),
+        header: Some(header_at(revision)),
         kvs: Vec::new(),
         more: false,
         count: i64::from(version.is_some()),
@@ -124,32 +124,33 @@ async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Stat
 /// them is expensive, a pool thread completes the response.
 async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
-    let header = header::before_read(context);
+    let header_at = header::before_read(context);
     let mut rows = context.replica.reader.list(query);
     let mut builder = empty_builder(call);
     let pools = &context.admission.read_pools;
     if rows.is_unfiltered_by_key() {
         let rows_max = Limit::ReadSliceRows.or(SHORT_ROWS);
-        let is_enough = move |rows, bytes| rows >= rows_max || bytes >= SHORT_BYTES;
+        let is_enough = move |count, bytes| count >= rows_max || bytes >= SHORT_BYTES;
+        // This read may run on a pool thread too, so it takes both values and returns them.
         let first_rows = move || {
             builder.some_rows(RANGE_KVS_TAG, &mut rows, is_enough)?;
             Ok((builder, rows))
         };
         (builder, rows) = pools.read_short(Some(&call.record), first_rows).await?;
     }
-    let left = StoredRows::few_if(!rows.has_more() && rows.is_count_cheap());
+    let rows_left = StoredRows::few_if(!rows.has_more() && rows.is_count_cheap());
     let make = move || {
-        responses::range(&mut builder, &mut rows, header)?;
+        responses::range(&mut builder, &mut rows, header_at)?;
         Ok(builder.into_response())
     };
-    pools.read_rows(left, &pools.lists, Some(&call.record), make).await
+    pools.read_rows(rows_left, &pools.lists, Some(&call.record), make).await
 }
 
 /// Builds the response to a write or a transaction with `fill`. If `rows` says that many rows must
-/// be read, this runs on the pool `long`.
+/// be read, this runs on `pool`.
 async fn respond(
     call: &Call,
-    long: &ReadPool,
+    pool: &ReadPool,
     rows: StoredRows,
     fill: impl FnOnce(&mut ResponseBuilder, &Reader) -> Result<(), Unreadable> + Send + 'static,
 ) -> Result<EncodedResponse, Status> {
@@ -157,7 +158,7 @@ async fn respond(
     let reader = context.replica.reader.clone();
     let mut builder = empty_builder(call);
     let make = move || fill(&mut builder, &reader).map(|()| builder.into_response());
-    context.admission.read_pools.read_rows(rows, long, Some(&call.record), make).await
+    context.admission.read_pools.read_rows(rows, pool, Some(&call.record), make).await
 }
 
 /// An empty response whose memory is charged to the calling client.
@@ -206,6 +207,7 @@ pub async fn delete(
     check::delete(&request)?;
     check_size(&call, &request)?;
     let context = &call.worker.context;
+    // This guard keeps the rows of the response readable, even if a compaction follows.
     let kept = context.replica.reader.keep();
     let command = Command::DeleteRange(convert::delete(request));
     let (deleted, revision) = match forward::write(&call, command).await? {
@@ -234,6 +236,7 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
     }
     let txn = convert::txn(request);
     check::check_cost(&call, &txn).await?;
+    // This guard keeps the rows of the response readable, even if a compaction follows.
     let kept = context.replica.reader.keep();
     let (response, header) = if is_read {
         read_txn(&call, txn, is_serializable).await?
@@ -264,17 +267,17 @@ async fn read_txn(
     let context = &call.worker.context;
     let timer = context.telemetry.metrics.durations.start(Request::ReadonlyTxn);
     let reader = context.replica.reader.clone();
-    let checked = txn.clone();
-    let header = header::before_read(context);
+    let txn_for_recheck = txn.clone();
+    let header_at = header::before_read(context);
     let pools = &context.admission.read_pools;
     let rows = StoredRows::few_if(txn.compares_few_keys());
     let read = move || reader.txn(txn);
     let (response, revision) = pools.read_rows(rows, &pools.txns, Some(&call.record), read).await?;
     // Check again: the read may have seen keys written after the caller's rights were revoked.
-    call.authorize(&checked).await?;
+    call.authorize(&txn_for_recheck).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();
-    Ok((response, header(revision)))
+    Ok((response, header_at(revision)))
 }
 
 /// Whether each operation of the transaction is a range for which `holds` is true.

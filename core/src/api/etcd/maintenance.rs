@@ -15,60 +15,68 @@ use super::convert::WireAlarm;
 use crate::api::leader::transfers;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
-use crate::api::worker::context::ReplicaHandles;
+use crate::api::worker::context::{Context, ReplicaHandles};
 use crate::api::worker::header;
 use crate::api::{status, version};
 use crate::replica::{Role, Unfit};
 
 pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
-    let status = &context.replica.status;
+    let member_status = &context.replica.status;
     let header = header::now(context);
-    let mut errors = Vec::new();
     // A leader whose disk hangs would not learn that another member has taken over, so it reports
     // no leader.
-    let is_stale = status.role() == Role::Leader && status.unfit() == Some(Unfit::DiskHangs);
-    let leader = if is_stale { 0 } else { status.leader() };
+    let is_stale =
+        member_status.role() == Role::Leader && member_status.unfit() == Some(Unfit::DiskHangs);
+    let leader = if is_stale { 0 } else { member_status.leader() };
+    let errors = status_errors(context, leader);
+    let bytes = member_status.size_bytes();
+    Ok(EncodedResponse::of(&pb::StatusResponse {
+        header: Some(header),
+        version: version::SERVER.to_owned(),
+        db_size: bytes,
+        leader,
+        raft_index: member_status.commit_index(),
+        raft_term: header.raft_term,
+        raft_applied_index: member_status.applied_index(),
+        errors,
+        db_size_in_use: bytes,
+        is_learner: member_status.role() == Role::Learner,
+        storage_version: version::STORAGE.to_owned(),
+        db_size_quota: member_status.quota_bytes(),
+        downgrade_info: Some(pb::DowngradeInfo::default()),
+    }))
+}
+
+/// Lists the problems of this member, and all alarms. `leader` is 0 if there is no leader.
+fn status_errors(context: &Context, leader: u64) -> Vec<String> {
+    let member_status = &context.replica.status;
+    let mut errors = Vec::new();
     // `unfit` says why this member turns its clients away, if it does. That reason is reported
     // instead of a failure to read.
     if leader == 0 {
         errors.push(status::NO_LEADER.text.to_owned());
-    } else if status.unfit().is_none()
+    } else if member_status.unfit().is_none()
         && let Some(why) = context.read_failure()
     {
         errors.push(format!("metastore: {why}"));
     }
-    if let Some(why) = status.unfit() {
+    if let Some(why) = member_status.unfit() {
         errors.push(format!("metastore: {why}"));
-    } else if status.disk_hangs() {
+    } else if member_status.disk_hangs() {
         errors.push(format!("metastore: {}", Unfit::DiskHangs));
     }
-    if let Some(why) = status.withholds_data() {
+    if let Some(why) = member_status.withholds_data() {
         errors.push(format!("metastore: {why}"));
     }
-    for alarm in status.alarms() {
+    for alarm in member_status.alarms() {
         let kind = match alarm.kind {
             AlarmKind::NoSpace => "NOSPACE",
             AlarmKind::Corrupt => "CORRUPT",
         };
         errors.push(format!("memberID:{} alarm:{kind} ", alarm.member));
     }
-    let bytes = status.size_bytes();
-    Ok(EncodedResponse::of(&pb::StatusResponse {
-        header: Some(header),
-        version: version::SERVER.to_owned(),
-        db_size: bytes,
-        leader,
-        raft_index: status.commit_index(),
-        raft_term: header.raft_term,
-        raft_applied_index: status.applied_index(),
-        errors,
-        db_size_in_use: bytes,
-        is_learner: status.role() == Role::Learner,
-        storage_version: version::STORAGE.to_owned(),
-        db_size_quota: status.quota_bytes(),
-        downgrade_info: Some(pb::DowngradeInfo::default()),
-    }))
+    errors
 }
 
 pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<EncodedResponse, Status> {
@@ -171,22 +179,23 @@ pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedRespon
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
     let pool = &context.admission.read_pools.hashes;
-    let header = header::before_read(context);
+    let header_at = header::before_read(context);
+    // The revision 0 stands for the newest one.
     let (hashed, revision) = pool.read(call.record.deadline, move || reader.hash_kv(0)).await?;
-    let header = Some(header(revision));
+    let header = Some(header_at(revision));
     Ok(EncodedResponse::of(&pb::HashResponse { header, hash: hashed.hash }))
 }
 
 pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
-    let revision = request.revision;
+    let requested_revision = request.revision;
     let pool = &context.admission.read_pools.hashes;
-    let header = header::before_read(context);
-    let hashing = pool.read(call.record.deadline, move || reader.hash_kv(revision));
+    let header_at = header::before_read(context);
+    let hashing = pool.read(call.record.deadline, move || reader.hash_kv(requested_revision));
     let (hashed, revision) = hashing.await?;
     Ok(EncodedResponse::of(&pb::HashKvResponse {
-        header: Some(header(revision)),
+        header: Some(header_at(revision)),
         hash: hashed.hash,
         compact_revision: hashed.compacted,
         hash_revision: hashed.revision,

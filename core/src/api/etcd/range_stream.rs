@@ -56,10 +56,10 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
     call.record.connection.client.note_list(&range);
     let replica = &call.worker.context.replica;
     replica.status.counters.ranges.fetch_add(1, Ordering::Relaxed);
-    let header = header::before_read(&call.worker.context);
-    let rows = replica.reader.list(query);
+    let header_at = header::before_read(&call.worker.context);
+    let listing = replica.reader.list(query);
     let (sender, receiver) = mpsc::channel(QUEUE);
-    tokio::spawn(stream(call, range, header, rows, sender));
+    tokio::spawn(stream(call, range, header_at, listing, sender));
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
@@ -68,65 +68,72 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
 async fn stream(
     call: Call,
     range: KeyRange,
-    header: impl Fn(i64) -> pb::ResponseHeader + Copy + Send + 'static,
-    mut rows: Listing,
+    header_at: impl Fn(i64) -> pb::ResponseHeader + Copy + Send + 'static,
+    mut listing: Listing,
     sender: mpsc::Sender<Result<EncodedResponse, Status>>,
 ) {
     let context = &call.worker.context;
     // The length of the last row that did not fit into the memory of its message. Later messages
     // reserve at least this much.
-    let mut longest = 0;
-    // The listing may hold rows between messages. That memory is charged only once.
+    let mut refused_row_len = 0;
     let mut listing_memory = call.memory(Held::Buffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
-        // The listing moves to a pool thread for the read, and comes back with the result.
-        let mut listing = rows;
         let memory = call.memory(Held::Responses);
         let bytes_max =
             if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
-        let needed = context.settings().limits.max_request_bytes.min(bytes_max).max(longest);
+        let needed =
+            context.settings().limits.max_request_bytes.min(bytes_max).max(refused_row_len);
         let memory = tokio::select! {
             memory = memory.wait_for(needed, Turn::Begins) => memory,
             () = sender.closed() => return,
         };
         let Some(memory) = memory else { return slot.send(Err(status::overloaded())) };
 
+        // The listing moves to a pool thread for the read, and comes back with the result.
         let reading = context.admission.read_pools.messages.read(None, move || {
-            let next = read_message(header, memory, &mut listing)?;
+            let next = read_message(header_at, memory, &mut listing)?;
             Ok((next, listing))
         });
-        let checked = async {
-            let (next, listing) = reading.await?;
-            if listing_memory.bytes() == 0 && listing.has_more() {
-                let held = listing.held_bytes();
-                if held > UNCOUNTED_BYTES && !listing_memory.grow(held) {
-                    return Err(status::overloaded());
-                }
-            }
+        let read_and_check = async {
+            let (next, returned_listing) = reading.await?;
+            charge_listing(&returned_listing, &mut listing_memory)?;
             call.authorize(&Need::Range(Access::Read, &range)).await?;
-            Ok((next, listing))
+            Ok((next, returned_listing))
         };
-        let checked = tokio::select! {
-            checked = checked => checked,
+        let outcome = tokio::select! {
+            outcome = read_and_check => outcome,
             () = sender.closed() => return,
         };
-        match checked {
-            Ok((Next::NeedsMemory { row_len }, listing)) => {
-                longest = row_len;
-                rows = listing;
-            }
-            Ok((Next::Message(response), listing)) => {
+        let (next, returned_listing) = match outcome {
+            Ok(read) => read,
+            Err(status) => return slot.send(Err(status)),
+        };
+        listing = returned_listing;
+        match next {
+            Next::NeedsMemory { row_len } => refused_row_len = row_len,
+            Next::Message(response) => {
                 let is_last = !listing.has_more();
-                rows = listing;
                 slot.send(Ok(response));
                 if is_last {
                     return;
                 }
             }
-            Err(status) => return slot.send(Err(status)),
         }
     }
+}
+
+/// Charges `memory` for the rows that `listing` holds between messages, unless it has been charged
+/// before.
+fn charge_listing(listing: &Listing, memory: &mut Share) -> Result<(), Status> {
+    if memory.bytes() > 0 || !listing.has_more() {
+        return Ok(());
+    }
+    let held_bytes = listing.held_bytes();
+    if held_bytes <= UNCOUNTED_BYTES {
+        return Ok(());
+    }
+    if memory.grow(held_bytes) { Ok(()) } else { Err(status::overloaded()) }
 }
 
 /// The result of reading one message.
@@ -141,7 +148,7 @@ enum Next {
 /// Reads as many rows as fit into `memory`. The last message also gets the header, `more` and
 /// `count`.
 fn read_message(
-    header: impl Fn(i64) -> pb::ResponseHeader,
+    header_at: impl Fn(i64) -> pb::ResponseHeader,
     memory: Share,
     rows: &mut Listing,
 ) -> Result<Next, Unreadable> {
@@ -152,7 +159,7 @@ fn read_message(
         if rows.has_more() {
             return Ok(());
         }
-        responses::range(builder, rows, header)
+        responses::range(builder, rows, header_at)
     })?;
     Ok(match builder.refused_first_row {
         Some(row_len) => Next::NeedsMemory { row_len },

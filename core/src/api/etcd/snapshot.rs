@@ -71,25 +71,39 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
         // snapshot at once.
         drop(permit);
         let took_ms = clock::monotonic_ms() - since_ms;
-        drop(report.send(log_and_convert_outcome(&context, &actor, sent, took_ms)));
+        let ended = log_and_convert_outcome(&context, &actor, sent, took_ms);
+        drop(report.send(ended));
     });
     thread.map_err(|error| {
         Status::internal(format!("metastore: cannot start a thread for the snapshot: {error}"))
     })?;
-    let stream = try_unfold((call, token, queue, outcome), |mut state| async move {
-        let (call, _token, queue, outcome) = &mut state;
-        let Some(response) = queue.recv().await else {
-            return match outcome.await {
+    let receiver = BlobReceiver { call, _token: token, queue, outcome };
+    Ok(Box::pin(try_unfold(receiver, BlobReceiver::next)))
+}
+
+/// The client's end of the stream.
+struct BlobReceiver {
+    call: Call,
+    /// Keeps the caller's auth token from expiring while the call lasts.
+    _token: Option<Arc<()>>,
+    queue: mpsc::Receiver<EncodedResponse>,
+    outcome: oneshot::Receiver<Result<(), Status>>,
+}
+
+impl BlobReceiver {
+    /// Returns the next response and this receiver, or `None` when the file is complete.
+    async fn next(mut self) -> Result<Option<(EncodedResponse, Self)>, Status> {
+        let Some(response) = self.queue.recv().await else {
+            return match (&mut self.outcome).await {
                 Ok(Ok(())) => Ok(None),
                 Ok(Err(error)) => Err(error),
                 Err(_thread_is_gone) => Err(status::STOPPED.into()),
             };
         };
-        call.authorize_rpc().await?;
-        check_trust(call)?;
-        Ok(Some((response, state)))
-    });
-    Ok(Box::pin(stream))
+        self.call.authorize_rpc().await?;
+        check_trust(&self.call)?;
+        Ok(Some((response, self)))
+    }
 }
 
 async fn wait_for_stream(call: &Call) -> Result<SemaphorePermit<'static>, Status> {
@@ -128,17 +142,18 @@ fn write_snapshot(
 ) -> Result<Exported, WriteError> {
     let replica = &context.replica;
     let scratch = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
-    let mut client = Client { blobs, runtime, scratch };
-    let header = header::before_read(context);
+    let mut sender = BlobSender { blobs, runtime, scratch };
+    let header_at = header::before_read(context);
     let rows = freeze(context)?;
-    let file = SnapshotFile::prepare(rows.reads(), rows.path(), &mut client)?;
+    let file = SnapshotFile::prepare(rows.reads(), rows.path(), &mut sender)?;
     let contents = file.contents();
-    let mut header = Some(header(contents.revision));
+    // Only the first response has a header.
+    let mut header = Some(header_at(contents.revision));
     // As in etcd, `remaining_bytes` does not include the hash at the end of the file.
     let mut remaining_bytes = contents.bytes - HASH_LEN as u64;
     file.write(&mut |blob| {
         remaining_bytes = remaining_bytes.saturating_sub(blob.len() as u64);
-        client.send(message(header.take(), remaining_bytes, blob))
+        sender.send(message(header.take(), remaining_bytes, blob))
     })?;
     Ok(contents)
 }
@@ -211,13 +226,13 @@ fn log_and_convert_outcome(
 }
 
 /// The thread's end of the stream.
-struct Client<'c> {
+struct BlobSender<'c> {
     blobs: &'c mpsc::Sender<EncodedResponse>,
     runtime: &'c Handle,
     scratch: Scratch,
 }
 
-impl Client<'_> {
+impl BlobSender<'_> {
     /// Waits until the queue has space, and checks the disk each second meanwhile.
     fn send(&mut self, response: EncodedResponse) -> Result<(), WriteError> {
         for _ in 0..IDLE_SECONDS {
@@ -233,7 +248,7 @@ impl Client<'_> {
     }
 }
 
-impl Supervisor for Client<'_> {
+impl Supervisor for BlobSender<'_> {
     fn reserve(&mut self, bytes: u64) -> Result<(), u64> {
         self.scratch.reserve(bytes)
     }

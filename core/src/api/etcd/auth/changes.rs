@@ -24,10 +24,11 @@ use crate::api::worker::header;
 type Answer = Result<EncodedResponse, Status>;
 
 /// Proposes the change, and writes its audit line.
-async fn change(call: &Call, change: AuthChange) -> Answer {
+async fn serve_change(call: &Call, change: AuthChange) -> Answer {
     let context = &call.worker.context;
-    let line = call.actor().begin_change(audit::subject(&change));
-    let revision = line.finish(propose(call, change).await)?;
+    let audit_line = call.actor().begin_change(audit::subject(&change));
+    let proposed = propose(call, change).await;
+    let revision = audit_line.finish(proposed)?;
     // The responses of all these RPCs contain only a header, as field 1, so one type encodes them
     // all.
     Ok(EncodedResponse::of(&pb::AuthEnableResponse { header: Some(header::at(context, revision)) }))
@@ -35,18 +36,18 @@ async fn change(call: &Call, change: AuthChange) -> Answer {
 
 /// Proposes the change, and returns the store's current revision for the response header.
 async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
-    let status = &call.worker.context.replica.status;
+    let member_status = &call.worker.context.replica.status;
     // `is_used` says whether the cluster has ever had a user or a role. If this member knows of
     // none, it may only be lagging, so it catches up before the second check.
-    if !status.auth().is_used() {
+    if !member_status.auth().is_used() {
         call.linearize().await?;
     }
     // Older releases cannot replay an auth entry. The first change is therefore tried on empty
     // tables, and is proposed only if it has an effect and every member supports it.
-    if !status.auth().is_used() {
+    if !member_status.auth().is_used() {
         let effects = Auth::default().change(change.clone()).map_err(status::auth)?;
         if effects.is_empty() {
-            return Ok(status.visible_revision());
+            return Ok(member_status.visible_revision());
         }
         call.worker.check_level(LEVEL_AUTH).await?;
     }
@@ -75,11 +76,11 @@ async fn hash(call: &Call, password: String) -> Result<PasswordHash, Status> {
 }
 
 pub async fn enable(call: Call, _request: pb::AuthEnableRequest) -> Answer {
-    change(&call, AuthChange::Enable).await
+    serve_change(&call, AuthChange::Enable).await
 }
 
 pub async fn disable(call: Call, _request: pb::AuthDisableRequest) -> Answer {
-    change(&call, AuthChange::Disable).await
+    serve_change(&call, AuthChange::Disable).await
 }
 
 /// As in etcd, the password is ignored if `no_password` is set, and `hashedPassword` is always
@@ -94,13 +95,14 @@ pub async fn add_user(call: Call, request: pb::AuthUserAddRequest) -> Answer {
     if name.len() > NAME_BYTES_MAX {
         return Err(status::NAME_TOO_LONG.into());
     }
+    // An empty name is refused later, so no hash is computed for it.
     let has_no_password = name.is_empty() || options.is_some_and(|it| it.no_password);
     let password = if has_no_password { None } else { Some(hash(&call, password).await?) };
-    change(&call, AuthChange::AddUser { name, password }).await
+    serve_change(&call, AuthChange::AddUser { name, password }).await
 }
 
 pub async fn delete_user(call: Call, request: pb::AuthUserDeleteRequest) -> Answer {
-    change(&call, AuthChange::DeleteUser { name: request.name }).await
+    serve_change(&call, AuthChange::DeleteUser { name: request.name }).await
 }
 
 pub async fn set_password(call: Call, request: pb::AuthUserChangePasswordRequest) -> Answer {
@@ -113,33 +115,33 @@ pub async fn set_password(call: Call, request: pb::AuthUserChangePasswordRequest
     } else {
         hash(&call, password).await?
     };
-    change(&call, AuthChange::SetPassword { name, password }).await
+    serve_change(&call, AuthChange::SetPassword { name, password }).await
 }
 
 pub async fn grant_role(call: Call, request: pb::AuthUserGrantRoleRequest) -> Answer {
-    change(&call, AuthChange::GrantRole { user: request.user, role: request.role }).await
+    serve_change(&call, AuthChange::GrantRole { user: request.user, role: request.role }).await
 }
 
 pub async fn revoke_role(call: Call, request: pb::AuthUserRevokeRoleRequest) -> Answer {
-    change(&call, AuthChange::RevokeRole { user: request.name, role: request.role }).await
+    serve_change(&call, AuthChange::RevokeRole { user: request.name, role: request.role }).await
 }
 
 pub async fn add_role(call: Call, request: pb::AuthRoleAddRequest) -> Answer {
-    change(&call, AuthChange::AddRole { name: request.name }).await
+    serve_change(&call, AuthChange::AddRole { name: request.name }).await
 }
 
 pub async fn delete_role(call: Call, request: pb::AuthRoleDeleteRequest) -> Answer {
-    change(&call, AuthChange::DeleteRole { name: request.role }).await
+    serve_change(&call, AuthChange::DeleteRole { name: request.role }).await
 }
 
 pub async fn grant(call: Call, request: pb::AuthRoleGrantPermissionRequest) -> Answer {
     let given = request.perm.ok_or(status::PERMISSION_NOT_GIVEN)?;
     let access = Access::from_wire(given.perm_type).ok_or(status::auth(AuthError::Invalid))?;
     let permission = Permission { access, range: KeyRange::from_wire(given.key, given.range_end) };
-    change(&call, AuthChange::Grant { role: request.name, permission }).await
+    serve_change(&call, AuthChange::Grant { role: request.name, permission }).await
 }
 
 pub async fn revoke(call: Call, request: pb::AuthRoleRevokePermissionRequest) -> Answer {
     let range = KeyRange::from_wire(request.key, request.range_end);
-    change(&call, AuthChange::Revoke { role: request.role, range }).await
+    serve_change(&call, AuthChange::Revoke { role: request.role, range }).await
 }

@@ -66,20 +66,22 @@ async fn check_password(call: &Call, name: &str, password: String) -> Result<u64
     call.linearize().await?;
     let context = &call.worker.context;
     let refuse = |error| Status::from(status::auth(context.refuse(call.actor_named(name), error)));
-    let (stored, switch) = {
+    let (stored_password, switch) = {
         let tables = context.replica.status.auth();
         (tables.user(name).map(|user| user.password.clone()), tables.switch())
     };
     if !switch.is_enabled {
         return Err(status::auth(AuthError::NotEnabled).into());
     }
-    let hash = match stored {
+    let hash = match stored_password {
+        // There is no such user. The login is still verified, so that it takes the usual time.
+        None => None,
         // The user exists, and was created without a password.
         Some(None) => return Err(refuse(AuthError::NoPassword)),
         // An empty password never matches, even if the stored hash is the hash of an empty
         // password.
-        Some(Some(hash)) if !password.is_empty() => Some(hash.0),
-        _ => None,
+        Some(Some(_hash)) if password.is_empty() => None,
+        Some(Some(hash)) => Some(hash.0),
     };
     let address = call.record.connection.address.ip().to_canonical();
     let login = Login { user: name.to_owned(), address, password, hash };
@@ -116,6 +118,7 @@ async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String
     // This runs in its own task, because the evicted tokens must be removed even if the client
     // cancels the call.
     let issuing = tokio::spawn(async move {
+        // The task owns the permit until it ends.
         let _permit = permit;
         for _attempt in 0..ATTEMPTS {
             if let Some(token) = try_issue_token(&worker, &record, &user, issued_at).await? {
@@ -140,6 +143,7 @@ async fn try_issue_token(
     let command = Command::Tokens(TokenChange::Issue { hash, user: user.to_owned(), issued_at });
     let options = ProposeOptions::for_call(record, Caller::Member);
     let Response::Evictions(evictions) = worker.propose(command, options).await?.response else {
+        // No token needs to be evicted.
         return Ok(Some(token));
     };
     evict(worker, user, evictions).await;
@@ -156,6 +160,7 @@ async fn evict(worker: &Worker, user: &str, Evictions { due, has_forced_one }: E
         .map(|hash| worker.propose(Command::Tokens(TokenChange::end(hash)), AS_MEMBER));
     let ended = join_all(ends).await.into_iter().filter(Result::is_ok).count();
     let evicted = &worker.context.telemetry.metrics.auth_tokens_evicted;
+    // `has_forced_one` means that issuing the token has itself ended another one.
     evicted.inc_by(ended as u64 + u64::from(has_forced_one));
     if WARNINGS.allow(clock::monotonic_ms()).is_some() {
         tracing::warn!(

@@ -59,39 +59,44 @@ pub(super) fn append(
     caller: Caller,
     mut memory: Share,
 ) -> Result<EncodedResponse, Fault> {
-    let mut all = Digest::default();
+    let mut all_keys = Digest::default();
     let mut longest = 0;
     let mut fits = true;
-    let mut held = Vec::new();
+    let mut finished_parts = Vec::new();
     let mut part = BytesMut::new();
     reader.lease_keys(lease, Bytes::new(), |key| {
-        all.add(key);
+        all_keys.add(key);
         longest = longest.max(key.len());
-        fits = fits && memory.reach(all.len.saturating_sub(UNCOUNTED_BYTES));
+        // Once the memory is exhausted, the remaining keys are only measured.
+        if fits {
+            fits = memory.reach(all_keys.len.saturating_sub(UNCOUNTED_BYTES));
+        }
         if fits {
             field::encode(KEYS_FIELD, key, &mut part);
         }
         // Each part is copied to a buffer of its exact length, because a growing buffer takes up to
         // twice the memory.
         if part.len() >= FEW_BYTES {
-            held.push(Bytes::copy_from_slice(&part));
+            finished_parts.push(Bytes::copy_from_slice(&part));
             part.clear();
         }
         ControlFlow::Continue(())
     })?;
     if fits {
-        held.push(part.freeze());
+        finished_parts.push(part.freeze());
+        let first_part = finished_parts.remove(0);
         return Ok(EncodedResponse {
-            body: held.remove(0),
-            rest: held,
+            body: first_part,
+            rest: finished_parts,
             memory: Some(memory),
             ..response
         });
     }
-    let len = all.len;
-    let mut parts =
-        SecondRead { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all };
-    let later = Later { len, longest, next: Box::new(move |bytes| parts.read(bytes)) };
+    // The keys that were collected are discarded, and all keys are read again.
+    let len = all_keys.len;
+    let mut second_read =
+        SecondRead { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all_keys };
+    let later = Later { len, longest, next: Box::new(move |bytes| second_read.read(bytes)) };
     Ok(EncodedResponse { later: Some(later), memory: Some(memory.another()), ..response })
 }
 
@@ -102,15 +107,16 @@ struct SecondRead {
     caller: Caller,
     /// The key at which the next part begins.
     from: Bytes,
+    /// What this read has returned so far.
     sent: Digest,
     /// What the first read has found.
-    all: Digest,
+    all_keys: Digest,
 }
 
 impl SecondRead {
     /// Returns about `bytes` of the next keys, encoded, or `None` at the end.
     fn read(&mut self, bytes: usize) -> Result<Option<Bytes>, Status> {
-        if self.sent == self.all {
+        if self.sent == self.all_keys {
             return Ok(None);
         }
         let mut part = BytesMut::new();
@@ -119,7 +125,7 @@ impl SecondRead {
             self.sent.add(key);
             field::encode(KEYS_FIELD, key, &mut part);
             last = key.clone();
-            let has_space = part.len() < bytes && self.sent.len < self.all.len;
+            let has_space = part.len() < bytes && self.sent.len < self.all_keys.len;
             if has_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map_err(|fault| status::fault(&fault))?;
@@ -128,8 +134,8 @@ impl SecondRead {
         let checked =
             self.reader.check_rights(&self.caller, &Need::Lease(Access::Read, self.lease));
         checked.map_err(|error| status::unreadable(&error))?;
-        let is_complete = self.sent.len >= self.all.len;
-        if part.is_empty() || (is_complete && self.sent != self.all) {
+        let is_complete = self.sent.len >= self.all_keys.len;
+        if part.is_empty() || (is_complete && self.sent != self.all_keys) {
             return Err(status::LEASE_KEYS_CHANGED.into());
         }
         self.from = successor(&last);

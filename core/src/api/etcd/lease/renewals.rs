@@ -154,8 +154,14 @@ impl Renewals {
         // Renewals that wait for a lost leader must leave memory for new streams.
         let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };
         let may_overlap = is_trusted && self.under_way() < limit;
-        let is_admitted = self.under_way() == 0 || (may_overlap && memory.grow(RENEWAL_BYTES));
-        is_admitted.then_some(memory)
+        if self.under_way() == 0 {
+            return Some(memory);
+        }
+        if !may_overlap {
+            return None;
+        }
+        let has_memory = memory.grow(RENEWAL_BYTES);
+        has_memory.then_some(memory)
     }
 
     /// Marks the pending renewals that are blocked, at each [`CHECK_INTERVAL`].
@@ -170,6 +176,8 @@ impl Renewals {
             let mut limit = ALWAYS_BLOCKED_AFTER;
             for renewal in self.pending.iter_mut().rev() {
                 renewal.is_blocked = renewal.since.elapsed() >= limit;
+                // The state at the previous check is used, so that renewals that finish close
+                // together stay in order.
                 if renewal.was_finished {
                     limit = BLOCKED_AFTER;
                 }
@@ -229,8 +237,8 @@ impl Renewals {
     /// members are waiting for their disks.
     fn should_retry(&self, since: Instant, error: &Status) -> bool {
         let has_timed_out = error.code() == Code::Unavailable && since.elapsed() >= BLOCKED_AFTER;
-        let is_useful = self.overtaken_at > Some(since)
-            || self.call.worker.context.readiness.are_disks_stalled();
+        let was_overtaken = self.overtaken_at.is_some_and(|overtaken_at| overtaken_at > since);
+        let is_useful = was_overtaken || self.call.worker.context.readiness.are_disks_stalled();
         has_timed_out && is_useful && self.requests.is_some()
     }
 
@@ -247,11 +255,14 @@ impl Stream for Renewals {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Renewed>> {
         loop {
-            let next = self.next_pending(context).or_else(|| self.next_blocked(context));
-            if next.is_some() {
-                return Poll::Ready(next);
+            if let Some(renewed) = self.next_pending(context) {
+                return Poll::Ready(Some(renewed));
+            }
+            if let Some(renewed) = self.next_blocked(context) {
+                return Poll::Ready(Some(renewed));
             }
             let is_idle = self.under_way() == 0;
+            // `admit` refuses only while a renewal is under way, whose end wakes this stream.
             let Some(memory) = self.admit() else { return Poll::Pending };
             let request = match &mut self.requests {
                 Some(requests) => ready!(requests.poll_next_unpin(context)),

@@ -14,6 +14,7 @@ use metastore_domain::auth::{Caller, Need, Needs};
 use metastore_domain::command::Access;
 use metastore_domain::effects::{Response, StoredRows};
 use metastore_domain::lease::Leases;
+use metastore_domain::rejection::AuthError;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::etcdserverpb as pb;
 use rand::Rng;
@@ -35,7 +36,7 @@ use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
-use crate::replica::Unreadable;
+use crate::replica::{Reader, Unreadable};
 use crate::source::LeaseTime;
 
 /// The encoded length of one lease in the response of LeaseLeases.
@@ -141,11 +142,12 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     let worker = &call.worker;
     // The header is built first, so that its revision is not newer than the renewal.
     let header = Some(header::now(&worker.context));
-    let mut found = ask(worker, &caller, id, Question::Renew).await;
+    let mut found = renew_or_read(worker, &caller, id, Question::Renew).await;
     // The leader may have enabled auth before this member knew of it, in which case the call's
     // token was not read. Authorize the call again, and retry once.
     if found.as_ref().is_err_and(leases::is_refusal) {
-        found = ask(worker, &call.authorize_write(&need).await?, id, Question::Renew).await;
+        let caller = call.authorize_write(&need).await?;
+        found = renew_or_read(worker, &caller, id, Question::Renew).await;
     }
     let renewed = found?.map(|time| time.granted);
     if renewed.is_some() {
@@ -156,22 +158,25 @@ async fn try_renew(call: &Call, id: i64) -> Result<EncodedResponse, Status> {
     Ok(EncodedResponse::of(&pb::LeaseKeepAliveResponse { header, id, ttl }))
 }
 
-/// Renews or reads a lease where the leases are managed: at the source of a standby that forwards,
-/// locally on a read-only standby, and otherwise at the leader. Returns `None` if the lease does
-/// not exist.
-async fn ask(
+/// Renews or reads a lease where the leases are managed. Returns `None` if the lease does not
+/// exist.
+///
+/// * A standby that forwards asks its source.
+/// * A read-only standby reads the lease locally, and refuses renewals.
+/// * Any other member asks the leader.
+async fn renew_or_read(
     worker: &Worker,
     caller: &Caller,
     id: i64,
     question: Question,
 ) -> Result<Option<LeaseTime>, Status> {
     let link = &worker.context.following.link;
-    let renew = question == Question::Renew;
+    let is_renewal = question == Question::Renew;
     let at_source = async |source: SourceConnection| match question {
         Question::Renew => Ok(link.renew(source, id).await?.map(LeaseTime::full)),
         Question::TimeToLive => source.time_to_live(id).await,
     };
-    let kind = if renew { Kind::Renewal } else { Kind::Read };
+    let kind = if is_renewal { Kind::Renewal } else { Kind::Read };
     loop {
         if let Some(found) = forward::ask(worker, kind, at_source).await? {
             return Ok(found);
@@ -179,7 +184,7 @@ async fn ask(
         if forward::is_read_only(&worker.context) {
             // No time passes for the leases of a standby.
             let found = worker.context.replica.leases.granted_ttl(id).map(LeaseTime::full);
-            return if renew { Err(status::STANDBY_WRITE.into()) } else { Ok(found) };
+            return if is_renewal { Err(status::STANDBY_WRITE.into()) } else { Ok(found) };
         }
         match leases::ask(worker, caller, id, question).await {
             // The leader knows that the cluster is a standby. Catch up with it, and choose again.
@@ -205,7 +210,7 @@ pub async fn time_to_live(
     let id = request.id;
     let need = if request.keys { Need::Lease(Access::Read, id) } else { Need::User };
     let caller = call.authorize(&need).await?;
-    let found = ask(&call.worker, &caller, id, Question::TimeToLive).await?;
+    let found = renew_or_read(&call.worker, &caller, id, Question::TimeToLive).await?;
     let header = Some(header::now(context));
     let Some(LeaseTime { granted: granted_ttl, left: ttl }) = found else {
         let gone = pb::LeaseTimeToLiveResponse {
@@ -224,8 +229,8 @@ pub async fn time_to_live(
     }
     let reader = context.replica.reader.clone();
     let pools = &context.admission.read_pools;
-    let counter = reader.clone();
-    let are_few = move || lease_keys::are_few(&counter, id);
+    let reader_for_estimate = reader.clone();
+    let are_few = move || lease_keys::are_few(&reader_for_estimate, id);
     let rows = pools.estimate_rows(Some(&call.record), are_few).await?;
     let memory = call.memory(Held::Responses);
     let read = move || Ok(lease_keys::append(response, reader, id, caller, memory)?);
@@ -239,6 +244,22 @@ pub async fn time_to_live(
 /// read the keys of every lease.
 struct AllLeases(Vec<i64>);
 
+impl AllLeases {
+    /// Returns the ids if `caller` may read the keys of all these leases. A refusal is the inner
+    /// error, so that the handler can log it. The outer error is a failure to read.
+    fn into_ids_if_allowed(
+        self,
+        reader: &Reader,
+        caller: &Caller,
+    ) -> Result<Result<Vec<i64>, AuthError>, Unreadable> {
+        match reader.check_rights(caller, &self) {
+            Ok(()) => Ok(Ok(self.0)),
+            Err(Unreadable::Rejected(Rejection::Auth(refusal))) => Ok(Err(refusal)),
+            Err(unreadable) => Err(unreadable),
+        }
+    }
+}
+
 impl Needs for AllLeases {
     fn needs<'r>(&'r self, all: &mut Vec<Need<'r>>) {
         all.extend(self.0.iter().map(|id| Need::Lease(Access::Read, *id)));
@@ -251,9 +272,10 @@ pub async fn leases(
 ) -> Result<EncodedResponse, Status> {
     let caller = call.authorize(&Need::User).await?;
     let context = &call.worker.context;
-    let expected = context.replica.leases.count() * LISTED_LEASE_BYTES;
-    let memory = call.memory(Held::Responses).for_message(expected);
-    let memory = memory.wait_for(expected.saturating_sub(UNCOUNTED_BYTES), Turn::Begins).await;
+    let expected_bytes = context.replica.leases.count() * LISTED_LEASE_BYTES;
+    let memory = call.memory(Held::Responses).for_message(expected_bytes);
+    let memory =
+        memory.wait_for(expected_bytes.saturating_sub(UNCOUNTED_BYTES), Turn::Begins).await;
     let mut memory = memory.ok_or_else(status::overloaded)?;
 
     let header = Some(header::now(context));
@@ -261,13 +283,10 @@ pub async fn leases(
     let at_source = forward::ask(&call.worker, Kind::Read, list).await?;
     let all = AllLeases(at_source.unwrap_or_else(|| context.replica.leases.by_deadline()));
 
-    // A refusal is the inner error, so that `call.refuse` can log it.
     let reader = context.replica.reader.clone();
-    let check = move || match reader.check_rights(&caller, &all) {
-        Err(Unreadable::Rejected(Rejection::Auth(error))) => Ok(Err(error)),
-        checked => checked.map(|()| Ok(all.0)),
-    };
+    let check = move || all.into_ids_if_allowed(&reader, &caller);
     let pools = &context.admission.read_pools;
+    // With auth, the check reads the keys of every lease.
     let has_auth = context.replica.status.auth().is_enabled();
     let rows = if has_auth { StoredRows::Many } else { StoredRows::None };
     let ids = pools.read_rows(rows, &pools.lists, Some(&call.record), check).await?;

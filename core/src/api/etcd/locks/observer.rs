@@ -30,6 +30,15 @@ const KV_TAG: u8 = (2 << 3) | 2;
 /// The memory that an observer is charged for the recent versions that the mirror keeps for it.
 const RECENT_BYTES: usize = 8 << 10;
 
+/// A version of the leader's key that is about to be sent.
+struct LeaderVersion {
+    kv: KeyValue,
+    /// The revision for the header of the response.
+    revision: i64,
+    /// The memory that is reserved for the response.
+    memory: Share,
+}
+
 /// Returns the response that names the current leader, or `None` if there is no candidate.
 pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedResponse>, Status> {
     let context = &call.worker.context;
@@ -49,7 +58,7 @@ pub(super) async fn leader(call: &Call, name: &[u8]) -> Result<Option<EncodedRes
             call.authorize(&Need::Range(Access::Read, &range)).await?;
             return Ok(None);
         };
-        if let Some((kv, revision, memory)) = read_version(call, &first).await? {
+        if let Some(LeaderVersion { kv, revision, memory }) = read_version(call, &first).await? {
             return respond(call, &range, &kv, revision, memory).await.map(Some);
         }
     }
@@ -69,11 +78,11 @@ pub(super) struct Observer {
     call: Arc<Call>,
     registration: Registration,
     /// The revision at which the call began. Versions up to this revision are not replayed.
-    floor: i64,
+    began_at: i64,
     /// The revision up to which the client is informed, or 0 before the first message.
-    seen: i64,
+    informed_up_to: i64,
     /// The modification revision of the version that was sent last. It prevents duplicate messages.
-    sent: Option<Revision>,
+    last_sent: Option<Revision>,
     /// Keeps the caller's auth token from expiring while the call lasts.
     _token: Option<Arc<()>>,
 }
@@ -84,9 +93,16 @@ impl Observer {
         forward::linearize(&call).await?;
         call.authorize(&Need::Range(Access::Read, &range)).await?;
         let registration = calls::join(&call, &range, None, RECENT_BYTES)?;
-        let floor = call.worker.context.replica.status.visible_revision();
+        let began_at = call.worker.context.replica.status.visible_revision();
         let token = call.hold_token();
-        Ok(Self { call: Arc::new(call), registration, floor, seen: 0, sent: None, _token: token })
+        Ok(Self {
+            call: Arc::new(call),
+            registration,
+            began_at,
+            informed_up_to: 0,
+            last_sent: None,
+            _token: token,
+        })
     }
 
     /// Waits for the next message. An error ends the call.
@@ -102,11 +118,13 @@ impl Observer {
     /// Waits until there is a new leader or the leader has a new value, and returns the message for
     /// it.
     async fn wait_for_news(&mut self) -> Result<EncodedResponse, Status> {
-        let Self { call, registration, floor, seen, sent, .. } = self;
+        let Self { call, registration, began_at, informed_up_to, last_sent, .. } = self;
         let context = &call.worker.context;
         loop {
             let news = registration
-                .ask(calls::store(context), Some(&call.record), |mirror| mirror.news(*seen, *floor))
+                .ask(calls::store(context), Some(&call.record), |mirror| {
+                    mirror.news(*informed_up_to, *began_at)
+                })
                 .await?;
             if context.queues.is_stopping() {
                 return Err(status::STOPPED.into());
@@ -114,33 +132,31 @@ impl Observer {
             let found = match news {
                 Some(News::Put(kv)) => {
                     let memory = Box::pin(wait_for_memory(call, counted_bytes(&kv))).await?;
-                    Some((kv.clone(), kv.version.modified.main, memory))
+                    let revision = kv.version.modified.main;
+                    Some(LeaderVersion { kv: kv.clone(), revision, memory })
                 }
                 // If the key is gone, its event is on the way and wakes this call.
                 Some(News::Leads(place)) => Box::pin(read_version(call, &place)).await?,
                 None => None,
             };
-            if let Some((kv, revision, memory)) = found {
-                *seen = revision;
-                if *sent != Some(kv.version.modified) {
-                    *sent = Some(kv.version.modified);
+            if let Some(LeaderVersion { kv, revision, memory }) = found {
+                *informed_up_to = revision;
+                if *last_sent != Some(kv.version.modified) {
+                    *last_sent = Some(kv.version.modified);
                     return Box::pin(respond(call, &registration.range, &kv, revision, memory))
                         .await;
                 }
             }
+            // A caller that has lost its rights gets an error even if there is nothing to send.
             Box::pin(call.authorize(&Need::Range(Access::Read, &registration.range))).await?;
             registration.woken().await;
         }
     }
 }
 
-/// Reads the newest version of the key at `place`. Returns it with the revision of the read and the
-/// memory for the response, or `None` if the key has lost that place. If the call must wait for
-/// memory, it drops the value, and reads it again afterwards.
-async fn read_version(
-    call: &Call,
-    place: &Place,
-) -> Result<Option<(KeyValue, i64, Share)>, Status> {
+/// Reads the newest version of the key at `place`. Returns `None` if the key has lost that place.
+/// If the call must wait for memory, it drops the value, and reads it again afterwards.
+async fn read_version(call: &Call, place: &Place) -> Result<Option<LeaderVersion>, Status> {
     let context = &call.worker.context;
     let mut memory = call.memory(Held::Responses);
     loop {
@@ -148,7 +164,7 @@ async fn read_version(
         let kv = KeyValue { key: place.key.clone(), version };
         let bytes = counted_bytes(&kv);
         if memory.reach(bytes) {
-            return Ok(Some((kv, revision, memory)));
+            return Ok(Some(LeaderVersion { kv, revision, memory }));
         }
         drop((kv, memory));
         memory = wait_for_memory(call, bytes).await?;

@@ -3,8 +3,9 @@
 //! The keys under a name form a *queue*, in the order of their creation. A call puts its key, and
 //! waits until that key is the first. A *place* is a key with its create revision. The call follows
 //! the queue through a *mirror*, which is this member's in-memory copy of it. If the call gives up,
-//! its key is deleted, so that it does not block the keys behind it.
+//! its key is deleted where that is safe, so that it does not block the keys behind it.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,9 +63,9 @@ impl Needs for Rights<'_> {
     }
 }
 
-/// Puts the call's key, and waits until it is the first. The key is deleted if the call is
-/// cancelled, passes its deadline or loses its rights. It stays if the client is told to ask
-/// another member.
+/// Puts the call's key, and waits until it is the first. If the call is cancelled, passes its
+/// deadline or loses its rights, the key is deleted where that is safe (see [`delete`]). The key
+/// stays if the client is told to ask another member.
 pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Granted, Status> {
     let gone = request.gone;
     // Boxed, so that it does not make every waiting call larger.
@@ -80,7 +81,7 @@ pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Grante
         Err(error) => error.code() == Code::Unavailable,
     };
     if keeps_key {
-        queued.keep();
+        queued.keep_key();
     }
     let granted_at = ended?.ok_or(gone)?;
     Ok(Granted { place: queued.place.clone(), lease, entered_at, granted_at })
@@ -94,6 +95,7 @@ struct Entered {
     entered_at: i64,
 }
 
+/// Puts the call's key into the queue. If the key exists, the call takes over its place.
 async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     let Request { name, lease, value, gone } = request;
     // The transaction contains the key three times.
@@ -120,7 +122,8 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
 
     // The put has its own task, so that the key is cleaned up if the call is cancelled meanwhile.
     let putting = tokio::spawn(put(Arc::clone(call), registration, key, value.clone(), lease));
-    let (mut queued, found, revision) = call.outcome_of(putting).await?;
+    let PutOutcome { mut queued, found, revision } = call.outcome_of(putting).await?;
+    // This is set here and not in `put`, so that it stays false for a cancelled call.
     queued.has_made_key = found == Found::Nothing;
     // A candidate whose key already exists with another value keeps its place, and updates the
     // value.
@@ -130,7 +133,7 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
             Ok(decided) if decided.has_succeeded => {}
             Ok(_failed) => return Err(gone.into()),
             Err(error) => {
-                queued.keep();
+                queued.keep_key();
                 return Err(error);
             }
         }
@@ -152,15 +155,28 @@ impl Found {
     }
 }
 
-/// Puts the key unless it exists. Returns the key's place in the queue, what was stored under the
-/// key before, and the revision of the transaction.
+struct PutOutcome {
+    queued: Queued,
+    found: Found,
+    /// The revision of the transaction.
+    revision: i64,
+}
+
+/// A key that was in the queue before the call tried to put it.
+struct ExistingKey {
+    create_revision: i64,
+    found: Found,
+}
+
+/// Puts the key unless it exists.
 async fn put(
     call: Arc<Call>,
     registration: Registration,
     key: Bytes,
     value: Option<Bytes>,
     lease: i64,
-) -> Result<(Queued, Found, i64), Status> {
+) -> Result<PutOutcome, Status> {
+    // This guard keeps an existing key readable, even if a compaction follows.
     let kept = call.worker.context.replica.reader.keep();
     let value = value.unwrap_or_default();
     let txn = commands::enter(&key, value.clone(), lease);
@@ -169,42 +185,46 @@ async fn put(
     let existing = match written {
         Written::Here(Response::Txn(response), _) if response.succeeded => None,
         Written::Here(Response::Txn(response), _) => {
-            Some(existing(&call, response, &kept, &value)?)
+            Some(existing_here(&call, response, &kept, &value)?)
         }
         other => existing_at_source(other.decode()?, &value)?,
     };
-    let (create, found) = existing.unwrap_or((revision, Found::Nothing));
-    Ok((Queued::new(&call.worker, registration, Place { create, key }), found, revision))
+    let (create, found) = match existing {
+        Some(existing) => (existing.create_revision, existing.found),
+        None => (revision, Found::Nothing),
+    };
+    let queued = Queued::new(&call.worker, registration, Place { create, key });
+    Ok(PutOutcome { queued, found, revision })
 }
 
-/// Returns the create revision of the key that the transaction has found, and whether its value
-/// equals `value`.
-fn existing(
+/// Reads the key that the transaction has found in this cluster, and compares it with `value`.
+fn existing_here(
     call: &Call,
     mut response: TxnResponse,
     kept: &Kept,
     value: &[u8],
-) -> Result<(i64, Found), Status> {
+) -> Result<ExistingKey, Status> {
     let Some(OperationResponse::Range(range)) = response.results.pop().map(|it| it.response) else {
         return Err(status::unexpected());
     };
     let mut rows = call.worker.context.replica.reader.list_at(range, kept);
-    let mut found = None;
+    let mut existing = None;
     let read = rows.read(Detail::Whole, &mut |row| {
         let fields = row.fields();
-        found = Some((fields.create, Found::of(fields.value, value)));
+        let found = Found::of(fields.value, value);
+        existing = Some(ExistingKey { create_revision: fields.create, found });
         Taken::More
     });
     read.map_err(|error| status::after_write(status::unreadable(&error)))?;
-    found.ok_or_else(status::unexpected)
+    existing.ok_or_else(status::unexpected)
 }
 
-/// Like [`existing`], for a transaction that a standby has forwarded to its source cluster. Returns
-/// `None` if the transaction has created the key.
+/// Like [`existing_here`], for a transaction that a standby has forwarded to its source cluster.
+/// Returns `None` if the transaction has created the key.
 fn existing_at_source(
     mut response: pb::TxnResponse,
     value: &[u8],
-) -> Result<Option<(i64, Found)>, Status> {
+) -> Result<Option<ExistingKey>, Status> {
     if response.succeeded {
         return Ok(None);
     }
@@ -213,7 +233,30 @@ fn existing_at_source(
         _ => None,
     };
     let row = row.ok_or_else(status::unexpected)?;
-    Ok(Some((row.create_revision, Found::of(&row.value, value))))
+    let found = Found::of(&row.value, value);
+    Ok(Some(ExistingKey { create_revision: row.create_revision, found }))
+}
+
+/// Where the mirror shows a call's place in the queue.
+#[derive(Clone, Copy)]
+enum Position {
+    /// The place has been the first since this revision.
+    First { since: i64 },
+    /// An older key is ahead of it.
+    Behind,
+    /// The mirror lacks the place: the event of the put has not arrived yet, or the key is gone.
+    Absent,
+}
+
+impl Position {
+    fn of(place: &Place, mirror: &Mirror) -> Self {
+        let Some((first, since)) = mirror.first() else { return Self::Absent };
+        match first.cmp(place) {
+            Ordering::Less => Self::Behind,
+            Ordering::Equal => Self::First { since },
+            Ordering::Greater => Self::Absent,
+        }
+    }
 }
 
 /// Waits until the key is the first, and returns a revision at which it is. Returns `None` if the
@@ -226,52 +269,51 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
     let context = &call.worker.context;
     let (registration, place) = queued.registration().ok_or_else(status::unexpected)?;
     loop {
-        let compare_first =
-            |mirror: &Mirror| mirror.first().map(|(first, since)| (first.cmp(place), since));
         let store = calls::store(context);
-        let first = registration.ask(store, Some(&call.record), compare_first).await?;
-        // The revision since which the call's own place has been the first, or `None` if it is not
-        // the first.
-        let first_since = match first {
-            Some((order, since)) if order.is_eq() => Some(since),
-            _ => None,
-        };
-        let was_free = first_since.is_some_and(|since| since <= entered_at);
+        let locate = |mirror: &Mirror| Position::of(place, mirror);
+        let position = registration.ask(store, Some(&call.record), locate).await?;
+        let is_first = matches!(position, Position::First { .. });
+        // If the lock was free, the call's own transaction has already acquired it.
+        let was_free = matches!(position, Position::First { since } if since <= entered_at);
         if context.queues.is_stopping() && !was_free {
             return Err(status::STOPPED.into());
         }
-        if first_since.is_some() && !was_free {
+        if is_first && !was_free {
             // Catch up before granting the lock: this member may be far behind, and the lease may
             // have ended long ago.
-            let _waiting = Waiting(&call.record);
+            let _waiting = WaitTimer(&call.record);
             tokio::select! {
-                linear = Box::pin(forward::catch_up(&call.worker)) => match linear {
+                caught_up = Box::pin(forward::catch_up(&call.worker)) => match caught_up {
                     // The call keeps waiting while there is no quorum.
                     Err(RequestError::Unavailable(Unavailable::TimedOut)) => continue,
-                    linear => linear?,
+                    other => other?,
                 },
                 () = registration.woken() => continue,
             }
         }
         let rights = Rights { queue: &registration.range, key: &place.key };
         Box::pin(call.authorize(&rights)).await?;
-        let (Some(_), revision) = calls::read(context, place)? else { return Ok(None) };
-        if first_since.is_some() && registration.grant(place) {
-            return Ok(Some(if was_free { entered_at } else { revision }));
+        let (Some(_version), revision) = calls::read(context, place)? else { return Ok(None) };
+        if is_first {
+            // This fails if another call with the same lease is already deleting the key.
+            let is_granted = registration.grant(place);
+            if is_granted {
+                return Ok(Some(if was_free { entered_at } else { revision }));
+            }
         }
         // The time counts as a wait for the lock only if an older key is ahead. Otherwise the call
         // merely waits for the event of its own put to reach the mirror.
-        let is_behind = first.is_some_and(|(order, _)| order.is_lt());
-        let _waiting = is_behind.then(|| Waiting(&call.record));
+        let is_behind = matches!(position, Position::Behind);
+        let _waiting = is_behind.then(|| WaitTimer(&call.record));
         registration.woken().await;
     }
 }
 
 /// When dropped, records the elapsed time as time spent waiting for admission. A long wait for a
 /// lock then does not cause the call to be reported as slow.
-struct Waiting<'r>(&'r CallRecord);
+struct WaitTimer<'r>(&'r CallRecord);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitTimer<'_> {
     fn drop(&mut self) {
         self.0.pass(Stage::Admitted);
     }
@@ -281,10 +323,10 @@ impl Drop for Waiting<'_> {
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// A call's place in a queue. Dropping it deletes the key, unless [`Self::keep`] was called.
+/// A call's place in a queue. Dropping it deletes the key, unless [`Self::keep_key`] was called.
 pub(super) struct Queued {
     worker: Arc<Worker>,
-    /// `None` after [`Self::keep`].
+    /// `None` after [`Self::keep_key`].
     registration: Option<Registration>,
     pub place: Place,
     /// This call has created the key, and had not been cancelled when the put completed.
@@ -305,7 +347,7 @@ impl Queued {
         self.registration.as_mut().map(|registration| (registration, &self.place))
     }
 
-    pub(super) fn keep(&mut self) {
+    pub(super) fn keep_key(&mut self) {
         self.registration = None;
     }
 }
@@ -313,10 +355,14 @@ impl Queued {
 impl Drop for Queued {
     fn drop(&mut self) {
         let Some(mut registration) = self.registration.take() else { return };
-        // The key stays in two cases. A stopping member closes its connections, and their clients
-        // resume waiting at another member. And `leave` refuses if another call was granted the
-        // key.
-        if self.worker.context.queues.is_stopping() || !registration.leave(&self.place) {
+        // A stopping member closes its connections, and their clients resume waiting at another
+        // member, so the key stays.
+        if self.worker.context.queues.is_stopping() {
+            return;
+        }
+        // The key also stays if another call was granted the lock with it.
+        let may_delete = registration.leave(&self.place);
+        if !may_delete {
             return;
         }
         let worker = Arc::clone(&self.worker);
@@ -351,6 +397,7 @@ async fn delete(
     let leader_changes = status.state().leader_changes;
     let _permit = context.queues.cleanups.acquire().await;
     let resign_deadline = Instant::now() + context.settings().raft.election_timeout;
+    // The outcome of each transaction is ignored. The next iteration reads whether the key is gone.
     while !context.queues.is_stopping() {
         let (Some(_), _revision) = calls::read(context, &place)? else { break };
         let store = calls::store(context);

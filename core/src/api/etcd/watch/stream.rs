@@ -43,6 +43,8 @@ use crate::api::worker::watchers::watching::Request;
 
 /// The memory that is charged for a watcher, in addition to its keys.
 const WATCHER_BYTES: usize = 1 << 10;
+/// The first watcher of a stream is admitted beyond the cap on streams up to this size.
+const FIRST_WATCHER_BYTES_MAX: usize = 2 * WATCHER_BYTES;
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
@@ -71,13 +73,16 @@ pub async fn watch(
         progress_request: None,
         has_next_progress_request: false,
     };
-    let reader = tokio::spawn(stream_reader.run(requests)).abort_handle();
-    let lagging = Arc::clone(&worker);
-    let on_space = move || lagging.watching.lagging.notify_one();
+    let reader_task = tokio::spawn(stream_reader.run(requests)).abort_handle();
+    // When the outbox has space again, lagging watchers may continue.
+    let worker_to_wake = Arc::clone(&worker);
+    let on_space = move || worker_to_wake.watching.lagging.notify_one();
     let on_end = move || {
-        reader.abort();
+        reader_task.abort();
         worker.context.replica.status.watch_streams.fetch_sub(1, Ordering::Relaxed);
-        worker.watching.cancel(std::mem::take(&mut ids.lock().known).into_values());
+        let mut ids = ids.lock();
+        let watchers = std::mem::take(&mut ids.known);
+        worker.watching.cancel(watchers.into_values());
     };
     Ok(Box::pin(Drain::new(outbox, Box::new(on_space), Box::new(on_end))))
 }
@@ -136,6 +141,7 @@ fn read_group(first: Arrival, requests: &mut Messages<pb::WatchRequest>) -> Vec<
     let mut group = vec![first];
     let mut bytes = 0;
     while let Some(Some(Ok(request))) = group.last() {
+        // The extra byte ensures that empty requests fill a group too.
         bytes += 1 + request.encoded_len();
         if bytes >= GROUP_BYTES {
             break;
@@ -158,6 +164,13 @@ fn resumes_after_header(call: &Call) -> bool {
     agent.and_then(|agent| agent.to_str().ok()).is_some_and(|agent| agent.contains("grpc-node"))
 }
 
+fn new_stream_client(call: &Call) -> Arc<StreamClient> {
+    let is_go_client = call.metadata.headers.contains_key("client-api-version");
+    let memory = call.memory(Held::Responses).for_watch();
+    let client = Arc::clone(&call.record.connection.client);
+    Arc::new(StreamClient { actor: call.actor(), client, is_go_client, memory })
+}
+
 /// Sleeps until `time`, but at most for [`POLL_INTERVAL`]. Returns at once if `time` is `None`.
 async fn sleep_until_due(time: Option<Instant>) {
     if let Some(time) = time {
@@ -176,7 +189,7 @@ impl StreamReader {
             let due_at = self.reservation.as_ref().map(|it| it.at);
             tokio::select! {
                 biased;
-                () = sleep_until_due(due_at), if !self.delayed.is_empty() => self.create_first(),
+                () = sleep_until_due(due_at), if !self.delayed.is_empty() => self.create_first_delayed(),
                 error = &mut dismissal => {
                     self.outbox.end(Some(error));
                     return;
@@ -186,13 +199,7 @@ impl StreamReader {
                 has_read_index = async { self.progress_request.as_mut()?.await.ok() },
                     if self.progress_request.is_some() =>
                 {
-                    self.progress_request = None;
-                    if has_read_index == Some(true) {
-                        self.worker.watching.request_progress(&self.outbox);
-                    }
-                    if std::mem::take(&mut self.has_next_progress_request) {
-                        self.request_progress();
-                    }
+                    self.finish_progress_request(has_read_index == Some(true));
                 }
                 first = requests.next(), if is_open && self.delayed.has_space() => {
                     let group = read_group(first, &mut requests);
@@ -268,9 +275,22 @@ impl StreamReader {
         }
     }
 
+    /// Ends the wait of a progress request, which gets no response without a read index. Then
+    /// begins the next request, if one has arrived meanwhile.
+    fn finish_progress_request(&mut self, has_read_index: bool) {
+        self.progress_request = None;
+        if has_read_index {
+            self.worker.watching.request_progress(&self.outbox);
+        }
+        if self.has_next_progress_request {
+            self.has_next_progress_request = false;
+            self.request_progress();
+        }
+    }
+
     fn create_or_delay(&mut self, create: pb::WatchCreateRequest) {
         if self.delayed.is_empty() {
-            self.reservation = self.reserve();
+            self.reservation = self.reserve_rate();
             if self.reservation.is_none() {
                 return self.create(create);
             }
@@ -280,14 +300,14 @@ impl StreamReader {
 
     /// Creates the first delayed watcher if its reservation is due. If the rate limits have
     /// changed, the reservation is replaced first.
-    fn create_first(&mut self) {
+    fn create_first_delayed(&mut self) {
         let CallRecord { connection, rpc, .. } = &*self.call.record;
         let rates = &self.worker.context.admission.rates;
         if let Some(reservation) = self.reservation.as_ref().filter(|it| it.at > Instant::now()) {
             if !rates.still_apply(connection, rpc.call_type, reservation) {
                 // The old reservation is refunded before the new one is made.
                 self.reservation = None;
-                self.reservation = self.reserve();
+                self.reservation = self.reserve_rate();
             }
             if self.reservation.is_some() {
                 return;
@@ -298,11 +318,11 @@ impl StreamReader {
             self.worker.dispatch();
             self.create(create);
         }
-        self.reservation = if self.delayed.is_empty() { None } else { self.reserve() };
+        self.reservation = if self.delayed.is_empty() { None } else { self.reserve_rate() };
     }
 
     /// Charges a new watcher to the rate limits. Returns `None` if the watcher may start now.
-    fn reserve(&self) -> Option<Reservation> {
+    fn reserve_rate(&self) -> Option<Reservation> {
         let CallRecord { connection, rpc, .. } = &*self.call.record;
         self.worker.context.admission.rates.reserve_watcher(connection, rpc.call_type)
     }
@@ -316,26 +336,26 @@ impl StreamReader {
     ) -> Option<(Caller, Arc<StreamClient>)> {
         let call = &self.call;
         call.check_expiry();
-        match call.check(&Need::Range(Access::Read, range)) {
-            Ok(Ok(caller)) => {
-                if self.token.is_none() {
-                    self.token = call.hold_token();
-                }
-                let is_go_client = call.metadata.headers.contains_key("client-api-version");
-                let new = || {
-                    let memory = call.memory(Held::Responses).for_watch();
-                    let client = Arc::clone(&call.record.connection.client);
-                    Arc::new(StreamClient { actor: call.actor(), client, is_go_client, memory })
-                };
-                return Some((caller, Arc::clone(self.stream_client.get_or_insert_with(new))));
+        let verdict = match call.check(&Need::Range(Access::Read, range)) {
+            Ok(verdict) => verdict,
+            Err(fault) => {
+                self.outbox.end(Some(fault));
+                return None;
             }
-            Ok(Err(error)) => {
+        };
+        let caller = match verdict {
+            Ok(caller) => caller,
+            Err(error) => {
                 let error = self.worker.context.refuse(call.actor(), error);
                 self.refuse(revision, &status::cancel_reason(status::auth(error)));
+                return None;
             }
-            Err(fault) => self.outbox.end(Some(fault)),
+        };
+        if self.token.is_none() {
+            self.token = call.hold_token();
         }
-        None
+        let stream_client = self.stream_client.get_or_insert_with(|| new_stream_client(call));
+        Some((caller, Arc::clone(stream_client)))
     }
 
     fn create(&mut self, request: pb::WatchCreateRequest) {
@@ -355,7 +375,7 @@ impl StreamReader {
         let bytes = WATCHER_BYTES + request.key.len() + request.range_end.len();
         // The first watcher may exceed the cap on streams unless its keys are long, because an
         // admitted stream would be useless without a watcher.
-        let is_first = ids.known.is_empty() && bytes <= 2 * WATCHER_BYTES;
+        let is_first = ids.known.is_empty() && bytes <= FIRST_WATCHER_BYTES_MAX;
         let fits = memory.grow(bytes) || (is_first && memory.grow_essential(bytes));
         if !fits {
             return self.refuse(revision, &status::cancel_reason(status::TOO_MANY_WATCHERS));
@@ -365,7 +385,7 @@ impl StreamReader {
             return self.refuse(revision, DUPLICATE_ID);
         };
         self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
-            header: Some(self.header(revision)),
+            header: Some(self.advance_header(revision)),
             watch_id,
             created: true,
             ..pb::WatchResponse::default()
@@ -405,14 +425,16 @@ impl StreamReader {
         ids.tidy(&self.worker);
     }
 
-    fn header(&self, revision: i64) -> pb::ResponseHeader {
+    /// Returns the header for the next response, and raises the revision of the stream to at least
+    /// `revision`.
+    fn advance_header(&self, revision: i64) -> pb::ResponseHeader {
         header::at(&self.worker.context, self.outbox.advance_revision(revision))
     }
 
     /// Tells the client that its watcher was not created.
     fn refuse(&self, revision: i64, reason: &str) {
         self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
-            header: Some(self.header(revision)),
+            header: Some(self.advance_header(revision)),
             watch_id: -1,
             created: true,
             canceled: true,
@@ -439,7 +461,7 @@ impl StreamReader {
         };
         self.worker.watching.cancel([watcher]);
         self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
-            header: Some(self.header(self.worker.watching.revision())),
+            header: Some(self.advance_header(self.worker.watching.revision())),
             watch_id,
             canceled: true,
             ..pb::WatchResponse::default()

@@ -21,20 +21,20 @@ const PROGRESS_BYTES: usize = 4 << 20;
 /// Progress extends the wait to at most this multiple of the timeout: 30 minutes.
 const EXTENSION_MAX: u32 = 30;
 /// A lack of disk space does not end the wait before this time. Most responses take less.
-const GRACE: Duration = Duration::from_secs(1);
+const WAIT_MIN_UNDER_PRESSURE: Duration = Duration::from_secs(1);
 
 /// How urgently a compaction has to free its space.
 #[derive(Debug, Clone, Copy)]
 pub struct Pressure {
     /// Disk space is short, or a client waits for the space. The progress of readers then does not
     /// extend the wait.
-    pub is_needed: bool,
+    pub is_urgent: bool,
     /// Bytes that can be written before NOSPACE.
     pub free_bytes: u64,
 }
 
 impl Pressure {
-    pub(super) const NONE: Self = Self { is_needed: false, free_bytes: u64::MAX };
+    pub(super) const NONE: Self = Self { is_urgent: false, free_bytes: u64::MAX };
 }
 
 /// A guard that keeps a compaction from removing the history that was readable when the guard was
@@ -78,16 +78,20 @@ impl Readers {
     /// finished. Gives up if they make no progress for `timeout`, or if `pressure` is too high.
     pub(super) fn wait(&self, timeout: Duration, pressure: impl Fn() -> Pressure) {
         let previous = std::mem::take(&mut *self.0.lock());
-        let read = || previous.bytes_read.load(Ordering::Relaxed);
+        let bytes_read = || previous.bytes_read.load(Ordering::Relaxed);
+        // One reference is `previous` itself.
+        let has_readers = || Arc::strong_count(&previous) > 1;
         let since = Instant::now();
-        let mut wait = Wait::new(timeout, read(), pressure().free_bytes);
-        while Arc::strong_count(&previous) > 1
-            && wait.keep_waiting(since.elapsed(), read(), pressure())
-        {
+        let mut limits = WaitLimits::new(timeout, bytes_read(), pressure().free_bytes);
+        while has_readers() {
+            let keeps_waiting = limits.keep_waiting(since.elapsed(), bytes_read(), pressure());
+            if !keeps_waiting {
+                break;
+            }
             std::thread::sleep(POLL_INTERVAL);
         }
         previous.is_over.store(true, Ordering::Release);
-        if Arc::strong_count(&previous) > 1 && !timeout.is_zero() {
+        if has_readers() && !timeout.is_zero() {
             tracing::warn!(
                 waited_s = since.elapsed().as_secs(),
                 "a slow client has delayed reclaiming space; its list or watch may end as compacted"
@@ -97,7 +101,7 @@ impl Readers {
 }
 
 /// Decides how long a compaction waits.
-struct Wait {
+struct WaitLimits {
     timeout: Duration,
     /// The time waited, and the bytes read, at the last progress.
     waited_at_progress: Duration,
@@ -105,29 +109,30 @@ struct Wait {
     /// The wait ends when the free space falls to this value, two thirds of its initial size. Data
     /// that is overwritten during the wait is freed only by the next compaction, which may wait
     /// too. The two waits together use at most 5/9 of the space (1/3, plus 1/3 of the rest).
-    free_min: u64,
+    free_bytes_min: u64,
 }
 
-impl Wait {
+impl WaitLimits {
     fn new(timeout: Duration, bytes_read: usize, free_bytes: u64) -> Self {
         Self {
             timeout,
             waited_at_progress: Duration::ZERO,
             read_at_progress: bytes_read,
-            free_min: free_bytes / 3 * 2,
+            free_bytes_min: free_bytes / 3 * 2,
         }
     }
 
     /// Records the progress of the readers, and returns whether the compaction continues to wait.
     fn keep_waiting(&mut self, waited: Duration, bytes_read: usize, pressure: Pressure) -> bool {
-        if pressure.free_bytes <= self.free_min && waited >= GRACE {
+        if pressure.free_bytes <= self.free_bytes_min && waited >= WAIT_MIN_UNDER_PRESSURE {
             return false;
         }
         if bytes_read.wrapping_sub(self.read_at_progress) >= PROGRESS_BYTES {
             self.waited_at_progress = waited;
             self.read_at_progress = bytes_read;
         }
-        let extension = if pressure.is_needed { Duration::ZERO } else { self.waited_at_progress };
+        // The timeout counts from the last progress, or from the start if the space is urgent.
+        let extension = if pressure.is_urgent { Duration::ZERO } else { self.waited_at_progress };
         waited < (self.timeout + extension).min(self.timeout * EXTENSION_MAX)
     }
 }
@@ -139,10 +144,10 @@ mod tests {
     /// The seconds that a compaction waits for a reader that reads `rate` bytes per second until
     /// the second `stops`. The space is urgently needed from the second `needed` on.
     fn waited(rate: usize, stops: usize, needed: usize) -> usize {
-        let mut wait = Wait::new(IDLE_TIMEOUT, 0, u64::MAX);
+        let mut wait = WaitLimits::new(IDLE_TIMEOUT, 0, u64::MAX);
         let ends = |second: &usize| {
             let waited = Duration::from_secs(*second as u64);
-            let pressure = Pressure { is_needed: *second >= needed, ..Pressure::NONE };
+            let pressure = Pressure { is_urgent: *second >= needed, ..Pressure::NONE };
             !wait.keep_waiting(waited, rate * stops.min(*second), pressure)
         };
         (0..10_000).find(ends).unwrap()
@@ -162,7 +167,7 @@ mod tests {
     #[test]
     fn a_compaction_waits_until_a_third_of_the_free_space_is_used() {
         for (free, rate, expected) in [(600, 4, 50), (600, 1, 200), (600, 0, 1800), (0, 0, 1)] {
-            let mut wait = Wait::new(IDLE_TIMEOUT, 0, free);
+            let mut wait = WaitLimits::new(IDLE_TIMEOUT, 0, free);
             let ends = |second: &u16| {
                 let read = PROGRESS_BYTES * usize::from(*second);
                 let second = u64::from(*second);

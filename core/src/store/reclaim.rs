@@ -80,6 +80,15 @@ struct Rewrite {
     frees_space: bool,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RewriteOutcome {
+    Done,
+    /// There were no files, or rewriting them was not worth its cost.
+    Skipped,
+    /// The files could not be rewritten, as on a full disk.
+    Failed,
+}
+
 impl Rewrite {
     /// Whether the following file, `next`, can be added without exceeding the limits for a merged
     /// file.
@@ -107,24 +116,24 @@ impl Store {
 
     /// Frees the space of rows that no read at the revision `compacted` or later needs. The record
     /// of that compaction must be durable. May take a minute and more.
-    pub fn reclaim(&self, compacted: i64, how: Thoroughness) -> Result<(), Fault> {
-        self.reclaim_when(|| Pressure::NONE, || (), compacted, how)
+    pub fn reclaim(&self, compacted: i64, thoroughness: Thoroughness) -> Result<(), Fault> {
+        self.reclaim_when(|| Pressure::NONE, || (), compacted, thoroughness)
     }
 
-    /// As [`Self::reclaim`], but `pressure` shortens the wait for readers. Calls `begin` when the
-    /// wait has ended.
+    /// As [`Self::reclaim`], but `pressure` shortens the wait for readers. Calls `on_wait_ended`
+    /// after the wait.
     pub fn reclaim_when(
         &self,
         pressure: impl Fn() -> Pressure,
-        begin: impl FnOnce(),
+        on_wait_ended: impl FnOnce(),
         compacted: i64,
-        how: Thoroughness,
+        thoroughness: Thoroughness,
     ) -> Result<(), Fault> {
         let wait = || {
             self.readers.wait(IDLE_TIMEOUT, pressure);
-            begin();
+            on_wait_ended();
         };
-        self.wait_and_reclaim(wait, compacted, how)
+        self.wait_and_reclaim(wait, compacted, thoroughness)
     }
 
     /// Like [`Self::reclaim`], but it waits for readers for at most `timeout`.
@@ -132,17 +141,18 @@ impl Store {
         &self,
         timeout: Duration,
         compacted: i64,
-        how: Thoroughness,
+        thoroughness: Thoroughness,
     ) -> Result<(), Fault> {
-        let pressure = || Pressure { is_needed: true, ..Pressure::NONE };
-        self.wait_and_reclaim(|| self.readers.wait(timeout, pressure), compacted, how)
+        // With urgent pressure, the progress of readers does not extend the timeout.
+        let pressure = || Pressure { is_urgent: true, ..Pressure::NONE };
+        self.wait_and_reclaim(|| self.readers.wait(timeout, pressure), compacted, thoroughness)
     }
 
     fn wait_and_reclaim(
         &self,
         wait_for_readers: impl FnOnce(),
         compacted: i64,
-        how: Thoroughness,
+        thoroughness: Thoroughness,
     ) -> Result<(), Fault> {
         if compacted <= 0 {
             // Nothing was compacted. The revision below would be negative, and negative numbers
@@ -156,8 +166,8 @@ impl Store {
         self.engine().drop_until(Column::Events, &last)?;
         self.engine().drop_until(Column::Births, &last)?;
         let state = self.durable_state()?;
-        self.reclaim_values(compacted, how, &state)?;
-        self.reclaim_history(how, &state)
+        self.reclaim_values(compacted, thoroughness, &state)?;
+        self.reclaim_history(thoroughness, &state)
     }
 
     /// Returns the number of versions and tombstones that compactions have removed since the state
@@ -175,58 +185,61 @@ impl Store {
     fn reclaim_values(
         &self,
         compacted: i64,
-        how: Thoroughness,
+        thoroughness: Thoroughness,
         state: &StateRow,
     ) -> Result<(), Fault> {
         // `forgotten` is the total of all versions that were ever compacted.
-        let bytes = state.totals.forgotten.bytes;
-        let unscanned = bytes.abs_diff(self.scanned_bytes.load(Ordering::Relaxed));
-        if !how.should_scan(unscanned, self.rows_in_files(Column::Garbage)?) {
+        let compacted_bytes = state.totals.forgotten.bytes;
+        let unscanned =
+            compacted_bytes.abs_diff(self.compacted_bytes_at_last_scan.load(Ordering::Relaxed));
+        if !thoroughness.should_scan(unscanned, self.rows_in_files(Column::Garbage)?) {
             return Ok(());
         }
         // Only a complete scan is recorded, so that an incomplete scan is repeated. If `state`
-        // includes a newer compaction, this scan does not cover all of `bytes`.
+        // includes a newer compaction, this scan does not cover `compacted_bytes`.
         let mut is_complete = state.compacted == compacted;
         // A thorough run may be short of space. Its limit is 0, so that it merges no files.
         let bytes_max =
-            if how == Thoroughness::Thrifty { self.engine().file_bytes_max() } else { 0 };
+            if thoroughness == Thoroughness::Thrifty { self.engine().file_bytes_max() } else { 0 };
         let mut files = self.engine().files(Column::Values)?;
         files.sort_by(|one, other| one.first.cmp(&other.first));
 
         // The run of neighbouring files that the next file may join.
-        let mut open: Option<Rewrite> = None;
+        let mut neighbours: Option<Rewrite> = None;
         for span in files {
             let unreadable = self.unreadable_values(compacted, &span)?;
-            let frees_space =
-                !unreadable.is_empty() && how.should_rewrite(unreadable.len() as u64, span.rows);
+            let frees_space = !unreadable.is_empty()
+                && thoroughness.should_rewrite(unreadable.len() as u64, span.rows);
             let is_small =
                 span.bytes < bytes_max / SMALL_SHARE && span.rows < MERGED_ROWS_MAX / SMALL_SHARE;
             let file = Rewrite { span, files: 1, unreadable, frees_space };
             if !frees_space && !is_small {
                 // The file stays as it is, and so ends the run of neighbours.
-                is_complete &= self.rewrite_values(open.take())?;
-            } else if let Some(open) = &mut open
-                && open.can_join(&file, bytes_max)
+                let ended_run = neighbours.take();
+                is_complete &= self.rewrite_values(ended_run)? != RewriteOutcome::Failed;
+            } else if let Some(neighbours) = &mut neighbours
+                && neighbours.can_join(&file, bytes_max)
             {
-                open.join(file);
+                neighbours.join(file);
             } else {
-                let finished = open.replace(file);
-                is_complete &= self.rewrite_values(finished)?;
+                let ended_run = neighbours.replace(file);
+                is_complete &= self.rewrite_values(ended_run)? != RewriteOutcome::Failed;
             }
         }
-        is_complete &= self.rewrite_values(open)?;
+        is_complete &= self.rewrite_values(neighbours)? != RewriteOutcome::Failed;
         if is_complete {
-            self.scanned_bytes.store(bytes, Ordering::Relaxed);
+            self.compacted_bytes_at_last_scan.store(compacted_bytes, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Rewrites the column `history` if enough of its rows are unreadable. This is often
     /// unnecessary, because RocksDB's own compactions drop these rows too.
-    fn reclaim_history(&self, how: Thoroughness, state: &StateRow) -> Result<(), Fault> {
-        let kept = state.totals.dead.rows.abs_diff(state.totals.forgotten.rows);
+    fn reclaim_history(&self, thoroughness: Thoroughness, state: &StateRow) -> Result<(), Fault> {
+        // `dead` counts all versions that were ever overwritten or deleted.
+        let readable_rows = state.totals.dead.rows.abs_diff(state.totals.forgotten.rows);
         let rows = self.rows_in_files(Column::History)?;
-        if how.should_rewrite(rows.saturating_sub(kept), rows) {
+        if thoroughness.should_rewrite(rows.saturating_sub(readable_rows), rows) {
             self.engine().drop_released_history()?;
         }
         Ok(())
@@ -236,16 +249,18 @@ impl Store {
         Ok(self.engine().files(column)?.iter().map(|file| file.rows).sum())
     }
 
-    /// Performs the rewrite, if there is one and it is worth its cost. Returns `false` only if the
-    /// rewrite has failed, as on a full disk.
-    fn rewrite_values(&self, rewrite: Option<Rewrite>) -> Result<bool, Fault> {
+    /// Performs the rewrite, if there is one and it is worth its cost.
+    fn rewrite_values(&self, rewrite: Option<Rewrite>) -> Result<RewriteOutcome, Fault> {
         let due = rewrite.filter(|it| it.frees_space || it.files >= SMALL_FILES_MIN);
-        let Some(Rewrite { span, mut unreadable, .. }) = due else { return Ok(true) };
+        let Some(Rewrite { span, mut unreadable, .. }) = due else {
+            return Ok(RewriteOutcome::Skipped);
+        };
         // The keys may be out of order: files overlap if a replay of the log has written the same
         // values again.
         unreadable.sort_unstable();
-        if !self.engine().drop_rows(Column::Values, &span, unreadable.clone())? {
-            return Ok(false);
+        let has_dropped = self.engine().drop_rows(Column::Values, &span, unreadable.clone())?;
+        if !has_dropped {
+            return Ok(RewriteOutcome::Failed);
         }
         // A crash may lose this write. Then the next call drops rows that are gone already.
         let mut batch = Batch::default();
@@ -253,7 +268,7 @@ impl Store {
             batch.delete(Column::Garbage, &[position]);
         }
         self.engine().write(&batch)?;
-        Ok(true)
+        Ok(RewriteOutcome::Done)
     }
 
     /// Returns the keys of the values in `file` whose versions were overwritten or deleted at the

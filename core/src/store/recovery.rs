@@ -80,18 +80,7 @@ impl Store {
             hand_over: hand_over(reads)?,
         };
 
-        // Check that the rows of the cluster's role are consistent. A standby is a read-only copy
-        // of another cluster until a take-over makes it writable; if it had lost its row, it would
-        // accept writes.
-        let has_taken_over = machine.take_over.is_some_and(|it| it.serves());
-        let is_role_inconsistent = if machine.standby.is_some() {
-            // A cluster that has taken over becomes a standby again only by a hand-over.
-            has_taken_over && machine.hand_over.is_none()
-        } else {
-            // A cluster with either record was a standby, and only a take-over ends that role.
-            !has_taken_over && (machine.take_over.is_some() || machine.hand_over.is_some())
-        };
-        if machine.level() != level || is_role_inconsistent {
+        if machine.level() != level || !is_role_consistent(&machine) {
             return Err(
                 damaged("the data in column meta does not match its feature level").of_rows()
             );
@@ -121,17 +110,33 @@ impl Store {
     }
 }
 
+/// Whether the rows of the cluster's role agree with each other. A standby is a read-only copy of
+/// another cluster until a take-over makes it writable; if it had lost its row, it would accept
+/// writes. A hand-over is the other cluster's part in a take-over.
+fn is_role_consistent(machine: &Machine) -> bool {
+    let has_taken_over = machine.take_over.is_some_and(|it| it.serves());
+    if machine.standby.is_some() {
+        // A cluster that has taken over becomes a standby again only by a hand-over.
+        !has_taken_over || machine.hand_over.is_some()
+    } else {
+        // A cluster with either record was a standby, and only a take-over ends that role.
+        let was_standby = machine.take_over.is_some() || machine.hand_over.is_some();
+        !was_standby || has_taken_over
+    }
+}
+
+/// Reads a row of the column `meta` that contains one number.
+fn read_meta_number(reads: &dyn Reads, name: &[u8]) -> Result<Option<u32>, Fault> {
+    let Some(row) = reads.get(Column::Meta, name)? else { return Ok(None) };
+    let bytes =
+        row.as_ref().try_into().map_err(|_length| codec::damaged_row(Column::Meta, name))?;
+    Ok(Some(u32::from_be_bytes(bytes)))
+}
+
 /// Checks that this release supports the data's format and the cluster's feature level, and returns
 /// the feature level.
 fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
-    let number = |name| match reads.get(Column::Meta, name)? {
-        Some(row) => {
-            let found = row.as_ref().try_into().map(u32::from_be_bytes);
-            found.map(Some).map_err(|_length| codec::damaged_row(Column::Meta, name))
-        }
-        None => Ok(None),
-    };
-    let Some(format) = number(META_FORMAT)? else {
+    let Some(format) = read_meta_number(reads, META_FORMAT)? else {
         return Err(damaged("the data in column meta: the row format is missing").of_rows());
     };
     if format != FORMAT {
@@ -139,7 +144,7 @@ fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
             "the data has format {format}, and this version reads {FORMAT}"
         )));
     }
-    let level = number(META_LEVEL)?.unwrap_or(LEVEL_FIRST);
+    let level = read_meta_number(reads, META_LEVEL)?.unwrap_or(LEVEL_FIRST);
     if level > LEVEL {
         return Err(newer(format!(
             "the cluster works at level {level}, and this version knows {LEVEL}"

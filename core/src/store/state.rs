@@ -3,6 +3,7 @@
 //! Every batch that completes log entries contains this row. After a crash, the row therefore shows
 //! which entries must be applied again.
 
+use bytes::Buf;
 use metastore_domain::mvcc::{DeadTotals, Totals};
 use metastore_domain::{Fault, Machine, Revision};
 
@@ -82,37 +83,31 @@ impl StateRow {
 
     /// Returns `None` if the bytes are malformed, or if their revisions are impossible.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (&layout, rest) = bytes.split_first()?;
-        let (numbers, []) = rest.as_chunks::<8>() else {
-            return None;
-        };
-        let [index, term, signed @ ..] = numbers else {
-            return None;
-        };
-        let signed: Vec<i64> = signed.iter().map(|it| i64::from_be_bytes(*it)).collect();
-        let [revision, compacted, live_rows, live_bytes, end_bytes, ref history @ ..] = *signed
-        else {
-            return None;
-        };
-        let [dead_rows, dead_bytes, forgotten_rows, forgotten_bytes] = *history else {
-            return None;
-        };
+        let (&LAYOUT, mut rest) = bytes.split_first()? else { return None };
+        let applied_index = rest.try_get_u64().ok()?;
+        let applied_term = rest.try_get_u64().ok()?;
+        let revision = rest.try_get_i64().ok()?;
+        let compacted = rest.try_get_i64().ok()?;
+        let totals = decode_totals(rest)?;
         let is_possible =
             (Revision::FIRST..i64::MAX).contains(&revision) && (-1..=revision).contains(&compacted);
-        (layout == LAYOUT && is_possible).then_some(Self {
-            applied_index: u64::from_be_bytes(*index),
-            applied_term: u64::from_be_bytes(*term),
-            revision,
-            compacted,
-            totals: Totals {
-                live_rows,
-                live_bytes,
-                end_bytes,
-                dead: DeadTotals { rows: dead_rows, bytes: dead_bytes },
-                forgotten: DeadTotals { rows: forgotten_rows, bytes: forgotten_bytes },
-            },
-        })
+        is_possible.then_some(Self { applied_index, applied_term, revision, compacted, totals })
     }
+}
+
+/// Decodes the end of the row. Returns `None` unless `bytes` contains exactly the totals.
+fn decode_totals(bytes: &[u8]) -> Option<Totals> {
+    let (numbers, []) = bytes.as_chunks::<8>() else { return None };
+    let numbers: [[u8; 8]; 7] = numbers.try_into().ok()?;
+    let [live_rows, live_bytes, end_bytes, dead_rows, dead_bytes, forgotten_rows, forgotten_bytes] =
+        numbers.map(i64::from_be_bytes);
+    Some(Totals {
+        live_rows,
+        live_bytes,
+        end_bytes,
+        dead: DeadTotals { rows: dead_rows, bytes: dead_bytes },
+        forgotten: DeadTotals { rows: forgotten_rows, bytes: forgotten_bytes },
+    })
 }
 
 impl Batch {

@@ -23,7 +23,7 @@ pub struct Store {
     pub(super) readers: Arc<Readers>,
     /// The total bytes of compacted history when [`Self::reclaim`] last completed a scan for
     /// unreadable values; 0 after a start. The growth since then decides when to scan again.
-    pub(super) scanned_bytes: Arc<AtomicI64>,
+    pub(super) compacted_bytes_at_last_scan: Arc<AtomicI64>,
 }
 
 impl std::fmt::Debug for Store {
@@ -38,7 +38,7 @@ impl Store {
             engine,
             counts: Arc::default(),
             readers: Arc::default(),
-            scanned_bytes: Arc::default(),
+            compacted_bytes_at_last_scan: Arc::default(),
         }
     }
 

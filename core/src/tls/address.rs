@@ -33,15 +33,15 @@ const KNOWN_MAX: usize = 64;
 pub(super) struct AddressCheck {
     /// The hosts of the members in the settings. A wildcard name cannot be resolved, so the hosts
     /// that match it are resolved instead.
-    members: Vec<String>,
+    member_hosts: Vec<String>,
     lookups: Arc<Semaphore>,
     /// The callers whose last look-up has succeeded.
     known: Arc<Mutex<HashSet<(IpAddr, Names)>>>,
 }
 
 impl AddressCheck {
-    pub(super) fn new(members: Vec<String>) -> Self {
-        Self { members, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)), known: Arc::default() }
+    pub(super) fn new(member_hosts: Vec<String>) -> Self {
+        Self { member_hosts, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)), known: Arc::default() }
     }
 
     /// Checks a caller at `address` whose certificate contains `names`. As in etcd, a certificate
@@ -55,13 +55,15 @@ impl AddressCheck {
         let caller = (address, names.clone());
         let is_known = self.known.lock().contains(&caller);
         let limit = if is_known { KNOWN_TIMEOUT } else { TIMEOUT };
-        // If the look-up times out, the caller passes only if its previous look-up succeeded.
-        if !names.hosts.is_empty() && timeout(limit, self.look_up(caller)).await.unwrap_or(is_known)
-        {
-            return Ok(());
+        if !names.hosts.is_empty() {
+            // If the look-up times out, the caller passes only if its previous look-up succeeded.
+            let passes = timeout(limit, self.look_up(caller)).await.unwrap_or(is_known);
+            if passes {
+                return Ok(());
+            }
         }
         Err(format!(
-            "its certificate names neither the address {address} nor a host that resolves to it; \
+            "its certificate names neither the address {address} nor a host that resolves_to_address to it; \
              add one, or set METASTORE_PEER_SKIP_CLIENT_SAN_VERIFICATION"
         ))
     }
@@ -69,24 +71,24 @@ impl AddressCheck {
     /// Returns whether DNS confirms the caller's address, and records the result in `known`.
     async fn look_up(&self, caller: (IpAddr, Names)) -> bool {
         let Ok(permit) = Arc::clone(&self.lookups).acquire_owned().await else { return false };
-        let members = self.members.clone();
+        let member_hosts = self.member_hosts.clone();
         let known = Arc::clone(&self.known);
         // A look-up cannot be cancelled. After a timeout it keeps its permit until it ends, and its
         // result is recorded for the caller's next connection.
         let work = move || {
             let _permit = permit;
             let (address, names) = &caller;
-            let is_named = is_named(*address, names, &members);
+            let is_confirmed = dns_confirms(*address, names, &member_hosts);
             let mut known = known.lock();
             if known.len() >= KNOWN_MAX {
                 known.clear();
             }
-            if is_named {
+            if is_confirmed {
                 known.insert(caller);
             } else {
                 known.remove(&caller);
             }
-            is_named
+            is_confirmed
         };
         spawn_blocking(work).await.unwrap_or(false)
     }
@@ -94,27 +96,31 @@ impl AddressCheck {
 
 /// Whether the reverse look-up of `address` gives a host that the certificate covers, or one of the
 /// certificate's hosts resolves to `address`. It blocks.
-fn is_named(address: IpAddr, names: &Names, members: &[String]) -> bool {
+fn dns_confirms(address: IpAddr, names: &Names, member_hosts: &[String]) -> bool {
     let is_below_wildcard = |host: &str| {
         names
             .hosts
             .iter()
             .any(|it| it.starts_with("*.") && host.ends_with(it.trim_start_matches('*')))
     };
-    let resolves = |host: &String| {
+    let resolves_to_address = |host: &String| {
         let found = (host.as_str(), 0).to_socket_addrs();
         found.is_ok_and(|mut all| all.any(|it| it.ip().to_canonical() == address))
     };
     let exact = names.hosts.iter().filter(|host| !host.starts_with('*'));
-    let covered = members.iter().filter(|host| is_below_wildcard(host));
-    reverse_look_up(address)
-        .is_some_and(|host| names.hosts.contains(&host) || is_below_wildcard(&host))
-        || covered.chain(exact).take(HOSTS_MAX).any(resolves)
+    let covered = member_hosts.iter().filter(|host| is_below_wildcard(host));
+    if let Some(host) = reverse_look_up(address)
+        && (names.hosts.contains(&host) || is_below_wildcard(&host))
+    {
+        return true;
+    }
+    covered.chain(exact).take(HOSTS_MAX).any(resolves_to_address)
 }
 
 /// Returns the host name of `address` from a reverse look-up, in lower case.
 #[expect(unsafe_code, reason = "the standard library has no reverse look-up")]
 fn reverse_look_up(address: IpAddr) -> Option<String> {
+    // This is `NI_MAXHOST` in C.
     const HOST_BYTES: libc::socklen_t = 1025;
     let address = SockAddr::from(SocketAddr::new(address, 0));
     let mut host = [0_u8; HOST_BYTES as usize];

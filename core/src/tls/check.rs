@@ -21,25 +21,22 @@ const CAS_MAX: usize = 5;
 
 /// Returns the errors and the warnings.
 pub fn check(settings: &Settings) -> (Vec<Finding>, Vec<Finding>) {
-    let mut check =
-        Check { settings, now: UnixTime::now(), errors: Vec::new(), warnings: Vec::new() };
-    let client = &settings.tls.client;
-    let peer = &settings.tls.peer;
-    if client.serves_tls
-        && let Err(error) = check.check_port(Side::Client, client)
-    {
-        check.add(Severity::Error, *error);
+    let mut checker =
+        Checker { settings, now: UnixTime::now(), errors: Vec::new(), warnings: Vec::new() };
+    if settings.tls.client.serves_tls {
+        let checked = checker.check_port(Side::Client, &settings.tls.client);
+        checker.add_failure(Severity::Error, checked);
     }
-    // At startup, core loads the peer files even if no URL needs them, but then it only warns about
-    // a failure.
     if settings.needs_peer_tls() {
-        if let Err(error) = check.check_port(Side::Peer, peer) {
-            check.add(Severity::Error, *error);
-        }
-    } else if let Err(error) = check.load(peer) {
-        check.add(Severity::Warning, *error);
+        let checked = checker.check_port(Side::Peer, &settings.tls.peer);
+        checker.add_failure(Severity::Error, checked);
+    } else {
+        // At startup, core loads the peer files even if no URL needs them, but then it only warns
+        // about a failure.
+        let loaded = checker.load(&settings.tls.peer);
+        checker.add_failure(Severity::Warning, loaded);
     }
-    (check.errors, check.warnings)
+    (checker.errors, checker.warnings)
 }
 
 #[derive(Clone, Copy)]
@@ -48,14 +45,14 @@ enum Severity {
     Warning,
 }
 
-struct Check<'s> {
+struct Checker<'s> {
     settings: &'s Settings,
     now: UnixTime,
     errors: Vec<Finding>,
     warnings: Vec<Finding>,
 }
 
-impl Check<'_> {
+impl Checker<'_> {
     fn add(&mut self, severity: Severity, finding: Finding) {
         let finding = self.settings.respelled(finding);
         let all = match severity {
@@ -67,10 +64,17 @@ impl Check<'_> {
         }
     }
 
+    fn add_failure<T>(&mut self, severity: Severity, result: Result<T, Box<Finding>>) {
+        if let Err(finding) = result {
+            self.add(severity, *finding);
+        }
+    }
+
     fn load(&self, port: &PortTlsSettings) -> Result<(Files, Credentials), Box<Finding>> {
         let files = Files::read(port)?;
-        let calls = false;
-        let credentials = Credentials::new(&files, port, &self.settings.tls, calls)?;
+        // The check opens no connection.
+        let makes_calls = false;
+        let credentials = Credentials::new(&files, port, &self.settings.tls, makes_calls)?;
         Ok((files, credentials))
     }
 
@@ -111,7 +115,7 @@ impl Check<'_> {
         file: &Contents,
         cas: Option<&Contents>,
     ) -> Result<(), Box<Finding>> {
-        let (leaf, others) = file.chain()?;
+        let (leaf, intermediates) = file.chain()?;
         let hosts = https_hosts(&self.settings.member.advertise_client_urls);
         let leaf_result = leaf.check(Role::Server, self.now);
         let host_refusals = hosts.iter().filter_map(|host| leaf.check_host(host).err());
@@ -121,8 +125,12 @@ impl Check<'_> {
         }
         if let Some(cas) = cas
             && leaf_result.is_ok()
-            && let Err(refusal) =
-                Trust::new(cas.authorities()?).verify_parsed(&leaf, &others, Role::Server, self.now)
+            && let Err(refusal) = Trust::new(cas.authorities()?).verify_parsed(
+                &leaf,
+                &intermediates,
+                Role::Server,
+                self.now,
+            )
         {
             let variable = cas.file.variable;
             let reason = format!("clients with the CAs in {variable} will refuse it: {refusal}");
@@ -151,8 +159,9 @@ impl Check<'_> {
         if let Some(Pair { cert: file, .. }) = &files.serving
             && self.settings.tls.peer.serves_tls
         {
-            let (leaf, others) = file.chain()?;
-            let verify = |cas: &Trust| cas.verify_parsed(&leaf, &others, Role::Server, self.now);
+            let (leaf, intermediates) = file.chain()?;
+            let verify =
+                |cas: &Trust| cas.verify_parsed(&leaf, &intermediates, Role::Server, self.now);
             let (verified, severity) = match trust {
                 Some(trust) => (verify(trust), Severity::Error),
                 None => (verify(&Trust::new(system_cas())), Severity::Warning),
@@ -169,8 +178,9 @@ impl Check<'_> {
         if let Some(Pair { cert: file, .. }) = files.calling.as_ref().or(files.serving.as_ref())
             && let Some(trust) = trust
         {
-            let (leaf, others) = file.chain()?;
-            if let Err(refusal) = trust.verify_parsed(&leaf, &others, Role::Client, self.now) {
+            let (leaf, intermediates) = file.chain()?;
+            if let Err(refusal) = trust.verify_parsed(&leaf, &intermediates, Role::Client, self.now)
+            {
                 self.add(Severity::Error, refused(file, refusal));
             }
         }

@@ -39,6 +39,7 @@ pub struct Socket {
     /// Set if the other side begins a TLS handshake. It hides (*masks*) a server name in the
     /// ClientHello that rustls would refuse (`server_name.rs`).
     hellos: Option<Box<Hellos>>,
+    /// Whether [`Self::limit_unsent`] was called.
     limits_unsent: bool,
 }
 
@@ -100,6 +101,7 @@ impl Socket {
                 SockRef::from(&*stream).set_tcp_notsent_lowat(Self::UNSENT_BYTES as u32)
             }
             Attached::Unix(stream) => {
+                // A Unix socket has no option for unsent bytes, so its send buffer is limited.
                 SockRef::from(&*stream).set_send_buffer_size(2 * Self::UNSENT_BYTES)
             }
         }
@@ -129,7 +131,7 @@ impl Socket {
                 }
             }
         }
-        Pin::new(self.stream()?).poll_write_vectored(context, parts)
+        Pin::new(self.attached_stream()?).poll_write_vectored(context, parts)
     }
 
     /// Announces that the next bytes are a TLS ClientHello, so that reads mask its server name if
@@ -173,7 +175,7 @@ impl Socket {
         self.attached.as_mut().ok_or_else(|| ErrorKind::NotConnected.into())
     }
 
-    fn stream(&mut self) -> io::Result<&mut dyn Io> {
+    fn attached_stream(&mut self) -> io::Result<&mut dyn Io> {
         Ok(match self.attach()? {
             Attached::Tcp(stream) => stream,
             Attached::Unix(stream) => stream,
@@ -293,7 +295,8 @@ impl Connection {
         let mut first = Vec::with_capacity(PREFACE.len());
         while first.len() < PREFACE.len() && PREFACE.starts_with(&first) {
             let missing = (PREFACE.len() - first.len()) as u64;
-            if (&mut *self).take(missing).read_buf(&mut first).await? == 0 {
+            let count = (&mut *self).take(missing).read_buf(&mut first).await?;
+            if count == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
         }
@@ -311,7 +314,7 @@ impl Connection {
 
     /// Returns the stream for a read or write, or an error if the other side's certificate is no
     /// longer trusted. It also registers the task, so that a later refusal wakes it.
-    fn io(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut dyn Io>> {
+    fn trusted_stream(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut dyn Io>> {
         if let Some(verified) = &self.verified {
             verified.task.register(context.waker());
             if verified.is_refused.load(Ordering::Acquire) {
@@ -336,10 +339,11 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // `hellos` is taken out for the read, because the stream borrows all of `self`.
         let Some(mut hellos) = self.hellos.take_if(|it| !it.is_done()) else {
-            return Pin::new(self.stream()?).poll_read(context, buffer);
+            return Pin::new(self.attached_stream()?).poll_read(context, buffer);
         };
-        let read = hellos.poll_read(Pin::new(self.stream()?), context, buffer);
+        let read = hellos.poll_read(Pin::new(self.attached_stream()?), context, buffer);
         self.hellos = Some(hellos);
         read
     }
@@ -352,7 +356,7 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
-            return self.io(context)?.poll_read(context, buffer);
+            return self.trusted_stream(context)?.poll_read(context, buffer);
         }
         let count = self.unread.len().min(buffer.remaining());
         buffer.put_slice(self.unread.drain(..count).as_slice());
@@ -360,54 +364,62 @@ impl AsyncRead for Connection {
     }
 }
 
-/// Implements `AsyncWrite` for `$type`. A vectored write evaluates `$vectored`, and every other
-/// call is passed on to the stream `$inner`.
-macro_rules! write_to {
-    ($type:ty, |$this:ident, $context:ident| $inner:expr, |$buffers:ident| $vectored:expr) => {
-        impl AsyncWrite for $type {
-            fn poll_write(
-                self: Pin<&mut Self>,
-                $context: &mut Context<'_>,
-                bytes: &[u8],
-            ) -> Poll<io::Result<usize>> {
-                let $this = self.get_mut();
-                $inner.poll_write($context, bytes)
-            }
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(self.get_mut().attached_stream()?).poll_write(context, bytes)
+    }
 
-            fn poll_write_vectored(
-                self: Pin<&mut Self>,
-                $context: &mut Context<'_>,
-                $buffers: &[IoSlice<'_>],
-            ) -> Poll<io::Result<usize>> {
-                let $this = self.get_mut();
-                $vectored
-            }
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().poll_send(context, parts)
+    }
 
-            fn is_write_vectored(&self) -> bool {
-                true
-            }
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
 
-            fn poll_flush(
-                self: Pin<&mut Self>,
-                $context: &mut Context<'_>,
-            ) -> Poll<io::Result<()>> {
-                let $this = self.get_mut();
-                $inner.poll_flush($context)
-            }
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(self.get_mut().attached_stream()?).poll_flush(context)
+    }
 
-            fn poll_shutdown(
-                self: Pin<&mut Self>,
-                $context: &mut Context<'_>,
-            ) -> Poll<io::Result<()>> {
-                let $this = self.get_mut();
-                $inner.poll_shutdown($context)
-            }
-        }
-    };
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(self.get_mut().attached_stream()?).poll_shutdown(context)
+    }
 }
 
-write_to!(Socket, |socket, context| Pin::new(socket.stream()?), |parts| socket
-    .poll_send(context, parts));
-write_to!(Connection, |connection, context| connection.io(context)?, |parts| {
-    connection.io(context)?.poll_write_vectored(context, parts)
-});
+impl AsyncWrite for Connection {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().trusted_stream(context)?.poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().trusted_stream(context)?.poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().trusted_stream(context)?.poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().trusted_stream(context)?.poll_shutdown(context)
+    }
+}

@@ -117,63 +117,95 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Builds the configurations. `calls` says whether this member opens connections with them. If
-    /// it does and no CAs are configured, the system's CAs are loaded to verify servers.
+    /// Builds the configurations. `makes_calls` says whether this member opens connections with
+    /// them. If it does and no CAs are configured, the system's CAs are loaded to verify servers.
     pub(super) fn new(
         files: &Files,
         port: &PortTlsSettings,
         settings: &TlsSettings,
-        calls: bool,
+        makes_calls: bool,
     ) -> Result<Self, Box<Finding>> {
         let mut expiries = Vec::new();
-        let mut load =
-            |pair: &Option<Pair>| pair.as_ref().map(|it| load_pair(it, &mut expiries)).transpose();
-        let serving = load(&files.serving)?;
-        let calling = load(&files.calling)?.or_else(|| serving.clone());
+        let serving = match &files.serving {
+            Some(pair) => Some(load_pair(pair, &mut expiries)?),
+            None => None,
+        };
+        let calling = match &files.calling {
+            Some(pair) => Some(load_pair(pair, &mut expiries)?),
+            None => serving.clone(),
+        };
         let verifies = files.cas.is_some() || port.trusts_system();
         let trust = if verifies { Some(load_trust(files, port, &mut expiries)?) } else { None };
-        let versions = versions(settings);
-        let unusable = |_: rustls::Error| {
-            let reason = "none of these cipher suites works with the allowed versions of TLS";
-            Box::new(Finding::of_name("METASTORE_CIPHER_SUITES", reason, "list other suites"))
-        };
 
-        let server = |pair: Arc<SingleCertAndKey>, unmasks: bool| {
-            let builder = ServerConfig::builder_with_provider(provider(settings, unmasks));
-            let builder = builder.with_protocol_versions(&versions).map_err(unusable)?;
-            let builder = match trust.clone().map(|it| ClientVerifier::new(it, unmasks)) {
-                Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
-                None => builder.with_no_client_auth(),
-            };
-            let mut config = builder.with_cert_resolver(pair);
-            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-            // Session resumption is disabled, because a resumed session would not present its
-            // certificate again.
-            config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = 0;
-            Ok::<_, Box<Finding>>(Arc::new(config))
+        let build_server = |unmasks: bool| match &serving {
+            Some(pair) => {
+                server_config(settings, Arc::clone(pair), trust.clone(), unmasks).map(Some)
+            }
+            None => Ok(None),
         };
-        let unmasking_server = serving.clone().map(|pair| server(pair, true)).transpose()?;
-        let server = serving.map(|pair| server(pair, false)).transpose()?;
+        let unmasking_server = build_server(true)?;
+        let server = build_server(false)?;
 
         let verifier: Arc<dyn ServerCertVerifier> = match &trust {
             Some(trust) => Arc::new(ServerVerifier(Arc::clone(trust))),
             None if port.auto_tls => Arc::new(AnyServer),
-            None if calls => Arc::new(ServerVerifier(Arc::new(Trust::new(system_cas())))),
+            None if makes_calls => Arc::new(ServerVerifier(Arc::new(Trust::new(system_cas())))),
             // This member makes no calls with these files, so no server is trusted.
             None => Arc::new(ServerVerifier(Arc::default())),
         };
-        let client = ClientConfig::builder_with_provider(provider(settings, false));
-        let client = client.with_protocol_versions(&versions).map_err(unusable)?;
-        let client = client.dangerous().with_custom_certificate_verifier(verifier);
-        let mut client = match calling {
-            Some(pair) => client.with_client_cert_resolver(pair),
-            None => client.with_no_client_auth(),
-        };
-        client.alpn_protocols = vec![b"h2".to_vec()];
-        client.resumption = Resumption::disabled();
-        Ok(Self { server, unmasking_server, client: Arc::new(client), trust, expiries })
+        let client = client_config(settings, calling, verifier)?;
+        Ok(Self { server, unmasking_server, client, trust, expiries })
     }
+}
+
+/// Builds [`Credentials::server`] or, if `unmasks` is set, [`Credentials::unmasking_server`].
+fn server_config(
+    settings: &TlsSettings,
+    certificate: Arc<SingleCertAndKey>,
+    trust: Option<Arc<Trust>>,
+    unmasks: bool,
+) -> Result<Arc<ServerConfig>, Box<Finding>> {
+    let builder = ServerConfig::builder_with_provider(provider(settings, unmasks))
+        .with_protocol_versions(&versions(settings))
+        .map_err(|_no_suite| no_usable_suite())?;
+    let builder = match trust {
+        Some(trust) => {
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(trust, unmasks)))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(certificate);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    // Session resumption is disabled, because a resumed session would not present its certificate
+    // again.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config))
+}
+
+fn client_config(
+    settings: &TlsSettings,
+    certificate: Option<Arc<SingleCertAndKey>>,
+    verifier: Arc<dyn ServerCertVerifier>,
+) -> Result<Arc<ClientConfig>, Box<Finding>> {
+    let unmasks = false;
+    let builder = ClientConfig::builder_with_provider(provider(settings, unmasks))
+        .with_protocol_versions(&versions(settings))
+        .map_err(|_no_suite| no_usable_suite())?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    let mut config = match certificate {
+        Some(certificate) => builder.with_client_cert_resolver(certificate),
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}
+
+fn no_usable_suite() -> Box<Finding> {
+    let reason = "none of these cipher suites works with the allowed versions of TLS";
+    Box::new(Finding::of_name("METASTORE_CIPHER_SUITES", reason, "list other suites"))
 }
 
 /// Builds a provider with the configured cipher suites. As in Go, the setting does not restrict the
@@ -207,7 +239,7 @@ fn load_pair(
     Pair { cert, key }: &Pair,
     expiries: &mut Vec<Expiry>,
 ) -> Result<Arc<SingleCertAndKey>, Box<Finding>> {
-    let (leaf, others) = cert.chain()?;
+    let (leaf, intermediates) = cert.chain()?;
     if let Some(defect) = &leaf.key.defect {
         let remedy = format!("issue it for a new key in {}", key.file.variable);
         return Err(cert.error(format!("{leaf} {defect}"), &remedy));
@@ -218,12 +250,12 @@ fn load_pair(
             format!("the key does not match the first certificate in {}", cert.file.variable);
         return Err(key.error(reason, "use the two files of one pair"));
     }
-    let mut chain: Vec<_> = [&leaf].into_iter().chain(&others).collect();
+    let mut chain: Vec<_> = [&leaf].into_iter().chain(&intermediates).collect();
     expiries.extend(Expiry::earliest(cert, chain.iter().map(|it| it.not_after)));
     // If the chain is too long to send, only the leaf and its possible issuers are kept. Each
     // certificate has five bytes of framing.
     if chain.iter().map(|it| it.der.len() + 5).sum::<usize>() > CHAIN_BYTES_MAX {
-        chain = [vec![&leaf], ancestors(&leaf, &others)].concat();
+        chain = [vec![&leaf], ancestors(&leaf, &intermediates)].concat();
     }
     let chain = chain.into_iter().map(|it| it.der.clone()).collect();
     Ok(Arc::new(CertifiedKey::new(chain, signer).into()))
@@ -249,9 +281,12 @@ fn load_trust(
     trust.allowed_hostname.clone_from(&port.allowed_hostname);
     if let Some(file) = &files.revoked {
         let damaged = |_| file.error("it is not a whole revocation list", "write the file again");
-        let updates: Result<Vec<_>, _> =
-            file.revocation_lists()?.iter().map(|der| trust.revoke(der)).collect();
-        expiries.extend(Expiry::earliest(file, updates.map_err(damaged)?.into_iter().flatten()));
+        let mut next_updates = Vec::new();
+        for list in &file.revocation_lists()? {
+            let next_update = trust.revoke(list).map_err(damaged)?;
+            next_updates.extend(next_update);
+        }
+        expiries.extend(Expiry::earliest(file, next_updates.into_iter()));
     }
     Ok(Arc::new(trust))
 }

@@ -20,7 +20,7 @@ pub(super) const BYTES_MAX: u64 = 1 << 20;
 /// The size limit for a file of revocation lists: about 400,000 revoked certificates.
 pub(super) const CRL_BYTES_MAX: u64 = 16 << 20;
 /// The tag with which a file in DER begins.
-const SEQUENCE: u8 = 0x30;
+const DER_SEQUENCE_TAG: u8 = 0x30;
 const CERTIFICATE: &[u8] = b"CERTIFICATE";
 
 /// The bytes of a file. Not `Debug`, because they may be a key.
@@ -33,7 +33,8 @@ pub(super) struct Contents {
 impl Contents {
     pub(super) fn read(file: &TlsFile, bytes_max: u64) -> Result<Self, Box<Finding>> {
         let mut contents = Self { file: file.clone(), bytes: Vec::new() };
-        let (reason, remedy) = match contents.fill(bytes_max) {
+        let bytes_read = contents.fill(bytes_max);
+        let (reason, remedy) = match bytes_read {
             Err(error) => {
                 (format!("core cannot read it: {error}"), "check the path and its permissions")
             }
@@ -81,18 +82,10 @@ impl Contents {
         let text = self.bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.bytes);
         let mut lines = text.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii_end);
         let mut blocks = Vec::new();
-        while let Some(begin) = lines.find_map(|line| line.strip_prefix(b"-----BEGIN ")) {
-            let label = begin.strip_suffix(b"-----").ok_or_else(broken)?;
-            let end = [b"-----END ".as_slice(), begin].concat();
-            let mut body = Vec::new();
-            loop {
-                match lines.next().filter(|line| !line.starts_with(b"-----BEGIN ")) {
-                    None => return Err(broken()),
-                    Some(line) if line.starts_with(&end) => break,
-                    Some(header) if header.contains(&b':') => {}
-                    Some(line) => body.extend_from_slice(line),
-                }
-            }
+        while let Some(rest_of_line) = lines.find_map(|line| line.strip_prefix(b"-----BEGIN ")) {
+            let label = rest_of_line.strip_suffix(b"-----").ok_or_else(broken)?;
+            let end_line = [b"-----END ".as_slice(), label, b"-----"].concat();
+            let body = read_block_body(&mut lines, &end_line).ok_or_else(broken)?;
             if is_wanted(label) {
                 blocks.push(decode_base64(&body).ok_or_else(broken)?);
             }
@@ -112,7 +105,8 @@ impl Contents {
     /// The leaf, and the certificates after it.
     pub(super) fn chain(&self) -> Result<(Certificate, Vec<Certificate>), Box<Finding>> {
         let mut all = self.certificates()?.into_iter();
-        Ok((all.next().ok_or_else(|| self.missing_error("certificate"))?, all.collect()))
+        let leaf = all.next().ok_or_else(|| self.missing_error("certificate"))?;
+        Ok((leaf, all.collect()))
     }
 
     /// Returns the CAs in the file, or an error if there are none. As in etcd, a CA may have
@@ -152,12 +146,34 @@ impl Contents {
     pub(super) fn revocation_lists(&self) -> Result<Vec<Vec<u8>>, Box<Finding>> {
         match self.blocks(|label| label == b"X509 CRL") {
             Ok(lists) if !lists.is_empty() => Ok(lists),
-            _ if self.bytes.first() == Some(&SEQUENCE) => Ok(vec![self.bytes.clone()]),
+            _ if self.bytes.first() == Some(&DER_SEQUENCE_TAG) => Ok(vec![self.bytes.clone()]),
             // `missing_error` appends "in PEM" to this text.
             Ok(_) => Err(self.missing_error("revocation list in DER or")),
             Err(broken) => Err(broken),
         }
     }
+}
+
+/// Consumes the lines of a PEM block up to `end_line`, and returns their Base64 text. Returns
+/// `None` if the file ends or another block begins before that line.
+fn read_block_body<'l>(
+    lines: &mut impl Iterator<Item = &'l [u8]>,
+    end_line: &[u8],
+) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    for line in lines {
+        if line.starts_with(b"-----BEGIN ") {
+            return None;
+        }
+        if line.starts_with(end_line) {
+            return Some(body);
+        }
+        let is_header = line.contains(&b':');
+        if !is_header {
+            body.extend_from_slice(line);
+        }
+    }
+    None
 }
 
 /// Decodes Base64 in constant time, because `body` may be a private key. To use the decoder of

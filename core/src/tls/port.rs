@@ -53,7 +53,7 @@ pub struct Port {
     pub(super) credentials: ArcSwap<Credentials>,
     pub(super) reload_failure: Mutex<Option<String>>,
     /// Whether the CommonName in a caller's certificate is its user name.
-    pub(super) names_users: bool,
+    pub(super) common_name_is_user: bool,
     /// If set, a caller must connect from an address that its certificate names.
     pub(super) addresses: Option<AddressCheck>,
     /// If set, the certificate of a called member must be valid for this name instead of its host.
@@ -102,16 +102,19 @@ impl Port {
             credentials.server.clone()
         };
         let config = config.ok_or_else(|| refused("core has no certificate".to_owned()))?;
+        // `refusal` is the verifier's reason for refusing a certificate. If there is one, it
+        // replaces the error of rustls.
         let (stream, refusal) = with_refusal(hello.into_stream(config).into_fallible()).await;
         let stream = stream.map_err(|(error, socket)| (refusal.unwrap_or(error), Some(socket)))?;
 
         let mut connection = self.register_connection(stream.into(), Role::Client, &credentials);
         let leaf = connection.verified.as_ref().and_then(|it| it.chain.first());
-        if let Some(names) = leaf.and_then(|der| Certificate::parse(der).ok()).map(|it| it.names) {
+        let caller_names = leaf.and_then(|der| Certificate::parse(der).ok()).map(|it| it.names);
+        if let Some(names) = caller_names {
             if let Some(addresses) = &self.addresses {
                 addresses.check(&names, connection.address().ip()).await.map_err(refused)?;
             }
-            connection.common_name = self.names_users.then(|| names.common_name.into());
+            connection.common_name = self.common_name_is_user.then(|| names.common_name.into());
         }
         Ok(connection)
     }
@@ -130,6 +133,7 @@ impl Port {
             let credentials = port.credentials.load_full();
             let stream = outgoing::handshake(&credentials.client, name, socket).await?;
             let mut connection = port.register_connection(stream, Role::Server, &credentials);
+            // The caller's thread serves the connection.
             connection.detach().map(|()| connection)
         };
         let ended = self
@@ -140,17 +144,17 @@ impl Port {
         ended.map_err(|error| ConnectError::Handshake(reason(&error)))
     }
 
-    /// Wraps `stream` in a connection. If `used`, the credentials of the handshake, verified the
-    /// other side's certificates, registers them so that each reload verifies them again.
+    /// Wraps `stream` in a connection. If `handshake_credentials` verified the other side's
+    /// certificates, registers the certificates so that each reload verifies them again.
     fn register_connection(
         &self,
         stream: TlsStream<Socket>,
         role: Role,
-        used: &Arc<Credentials>,
+        handshake_credentials: &Arc<Credentials>,
     ) -> Connection {
         let (socket, state) = stream.get_ref();
         let verified = match state.peer_certificates() {
-            Some(chain) if used.trust.is_some() => Some(Arc::new(Verified {
+            Some(chain) if handshake_credentials.trust.is_some() => Some(Arc::new(Verified {
                 chain: chain.to_vec(),
                 role,
                 at: UnixTime::now(),
@@ -161,25 +165,28 @@ impl Port {
             _ => None,
         };
         if let Some(verified) = &verified {
-            let mut all = self.verified.lock();
-            // Remove closed connections only when the vector is full, and then leave room for as
-            // many connections as are open. The amortized cost is constant.
-            if all.len() == all.capacity() {
-                all.retain(|it| it.strong_count() > 0);
-                let open = all.len();
-                all.reserve(open);
-            }
-            all.push(Arc::downgrade(verified));
-            drop(all);
+            self.add_verified(verified);
             // If the credentials were reloaded during the handshake, the reload has missed this
             // connection, so it is verified here.
-            if !Arc::ptr_eq(&self.credentials.load(), used) {
+            if !Arc::ptr_eq(&self.credentials.load(), handshake_credentials) {
                 self.end_untrusted(std::slice::from_ref(verified));
             }
         }
         let mut connection = Connection::tls(stream);
         connection.verified = verified;
         connection
+    }
+
+    fn add_verified(&self, verified: &Arc<Verified>) {
+        let mut all = self.verified.lock();
+        // Remove closed connections only when the vector is full, and then leave room for as many
+        // connections as are open. The amortized cost is constant.
+        if all.len() == all.capacity() {
+            all.retain(|it| it.strong_count() > 0);
+            let open = all.len();
+            all.reserve(open);
+        }
+        all.push(Arc::downgrade(verified));
     }
 
     /// Uses these credentials from now on, and ends the connections that they refuse.
@@ -216,7 +223,9 @@ impl Port {
                     reason = refusal.sentence,
                     "core ends connections whose certificate is no longer trusted"
                 );
-                with_chain.iter().for_each(|it| it.refuse());
+                for verified in &with_chain {
+                    verified.refuse();
+                }
             }
         }
     }

@@ -66,7 +66,7 @@ impl Reloader {
             handshake_failures: AtomicU64::new(0),
             credentials: ArcSwap::from_pointee(credentials),
             reload_failure: Mutex::default(),
-            names_users: port_settings.client_cert_auth,
+            common_name_is_user: port_settings.client_cert_auth,
             addresses: port_settings
                 .checks_address
                 .then(|| AddressCheck::new(member_hosts(settings))),

@@ -23,7 +23,7 @@ pub struct Prefetch {
 impl Prefetch {
     pub fn run(self) {
         // An error can be ignored: the job repeats the failed read, and reports the fault.
-        drop(self.rows.help(self.store.engine().newest()));
+        drop(self.rows.read_unclaimed_parts(self.store.engine().newest()));
     }
 }
 

@@ -16,6 +16,8 @@ use crate::disk::volume::free_bytes;
 
 /// The buffer of each run in the merge.
 const BUFFER_BYTES: usize = 32 << 10;
+/// The longest body of a record: a CRC and a length.
+const BODY_BYTES_MAX: usize = size_of::<u64>();
 
 /// The position, the CRC and the length of one row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,64 +43,73 @@ pub(super) struct ScratchDisk<'d> {
     pub keep_free: u64,
 }
 
-/// Collects checksums whose positions are before [`Self::before`].
+/// Collects checksums whose positions are before [`Self::upper_bound`].
 pub(super) struct Runs<'d> {
     room: Room<'d>,
-    before: Revision,
+    upper_bound: Revision,
     sorter: Sorter,
 }
 
 impl<'d> Runs<'d> {
-    pub(super) fn new(room: Room<'d>, before: Revision) -> Self {
-        Self { room, before, sorter: Sorter::default() }
+    pub(super) fn new(room: Room<'d>, upper_bound: Revision) -> Self {
+        Self { room, upper_bound, sorter: Sorter::default() }
     }
 
     /// The exclusive upper bound of the sorted positions. It is lowered whenever memory is full and
     /// no run can be written to the disk.
-    pub(super) const fn before(&self) -> Revision {
-        self.before
+    pub(super) const fn upper_bound(&self) -> Revision {
+        self.upper_bound
     }
 
-    /// Adds a checksum, whose position must be less than [`Self::before`].
+    /// Adds a checksum, whose position must be less than [`Self::upper_bound`].
     pub(super) fn add(&mut self, RowChecksum { at, crc, len }: RowChecksum) {
         // The record's body packs the length and the CRC, without the high bytes that are zero.
         let body = u64::from(len) << 32 | u64::from(crc);
-        let used = 8 - body.leading_zeros() as usize / 8;
+        let zero_bytes = body.leading_zeros() as usize / 8;
+        let used = BODY_BYTES_MAX - zero_bytes;
         let bytes = body.to_le_bytes();
         let (low_bytes, _zeros) = bytes.split_at(used);
         self.sorter.push(at, &[low_bytes]);
-        if self.sorter.records_in_memory() >= self.room.checksums && !self.try_spill() {
+        if self.sorter.records_in_memory() < self.room.checksums {
+            return;
+        }
+        let has_spilled = self.try_spill();
+        if !has_spilled {
+            // This sort does not try the disk again.
             self.room.disk = None;
-            self.before = self.sorter.discard_later_half().unwrap_or(self.before);
+            self.upper_bound = self.sorter.discard_later_half().unwrap_or(self.upper_bound);
         }
     }
 
     /// Tries to move the checksums in memory to the scratch file, and returns whether it succeeded.
     fn try_spill(&mut self) -> bool {
-        let needed = (self.sorter.records_in_memory() * (HEAD_BYTES_MAX + 8)) as u64;
+        let needed = (self.sorter.records_in_memory() * (HEAD_BYTES_MAX + BODY_BYTES_MAX)) as u64;
         let Some(ScratchDisk { directory, keep_free }) = self.room.disk else { return false };
         free_bytes(directory).saturating_sub(keep_free) > needed
             && self.sorter.spill(directory).is_ok()
     }
 
-    /// Visits the checksums before [`Self::before`], in the order of their positions.
-    pub(super) fn merge(self, mut visit: impl FnMut(RowChecksum)) -> Result<(), Fault> {
-        let merging = || -> io::Result<()> {
-            let sorted = self.sorter.finish()?;
-            let mut merge = sorted.merge(sorted.runs() * BUFFER_BYTES)?;
-            while let Some(at) = merge.next_key()?.filter(|at| *at < self.before) {
-                let mut bytes = [0; 8];
-                let body = merge.body()?;
-                let (low_bytes, _zeros) = bytes.split_at_mut(body.limit().min(8) as usize);
-                body.read_exact(low_bytes)?;
-                let body = u64::from_le_bytes(bytes);
-                visit(RowChecksum { at, crc: body as u32, len: (body >> 32) as u32 });
-            }
-            Ok(())
-        };
-        merging().map_err(|error| {
+    /// Visits the checksums before [`Self::upper_bound`], in the order of their positions.
+    pub(super) fn merge(self, visit: impl FnMut(RowChecksum)) -> Result<(), Fault> {
+        self.merge_runs(visit).map_err(|error| {
             Fault::disk(format!("cannot read the scratch file of a hash: {error}"))
         })
+    }
+
+    fn merge_runs(self, mut visit: impl FnMut(RowChecksum)) -> io::Result<()> {
+        let sorted = self.sorter.finish()?;
+        let mut merge = sorted.merge(sorted.runs() * BUFFER_BYTES)?;
+        // Runs that were written before the bound was lowered may contain positions beyond it.
+        while let Some(at) = merge.next_key()?.filter(|at| *at < self.upper_bound) {
+            let mut bytes = [0; BODY_BYTES_MAX];
+            let body = merge.body()?;
+            let body_len = body.limit().min(BODY_BYTES_MAX as u64) as usize;
+            let (low_bytes, _zeros) = bytes.split_at_mut(body_len);
+            body.read_exact(low_bytes)?;
+            let packed = u64::from_le_bytes(bytes);
+            visit(RowChecksum { at, crc: packed as u32, len: (packed >> 32) as u32 });
+        }
+        Ok(())
     }
 }
 
@@ -124,18 +135,18 @@ mod tests {
             let mut all = Vec::new();
             for (sub, (main, crc, len)) in (0..).zip(rows) {
                 if sub == full_at {
-                    prop_assert_eq!(runs.before(), end);
+                    prop_assert_eq!(runs.upper_bound(), end);
                     runs.room.disk = Some(ScratchDisk { keep_free: u64::MAX, ..disk });
                 }
                 let checksum = RowChecksum { at: Revision::new(main >> (crc % 64), sub), crc, len };
                 all.push(checksum);
-                if checksum.at < runs.before() {
+                if checksum.at < runs.upper_bound() {
                     runs.add(checksum);
                 }
                 prop_assert!(runs.sorter.records_in_memory() < checksums);
             }
             prop_assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
-            all.retain(|it| it.at < runs.before());
+            all.retain(|it| it.at < runs.upper_bound());
             all.sort();
             let mut merged = Vec::new();
             runs.merge(|it| merged.push(it)).unwrap();

@@ -39,7 +39,7 @@ pub(super) struct Chunks {
     /// Whether a chunk may have more than [`CHUNK_KEYS_MAX`] keys.
     may_have_large: bool,
     /// The approximate number of chunks without keys.
-    empty: usize,
+    empty_chunks: usize,
 }
 
 #[derive(Debug)]
@@ -67,15 +67,17 @@ impl Group {
 impl Chunks {
     /// `chunks` must be in ascending order, and the first chunk must begin at the empty key.
     pub(super) fn new(chunks: Vec<Chunk>) -> Self {
-        Self { groups: Group::divide(chunks).collect(), may_have_large: true, empty: 0 }
+        Self { groups: Group::divide(chunks).collect(), may_have_large: true, empty_chunks: 0 }
     }
 
     /// The chunk that `key` belongs to.
     pub(super) fn place_of(&self, key: &[u8]) -> Place {
-        let is_reached = |chunk: &Chunk| *chunk.start <= *key;
-        let groups = self.groups.partition_point(|it| it.chunks.first().is_some_and(is_reached));
+        let starts_up_to_key = |chunk: &Chunk| *chunk.start <= *key;
+        let groups =
+            self.groups.partition_point(|it| it.chunks.first().is_some_and(starts_up_to_key));
         let group = groups.saturating_sub(1);
-        let chunks = self.groups.get(group).map_or(0, |it| it.chunks.partition_point(is_reached));
+        let chunks =
+            self.groups.get(group).map_or(0, |it| it.chunks.partition_point(starts_up_to_key));
         Place { group, chunk: chunks.saturating_sub(1) }
     }
 
@@ -124,7 +126,7 @@ impl Chunks {
         group.may_have_empty |= chunk.keys == 0;
         self.may_have_large |= chunk.keys > CHUNK_KEYS_MAX;
         if chunk.keys == 0 {
-            self.empty += 1;
+            self.empty_chunks += 1;
         }
     }
 
@@ -134,15 +136,19 @@ impl Chunks {
         if !self.may_have_large {
             return None;
         }
-        let mut groups = self.groups.iter_mut().enumerate().filter(|(_, it)| it.may_have_large);
-        let large = groups.find_map(|(index, group)| {
-            let chunk = group.chunks.iter().position(|chunk| chunk.keys > CHUNK_KEYS_MAX);
-            group.may_have_large = chunk.is_some();
-            Some(Place { group: index, chunk: chunk? })
-        });
-        self.may_have_large = large.is_some();
-        let place = large?;
-        Some((place, KeyRange::between(self.start(place)?, self.start(self.next(place)))))
+        for (index, group) in self.groups.iter_mut().enumerate() {
+            if !group.may_have_large {
+                continue;
+            }
+            if let Some(chunk) = group.chunks.iter().position(|it| it.keys > CHUNK_KEYS_MAX) {
+                let place = Place { group: index, chunk };
+                let range = KeyRange::between(self.start(place)?, self.start(self.next(place)));
+                return Some((place, range));
+            }
+            group.may_have_large = false;
+        }
+        self.may_have_large = false;
+        None
     }
 
     /// Replaces a chunk with `parts`. The first part must begin where the chunk did.
@@ -158,20 +164,27 @@ impl Chunks {
     }
 
     /// Merges each empty chunk into its predecessor, if at least [`EMPTY_CHUNKS_MAX`] chunks are
-    /// empty. The first chunk always stays. Calls `removed` with the first key of each removed
-    /// chunk.
-    pub(super) fn merge_empty(&mut self, mut removed: impl FnMut(&[u8])) {
-        if self.empty < EMPTY_CHUNKS_MAX {
+    /// empty. The first chunk always stays. Calls `on_removed` with the first key of each
+    /// removed chunk.
+    pub(super) fn merge_empty(&mut self, mut on_removed: impl FnMut(&[u8])) {
+        if self.empty_chunks < EMPTY_CHUNKS_MAX {
             return;
         }
-        self.empty = 0;
+        self.empty_chunks = 0;
         for group in self.groups.iter_mut().filter(|it| it.may_have_empty) {
             group.may_have_empty = false;
             let empty = group.chunks.extract_if(.., |it| it.keys == 0 && !it.start.is_empty());
-            empty.for_each(|chunk| removed(&chunk.start));
+            for chunk in empty {
+                on_removed(&chunk.start);
+            }
         }
-        // Small groups join their predecessors, so that the number of groups stays proportional to
-        // the number of chunks. `dedup_by` removes `next` if the closure returns `true`.
+        self.join_small_groups();
+    }
+
+    /// Joins small groups to their predecessors, so that the number of groups stays proportional to
+    /// the number of chunks.
+    fn join_small_groups(&mut self) {
+        // `dedup_by` removes `next` if the closure returns `true`.
         self.groups.dedup_by(|next, group| {
             let fits = group.chunks.len() + next.chunks.len() <= GROUP_CHUNKS;
             let joins = fits || next.chunks.is_empty();

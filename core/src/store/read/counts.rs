@@ -33,10 +33,10 @@ use crate::store::state::StateRow;
 /// The number of keys in the chunks that a split makes.
 const CHUNK_KEYS: i64 = 128;
 
-/// The key counts of all chunks. The thread that writes changes them, and all threads read them.
+/// The key counts of all chunks. Only the writing thread updates them; all threads read them.
 #[derive(Debug)]
 pub struct Counts {
-    counted: RwLock<Counted>,
+    counted: RwLock<ChunksAtRevision>,
     gaps: Gaps,
     lease_gaps: Gaps,
 }
@@ -53,7 +53,7 @@ impl Default for Counts {
 
 /// The chunks as they are after a revision.
 #[derive(Debug, Default)]
-struct Counted {
+struct ChunksAtRevision {
     revision: i64,
     chunks: Chunks,
 }
@@ -61,18 +61,18 @@ struct Counted {
 /// How a batch changes the key count of each chunk.
 #[derive(Debug, Default)]
 pub struct ChunkChanges {
-    changes: BTreeMap<Place, i64>,
+    by_chunk: BTreeMap<Place, i64>,
 }
 
 /// A range, divided at the borders of chunks.
-struct Cover {
+struct DividedRange {
     revision: i64,
     /// The parts of the range in the chunks at its ends. Their keys must be read.
-    ends: Vec<KeyRange>,
+    partial_ends: Vec<KeyRange>,
     /// The part that consists of whole chunks.
-    whole: KeyRange,
-    /// The number of keys in `whole`.
-    whole_keys: i64,
+    whole_chunks: KeyRange,
+    /// The number of keys in `whole_chunks`.
+    keys_in_whole_chunks: i64,
 }
 
 impl Counts {
@@ -96,7 +96,8 @@ impl Counts {
             let keys = rest.ok_or_else(impossible_sum_fault)?;
             chunks.insert(0, Chunk { start: [].into(), keys });
         }
-        *self.counted.write() = Counted { revision: state.revision, chunks: Chunks::new(chunks) };
+        *self.counted.write() =
+            ChunksAtRevision { revision: state.revision, chunks: Chunks::new(chunks) };
         self.gaps.clear();
         self.lease_gaps.clear();
         Ok(())
@@ -140,9 +141,9 @@ impl Counts {
     }
 
     /// Records in `changes` how a mutation changes the key counts, and updates the gaps. `reads`
-    /// sees the rows written so far, and `batch` will hold the mutation. Before the first change of
-    /// a batch, it also splits large chunks and merges empty chunks, and adds their rows to
-    /// `batch`.
+    /// sees the rows written so far, and `batch` will hold the mutation. Before a batch first
+    /// creates or deletes a key, this also splits large chunks and merges empty chunks, and adds
+    /// their rows to `batch`.
     pub fn track(
         &self,
         changes: &mut ChunkChanges,
@@ -151,20 +152,22 @@ impl Counts {
         batch: &mut Batch,
     ) -> Result<(), Fault> {
         self.track_gaps(mutation);
-        if let Mutation::LogBirth { key, born, .. } = mutation {
-            if changes.changes.is_empty() {
-                // Split and merge only while `changes` is empty: both shift the places of chunks.
-                self.split_large(reads, batch)?;
-                let removed = |start: &[u8]| batch.delete(Column::Counts, &[start]);
-                self.counted.write().chunks.merge_empty(removed);
-            }
-            let chunks = &self.counted.read().chunks;
-            let change = if *born { 1 } else { -1 };
-            // The keys of a range delete ascend, so most are in the last chunk that has changed.
-            match changes.changes.last_entry().filter(|last| chunks.contains(*last.key(), key)) {
-                Some(last) => *last.into_mut() += change,
-                None => *changes.changes.entry(chunks.place_of(key)).or_default() += change,
-            }
+        let Mutation::LogBirth { key, born, .. } = mutation else { return Ok(()) };
+        if changes.by_chunk.is_empty() {
+            // Split and merge only while `changes` is empty: both shift the places of chunks.
+            self.split_large(reads, batch)?;
+            let delete_row = |start: &[u8]| batch.delete(Column::Counts, &[start]);
+            self.counted.write().chunks.merge_empty(delete_row);
+        }
+        let chunks = &self.counted.read().chunks;
+        let difference = if *born { 1 } else { -1 };
+        // The keys of a range delete ascend, so most are in the last chunk that has changed.
+        if let Some(last) = changes.by_chunk.last_entry()
+            && chunks.contains(*last.key(), key)
+        {
+            *last.into_mut() += difference;
+        } else {
+            *changes.by_chunk.entry(chunks.place_of(key)).or_default() += difference;
         }
         Ok(())
     }
@@ -172,7 +175,7 @@ impl Counts {
     /// Adds the rows of all changed chunks to the batch.
     pub fn put_changes(&self, changes: &ChunkChanges, batch: &mut Batch) {
         let chunks = &self.counted.read().chunks;
-        for (place, change) in &changes.changes {
+        for (place, change) in &changes.by_chunk {
             if let Some(Chunk { start, keys }) = chunks.get(*place) {
                 batch.put(Column::Counts, &[start], &[&encode_number(keys + change)]);
             }
@@ -184,7 +187,7 @@ impl Counts {
     pub fn apply_changes(&self, changes: &ChunkChanges, revision: i64) {
         let mut counted = self.counted.write();
         counted.revision = revision;
-        for (place, change) in &changes.changes {
+        for (place, change) in &changes.by_chunk {
             counted.chunks.add(*place, *change);
         }
     }
@@ -199,16 +202,17 @@ impl Counts {
         newest: &dyn Reads,
     ) -> Result<i64, Fault> {
         let live = self.live(reads);
-        let cover = self.counted.read().cover(range);
-        let Some(cover) = cover else { return count_live(live, range) };
-        let mut count = cover.whole_keys;
-        for end in &cover.ends {
+        let divided = self.counted.read().divide(range);
+        let Some(divided) = divided else { return count_live(live, range) };
+        let mut count = divided.keys_in_whole_chunks;
+        for end in &divided.partial_ends {
             count += count_live(live, end)?;
         }
-        if cover.revision <= revision {
-            count += net_created_between(reads, &cover.whole, cover.revision, revision)?;
+        if divided.revision <= revision {
+            count += net_created_between(reads, &divided.whole_chunks, divided.revision, revision)?;
         } else {
-            count -= net_created_between(newest, &cover.whole, revision, cover.revision)?;
+            count -=
+                net_created_between(newest, &divided.whole_chunks, revision, divided.revision)?;
             if StateRow::read(newest)?.compacted > revision {
                 // A compaction may have removed rows of `births` that the difference needs.
                 return count_live(live, range);
@@ -281,10 +285,10 @@ fn visit_live(live: Live<'_>, range: &KeyRange, visit: &mut dyn FnMut(&[u8])) ->
     Ok(())
 }
 
-impl Counted {
+impl ChunksAtRevision {
     /// Divides `range` into whole chunks and its two ends. Returns `None` if no whole chunk lies in
     /// the range, in which case all its keys must be read.
-    fn cover(&self, range: &KeyRange) -> Option<Cover> {
+    fn divide(&self, range: &KeyRange) -> Option<DividedRange> {
         if range.as_single().is_some() {
             return None;
         }
@@ -298,18 +302,18 @@ impl Counted {
         }
         let start = chunks.start(from)?;
         let until = chunks.start(last);
-        let mut ends = Vec::new();
+        let mut partial_ends = Vec::new();
         if !starts_whole {
-            ends.push(KeyRange::between(range.start().clone(), Some(start.clone())));
+            partial_ends.push(KeyRange::between(range.start().clone(), Some(start.clone())));
         }
         if let Some(until) = &until {
-            ends.push(range.starting_at(until.clone()));
+            partial_ends.push(range.starting_at(until.clone()));
         }
-        Some(Cover {
+        Some(DividedRange {
             revision: self.revision,
-            ends,
-            whole: KeyRange::between(start, until),
-            whole_keys: chunks.keys_between(from, last),
+            partial_ends,
+            whole_chunks: KeyRange::between(start, until),
+            keys_in_whole_chunks: chunks.keys_between(from, last),
         })
     }
 }

@@ -34,7 +34,8 @@ pub(super) struct Fetcher<'f> {
     /// The missing parts are read when this many rows wait.
     waiting_max: usize,
     /// A reused buffer in which a row's fields are joined with its large value.
-    whole: BytesMut,
+    joined_fields: BytesMut,
+    /// The fault of a failed read, which [`Self::finish`] returns.
     fault: Option<Fault>,
 }
 
@@ -59,7 +60,7 @@ impl<'f> Fetcher<'f> {
             waiting: Vec::new(),
             waiting_bytes: 0,
             waiting_max: ROWS_MIN,
-            whole: BytesMut::new(),
+            joined_fields: BytesMut::new(),
             fault: None,
         }
     }
@@ -119,18 +120,12 @@ impl<'f> Fetcher<'f> {
         &mut self,
         mut rows: &[(Vec<u8>, Version)],
     ) -> Result<ControlFlow<()>, Fault> {
-        let Self { reads, detail, visit, whole, .. } = self;
+        let Self { reads, detail, visit, joined_fields, .. } = self;
         let lacks_value = |version: &Version| *detail == Detail::Whole && !version.is_whole();
         let versions = rows.iter().map(|(_, version)| version);
         read_ahead(*reads, versions.filter(|version| lacks_value(version)), Purpose::List);
         while !rows.is_empty() {
-            let mut bytes = 0;
-            let fitting = rows.iter().take_while(|(_, version)| {
-                let has_space = bytes < BYTES_MAX;
-                bytes += version.whole_len();
-                has_space
-            });
-            let (now, later) = rows.split_at(fitting.count());
+            let (now, later) = rows.split_at(rows_in_next_read(rows));
 
             let lacking = now.iter().filter(|(_, version)| lacks_value(version));
             let positions = lacking.map(|(_, version)| version.modified);
@@ -138,11 +133,12 @@ impl<'f> Fetcher<'f> {
             for (key, version) in now {
                 let mut fields = &version.fields[..];
                 if lacks_value(version) {
-                    whole.clear();
+                    joined_fields.clear();
                     let value = values.next().flatten();
-                    let put = value.and_then(|it| version.put_with_value(whole, (*it).as_ref()));
+                    let put =
+                        value.and_then(|it| version.put_with_value(joined_fields, (*it).as_ref()));
                     put.ok_or_else(|| damaged_value(version))?;
-                    fields = &whole[..];
+                    fields = &joined_fields[..];
                 }
                 if visit(RowRef { key, modified: version.modified, fields }).is_break() {
                     return Ok(ControlFlow::Break(()));
@@ -152,6 +148,18 @@ impl<'f> Fetcher<'f> {
         }
         Ok(ControlFlow::Continue(()))
     }
+}
+
+/// How many of `rows` to complete together: those up to the row that reaches [`BYTES_MAX`].
+fn rows_in_next_read(rows: &[(Vec<u8>, Version)]) -> usize {
+    let mut bytes = 0;
+    for (index, (_key, version)) in rows.iter().enumerate() {
+        bytes += version.whole_len();
+        if bytes >= BYTES_MAX {
+            return index + 1;
+        }
+    }
+    rows.len()
 }
 
 /// Returns the key and the version of each queued row, and reads the ended versions from `events`.
@@ -198,11 +206,12 @@ pub(super) fn add_values(reads: &dyn Reads, mut versions: Vec<&mut Version>) -> 
     versions.sort_unstable_by_key(|version| version.modified);
     let mut distinct: Vec<Version> = versions.iter().map(|version| (**version).clone()).collect();
     distinct.dedup_by_key(|version| version.modified);
-    let mut copies = versions.chunk_by_mut(|one, next| one.modified == next.modified);
+    // Each group contains the copies of one version, in the same order as `distinct`.
+    let mut copy_groups = versions.chunk_by_mut(|one, next| one.modified == next.modified);
     for part in distinct.chunks(ROWS_MAX) {
         read_ahead(reads, part.iter(), Purpose::Events);
         let values = get_at_positions(reads, Column::Values, part.iter().map(|it| it.modified))?;
-        for ((version, value), copies) in part.iter().zip(values).zip(&mut copies) {
+        for ((version, value), copies) in part.iter().zip(values).zip(&mut copy_groups) {
             let whole = value.and_then(|value| version.with_value((*value).as_ref()));
             let whole = whole.ok_or_else(|| damaged_value(version))?;
             for copy in copies {
@@ -258,6 +267,7 @@ fn get_at_positions(
     let keys: Vec<[u8; POSITION_LEN]> = sorted.iter().map(encode).collect();
     let wanted: Vec<&[u8]> = keys.iter().map(<[u8; POSITION_LEN]>::as_slice).collect();
     let found = reads.get_many_pinned(column, &wanted)?;
+    // Restore the order of `positions`.
     let mut indexed: Vec<_> = sorted.into_iter().map(|(index, _)| index).zip(found).collect();
     indexed.sort_unstable_by_key(|(index, _)| *index);
     Ok(indexed.into_iter().map(|(_, row)| row).collect())

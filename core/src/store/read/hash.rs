@@ -55,6 +55,13 @@ pub(crate) struct Entries<'r> {
     compacted: i64,
 }
 
+/// The result of one pass over all entries.
+struct Pass<'d> {
+    runs: Runs<'d>,
+    /// Whether any key is live at the revision that is hashed, at any position.
+    has_live_keys: bool,
+}
+
 /// Hashes the versions that can be read at `revision` or before. `revision` must be neither
 /// compacted nor in the future.
 pub fn hash_kv(rows: &Rows<'_>, revision: i64, compacted: i64) -> Result<KvHash, Fault> {
@@ -93,36 +100,53 @@ impl<'r> Entries<'r> {
         let mut includes_compacted = false;
         let bump = source_bump(self.reads)?.map(bump_checksum);
         while from < end {
-            let mut runs = Runs::new(room, end);
-            let mut bytes = BytesMut::new();
-            let mut is_any_live = bump.is_some();
-            if let Some(bump) = bump
-                && from <= bump.at
-            {
-                runs.add(bump);
-            }
-            self.visit(&mut |entry| {
-                let at = entry.row.modified;
-                is_any_live |= entry.is_live && at < end;
-                let is_in_pass = from <= at && at < runs.before();
-                let is_hashed = entry.is_live || includes_compacted || at.main > compacted;
-                if is_in_pass && is_hashed {
-                    runs.add(row_checksum(&entry, &mut bytes));
-                }
-                Ok::<_, Fault>(())
-            })?;
-            if !is_any_live && !includes_compacted {
+            let Pass { runs, has_live_keys } =
+                self.sort_checksums(room, from, includes_compacted, bump)?;
+            if !has_live_keys && !includes_compacted {
                 includes_compacted = true;
                 continue;
             }
             // Only rows that share a position could leave a pass without progress.
-            if runs.before() == from {
+            if runs.upper_bound() == from {
                 return Err(codec::damaged_row(Column::Latest, &codec::encode_position(from)));
             }
-            from = runs.before();
+            from = runs.upper_bound();
             runs.merge(|checksum| hash = combined(hash, checksum.crc, checksum.len))?;
         }
         Ok(KvHash { hash, compacted, revision, has_live_keys: !includes_compacted })
+    }
+
+    /// Reads all entries once, and sorts the checksums of those from the position `from` on, as far
+    /// as `room` allows. `bump` is the result of [`bump_checksum`], if there is such a row.
+    fn sort_checksums<'d>(
+        &mut self,
+        room: Room<'d>,
+        from: Revision,
+        includes_compacted: bool,
+        bump: Option<RowChecksum>,
+    ) -> Result<Pass<'d>, Fault> {
+        let compacted = self.compacted;
+        let end = Revision::start_of(self.revision + 1);
+        let mut runs = Runs::new(room, end);
+        let mut buffer = BytesMut::new();
+        // etcd counts the row of a bump as a live key.
+        let mut has_live_keys = bump.is_some();
+        if let Some(bump) = bump
+            && from <= bump.at
+        {
+            runs.add(bump);
+        }
+        self.visit::<Fault>(&mut |entry| {
+            let at = entry.row.modified;
+            has_live_keys |= entry.is_live && at < end;
+            let is_in_pass = from <= at && at < runs.upper_bound();
+            let is_hashed = entry.is_live || includes_compacted || at.main > compacted;
+            if is_in_pass && is_hashed {
+                runs.add(row_checksum(&entry, &mut buffer));
+            }
+            Ok(())
+        })?;
+        Ok(Pass { runs, has_live_keys })
     }
 
     /// Visits the live versions in key order, and then the older versions and the tombstones in the

@@ -8,6 +8,9 @@ use super::rows::Rows;
 use crate::store::codec::{self, encode_position};
 use crate::store::columns::Column;
 
+/// How many events [`last_written_keys`] searches for a put.
+const SEARCHED_EVENTS_MAX: usize = 1000;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyChange {
     /// The version that a put wrote. A large value is stored separately, and is not included.
@@ -28,16 +31,17 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
     // The column `history` has a row for each change that overwrote or deleted a version of the
     // key. The version itself is in that change's row of `events`.
     let escaped = codec::escape_key(key);
-    let at = |revision| [&escaped[..], &encode_position(Revision::start_of(revision))].concat();
-    let from = at(state.compacted + 1);
-    let to = at(state.revision + 1);
+    let row_key_at =
+        |revision| [&escaped[..], &encode_position(Revision::start_of(revision))].concat();
+    let from = row_key_at(state.compacted + 1);
+    let to = row_key_at(state.revision + 1);
     let mut cursor =
         rows.reads().cursor_in(Order::Descending, Column::History, &from, Some(&to))?;
-    while let Some((name, _)) = cursor.row()
+    while let Some((row_key, _)) = cursor.row()
         && changes.len() < most
     {
-        let damaged = || codec::damaged_row(Column::History, name);
-        let (_, ended_at) = codec::split_history_key(name).ok_or_else(damaged)?;
+        let damaged = || codec::damaged_row(Column::History, row_key);
+        let (_, ended_at) = codec::split_history_key(row_key).ok_or_else(damaged)?;
         let position = encode_position(ended_at);
         let row = rows.reads().get(Column::Events, &position)?.ok_or_else(damaged)?;
         let event = codec::decode_event(&position, &row).ok_or_else(damaged)?;
@@ -49,6 +53,7 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
         }
         cursor.advance()?;
     }
+    // A delete adds two changes, so there may be one too many.
     changes.truncate(most);
     Ok(changes)
 }
@@ -59,15 +64,17 @@ pub fn last_written_keys(rows: &Rows<'_>) -> Result<Vec<Bytes>, Fault> {
     let to = encode_position(Revision::start_of(rows.state()?.revision + 1));
     let mut events = rows.reads().cursor_in(Order::Descending, Column::Events, &[], Some(&to))?;
     let mut keys = Vec::new();
-    for _ in 0..1000 {
+    for _ in 0..SEARCHED_EVENTS_MAX {
         let Some((at, row)) = events.row() else { break };
         let event = codec::decode_event(at, row);
         let event = event.ok_or_else(|| codec::damaged_row(Column::Events, at))?;
-        if keys.is_empty() || !event.is_delete {
-            keys.push(Bytes::copy_from_slice(event.key));
-        }
         if !event.is_delete {
+            keys.push(Bytes::copy_from_slice(event.key));
             break;
+        }
+        let is_newest_event = keys.is_empty();
+        if is_newest_event {
+            keys.push(Bytes::copy_from_slice(event.key));
         }
         events.advance()?;
     }
@@ -83,6 +90,6 @@ pub fn key_written_at(rows: &Rows<'_>, revision: i64) -> Result<Option<Bytes>, F
     let Some((at, row)) = events.row() else { return Ok(None) };
     let event =
         codec::decode_event(at, row).ok_or_else(|| codec::damaged_row(Column::Events, at))?;
-    let is_expiry = event.is_delete && event.ended()?.is_some_and(|it| it.fields().lease != 0);
-    Ok((!is_expiry).then(|| Bytes::copy_from_slice(event.key)))
+    let may_be_expiry = event.is_delete && event.ended()?.is_some_and(|it| it.fields().lease != 0);
+    Ok((!may_be_expiry).then(|| Bytes::copy_from_slice(event.key)))
 }

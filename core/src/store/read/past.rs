@@ -35,26 +35,29 @@ const STEPS_BEFORE_SEEK: usize = 8;
 const STEPS_BEFORE_CURSOR: usize = 16;
 
 /// Passes to `fetcher` the versions that the keys of `range` had before the position `before`.
-/// `newest` is the newest visible revision. `range` must not be a single key.
+/// `newest_revision` is the newest visible revision. `range` must not be a single key.
 pub(super) fn scan_before(
     live: Live<'_>,
     order: Order,
     range: &KeyRange,
     before: Revision,
-    newest: i64,
+    newest_revision: i64,
     fetcher: &mut Fetcher<'_>,
 ) -> Result<(), Fault> {
     let mut latest = live.cursor(order, range)?;
-    let mut history = History::new(live.reads, order, range, before, newest)?;
+    let mut history = HistoryKeys::new(live.reads, order, range, before, newest_revision)?;
     let mut flow = ControlFlow::Continue(());
     while flow.is_continue() {
-        let ended_key = history.key.as_deref();
-        let is_next = |key: &[u8]| ended_key.is_none_or(|ended| !order.is_before(ended, key));
+        let history_key = history.key.as_deref();
+        // If both cursors are at the same key, its live version is examined first.
+        let is_next = |key: &[u8]| history_key.is_none_or(|ended| !order.is_before(ended, key));
         if let Some((key, row)) = latest.row().filter(|(key, _)| is_next(key)) {
             let row = row_of_latest(key, row)?;
+            // If the live version is too new, the key stays in `history` for the next iteration.
             if row.modified < before {
                 flow = fetcher.add(row);
-                if ended_key == Some(key) {
+                if history_key == Some(key) {
+                    // The live version is the result, so the key's older versions are skipped.
                     history.next_key()?;
                 }
             }
@@ -79,31 +82,38 @@ pub(super) struct Lifetime {
 }
 
 /// Iterates over the keys that have rows in `history`.
-struct History<'r> {
+struct HistoryKeys<'r> {
     reads: &'r dyn Reads,
     cursor: Box<dyn Cursor + 'r>,
     order: Order,
     before: Revision,
     /// The newest visible revision. Rows of later revisions are ignored: a large delete writes them
     /// before it becomes visible.
-    newest: i64,
+    newest_revision: i64,
     /// The current key; `None` after the last key.
     key: Option<Vec<u8>>,
     /// The escaped form of the current key, with which its rows begin.
-    escaped: Vec<u8>,
+    escaped_key: Vec<u8>,
 }
 
-impl<'r> History<'r> {
+impl<'r> HistoryKeys<'r> {
     fn new(
         reads: &'r dyn Reads,
         order: Order,
         range: &KeyRange,
         before: Revision,
-        newest: i64,
+        newest_revision: i64,
     ) -> Result<Self, Fault> {
-        let cursor = recent::history(reads, order, range, before, newest)?;
-        let mut history =
-            Self { reads, cursor, order, before, newest, key: None, escaped: Vec::new() };
+        let cursor = recent::history(reads, order, range, before, newest_revision)?;
+        let mut history = Self {
+            reads,
+            cursor,
+            order,
+            before,
+            newest_revision,
+            key: None,
+            escaped_key: Vec::new(),
+        };
         history.read_key()?;
         Ok(history)
     }
@@ -112,22 +122,23 @@ impl<'r> History<'r> {
     fn next_key(&mut self) -> Result<(), Fault> {
         // A row's key is the escaped key followed by a position. So the escaped key alone sorts
         // before all its rows, and with the highest position it sorts after them.
-        let mut past_key = std::mem::take(&mut self.escaped);
+        let mut past_key = std::mem::take(&mut self.escaped_key);
         if self.order == Order::Ascending {
             past_key.extend_from_slice(&[0xff; POSITION_LEN]);
         }
         self.skip_to(&past_key)?;
-        self.escaped = past_key;
+        // This only returns the buffer, which `read_key` overwrites.
+        self.escaped_key = past_key;
         self.read_key()
     }
 
     fn read_key(&mut self) -> Result<(), Fault> {
         self.key = None;
-        self.escaped.clear();
+        self.escaped_key.clear();
         if let Some((bytes, _)) = self.cursor.row() {
             let damaged = || codec::damaged_row(Column::History, bytes);
-            let (escaped, _) = codec::split_history_key(bytes).ok_or_else(damaged)?;
-            self.escaped.extend_from_slice(escaped);
+            let (escaped_key, _) = codec::split_history_key(bytes).ok_or_else(damaged)?;
+            self.escaped_key.extend_from_slice(escaped_key);
             let (key, _) = codec::decode_history_key(bytes).ok_or_else(damaged)?;
             self.key = Some(key);
         }
@@ -137,7 +148,7 @@ impl<'r> History<'r> {
     /// Finds the version that the current key had at the position `before`, and returns the
     /// position of the change that ended it. Returns `None` if the key had no such version.
     fn seek_ending_change(&mut self) -> Result<Option<Revision>, Fault> {
-        let wanted = [&self.escaped[..], &codec::encode_position(self.before)].concat();
+        let wanted = [&self.escaped_key[..], &codec::encode_position(self.before)].concat();
         let first = match self.order {
             Order::Ascending => {
                 self.skip_to(&wanted)?;
@@ -146,7 +157,7 @@ impl<'r> History<'r> {
             Order::Descending => self.seek_first_descending(&wanted)?,
         };
         let Some(Lifetime { made_at, ended_at }) = first else { return Ok(None) };
-        let is_match = made_at < self.before && ended_at.main <= self.newest;
+        let is_match = made_at < self.before && ended_at.main <= self.newest_revision;
         Ok(is_match.then_some(ended_at))
     }
 
@@ -169,7 +180,7 @@ impl<'r> History<'r> {
         let Some((bytes, row)) = cursor.row() else { return Ok(None) };
         let damaged = || codec::damaged_row(Column::History, bytes);
         let (key, ended_at) = codec::split_history_key(bytes).ok_or_else(damaged)?;
-        if key != self.escaped || ended_at < self.before {
+        if key != self.escaped_key || ended_at < self.before {
             return Ok(None);
         }
         let made_at = codec::decode_position(row).ok_or_else(damaged)?;

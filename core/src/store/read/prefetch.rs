@@ -15,8 +15,9 @@ use crate::store::codec;
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 
-/// Keys in one multi-get call. RocksDB works on 32 at once, so this is a multiple of 32.
-const CALL_KEYS: usize = 64;
+/// The keys of a part, which one multi-get call reads. RocksDB works on 32 keys at once, so this is
+/// a multiple of 32.
+const PART_KEYS: usize = 64;
 /// The most keys that are worth reading early for one group of entries.
 pub const KEYS_MAX: usize = 4096;
 /// Prefetching stops after 8 MiB. The remaining keys are read when they are needed.
@@ -29,7 +30,7 @@ pub struct Prefetched {
     keys: Vec<Bytes>,
     /// For each key, whether it was written since, so that its prefetched row may be outdated.
     written: Vec<AtomicBool>,
-    /// The rows of each part of [`CALL_KEYS`] keys, once the part is read.
+    /// The rows of each part of [`PART_KEYS`] keys, once the part is read.
     parts: Vec<OnceLock<Vec<Option<Version>>>>,
     /// The first part that no thread has begun.
     next_part: AtomicUsize,
@@ -48,7 +49,7 @@ impl Prefetched {
         }
         Self {
             written: keys.iter().map(|_| AtomicBool::new(false)).collect(),
-            parts: keys.chunks(CALL_KEYS).map(|_| OnceLock::new()).collect(),
+            parts: keys.chunks(PART_KEYS).map(|_| OnceLock::new()).collect(),
             keys,
             next_part: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -56,7 +57,7 @@ impl Prefetched {
     }
 
     /// Reads the parts that no other thread has begun.
-    pub fn help(&self, reads: &dyn Reads) -> Result<(), Fault> {
+    pub fn read_unclaimed_parts(&self, reads: &dyn Reads) -> Result<(), Fault> {
         loop {
             let part = self.next_part.fetch_add(1, Ordering::Relaxed);
             if part >= self.parts.len() {
@@ -69,12 +70,12 @@ impl Prefetched {
     /// Reads all parts that are still missing, including parts that another thread has begun. It
     /// does not wait for that thread, which may have failed, or may not be scheduled.
     pub fn complete(&self, reads: &dyn Reads) -> Result<(), Fault> {
-        self.help(reads)?;
+        self.read_unclaimed_parts(reads)?;
         (0..self.parts.len()).try_for_each(|part| self.read_part(reads, part))
     }
 
     fn read_part(&self, reads: &dyn Reads, part: usize) -> Result<(), Fault> {
-        let keys = self.keys.chunks(CALL_KEYS).nth(part);
+        let keys = self.keys.chunks(PART_KEYS).nth(part);
         let (Some(keys), Some(rows)) = (keys, self.parts.get(part)) else { return Ok(()) };
         if rows.get().is_some() || self.bytes.load(Ordering::Relaxed) >= BYTES_MAX {
             return Ok(());
@@ -83,14 +84,15 @@ impl Prefetched {
         let found = reads.get_many(Column::Latest, &wanted)?;
         self.bytes.fetch_add(found.iter().flatten().map(Bytes::len).sum(), Ordering::Relaxed);
         let versions = keys.iter().zip(found).map(|(key, row)| decode(key, row));
-        // Another thread may have been faster.
-        drop(rows.set(versions.collect::<Result<_, _>>()?));
+        let versions = versions.collect::<Result<_, _>>()?;
+        // This fails if another thread has been faster, in which case its rows are used.
+        drop(rows.set(versions));
         Ok(())
     }
 
     /// Invalidates the prefetched row of a key that was written since [`Self::of`].
     pub fn forget(&self, key: &[u8]) {
-        if let Some(written) = self.index(key).and_then(|index| self.written.get(index)) {
+        if let Some(written) = self.index_of(key).and_then(|index| self.written.get(index)) {
             written.store(true, Ordering::Relaxed);
         }
     }
@@ -99,15 +101,15 @@ impl Prefetched {
     /// Returns `None` if the key was not prefetched or was written since; the caller must then read
     /// it.
     pub fn find(&self, key: &[u8]) -> Option<&Option<Version>> {
-        let index = self.index(key)?;
+        let index = self.index_of(key)?;
         if self.written.get(index)?.load(Ordering::Relaxed) {
             return None;
         }
-        let rows = self.parts.get(index / CALL_KEYS)?.get()?;
-        rows.get(index % CALL_KEYS)
+        let rows = self.parts.get(index / PART_KEYS)?.get()?;
+        rows.get(index % PART_KEYS)
     }
 
-    fn index(&self, key: &[u8]) -> Option<usize> {
+    fn index_of(&self, key: &[u8]) -> Option<usize> {
         self.keys.binary_search_by(|other| other.as_ref().cmp(key)).ok()
     }
 }
@@ -165,10 +167,10 @@ mod tests {
 
     #[test]
     fn large_rows_end_the_reading_after_one_call() {
-        let names: Vec<String> = (0..CALL_KEYS + 1).map(|number| format!("{number:04}")).collect();
+        let names: Vec<String> = (0..PART_KEYS + 1).map(|number| format!("{number:04}")).collect();
         let names: Vec<&'static str> = names.into_iter().map(|name| &*name.leak()).collect();
-        let prefetched = read(&engine_with(&names, &vec![0; BYTES_MAX / CALL_KEYS]), &names);
-        assert_eq!(names.iter().filter_map(|it| prefetched.find(it.as_bytes())).count(), CALL_KEYS);
+        let prefetched = read(&engine_with(&names, &vec![0; BYTES_MAX / PART_KEYS]), &names);
+        assert_eq!(names.iter().filter_map(|it| prefetched.find(it.as_bytes())).count(), PART_KEYS);
     }
 
     #[test]
@@ -178,7 +180,7 @@ mod tests {
         batch.put(Column::Latest, &[b"b"], &[b"short"]);
         engine.write(&batch).unwrap();
         let prefetched = of(&["a", "b"]);
-        assert!(prefetched.help(engine.newest()).is_err());
+        assert!(prefetched.read_unclaimed_parts(engine.newest()).is_err());
         assert!(prefetched.complete(engine.newest()).is_err());
     }
 }

@@ -30,17 +30,24 @@ use crate::store::state::StateRow;
 const KEY_BYTES_MAX: usize = 4 << 20;
 /// A count at an older revision may read this many rows of `births`, the log of created and deleted
 /// keys, even if the range has fewer keys.
-const BIRTHS_MIN: i64 = 1000;
+const BIRTHS_BUDGET_MIN: i64 = 1000;
 
 /// A reader of rows. If it is based on a RocksDB snapshot, all its reads see the same state.
 /// Otherwise each read sees the newest rows.
 #[derive(Clone, Copy)]
 pub struct Rows<'r> {
     reads: &'r dyn Reads,
-    /// The key counts by chunk, and access to the newest rows. If the counts are newer than
-    /// `reads`, the newest rows say which keys were created or deleted in between.
-    counts: Option<(&'r Counts, &'r dyn Reads)>,
+    counts: Option<CountSource<'r>>,
     prefetched: Option<&'r Prefetched>,
+}
+
+/// What a reader needs to count keys without reading them.
+#[derive(Clone, Copy)]
+struct CountSource<'r> {
+    counts: &'r Counts,
+    /// The newest rows. If the counts are newer than the reader's rows, these say which keys were
+    /// created or deleted in between.
+    newest: &'r dyn Reads,
 }
 
 impl std::fmt::Debug for Rows<'_> {
@@ -58,7 +65,7 @@ impl<'r> Rows<'r> {
     /// and to skip deleted keys. `reads` must be a RocksDB snapshot, unless the caller is the
     /// thread that writes.
     pub fn counted(reads: &'r dyn Reads, counts: &'r Counts, newest: &'r dyn Reads) -> Self {
-        Self { counts: Some((counts, newest)), ..Self::new(reads) }
+        Self { counts: Some(CountSource { counts, newest }), ..Self::new(reads) }
     }
 
     /// Returns a reader that takes live versions from `prefetched` if they are there. It is valid
@@ -102,7 +109,9 @@ impl<'r> Rows<'r> {
         if let Some(live) = self.live(key)?.filter(|version| version.modified == at) {
             return Ok(Some(live));
         }
-        match self.first_ended(key, Revision::new(at.main, at.sub + 1))? {
+        // The change at `at` itself has ended the previous version, so the search begins after it.
+        let next_position = Revision::new(at.main, at.sub + 1);
+        match self.first_ended(key, next_position)? {
             Some(Lifetime { made_at, ended_at }) if made_at == at => self.ended_by(ended_at),
             _ => Ok(None),
         }
@@ -217,7 +226,7 @@ impl<'r> Rows<'r> {
     }
 
     fn live_rows(&self) -> Live<'r> {
-        let gaps = self.counts.map(|(counts, _)| counts.gaps());
+        let gaps = self.counts.map(|source| source.counts.gaps());
         Live { reads: self.reads, column: Column::Latest, gaps }
     }
 
@@ -280,18 +289,19 @@ impl View for Rows<'_> {
         most: usize,
     ) -> Result<(Vec<Bytes>, bool), Fault> {
         let start = codec::lease_key(lease, from);
-        let lease = codec::encode_number(lease);
+        let lease_prefix = codec::encode_number(lease);
         let mut keys = Vec::new();
         let mut bytes = 0;
         // Without an end, RocksDB would step over the deleted keys of all later leases.
-        let end = u64::from_be_bytes(lease).checked_add(1).map(u64::to_be_bytes);
+        let end = u64::from_be_bytes(lease_prefix).checked_add(1).map(u64::to_be_bytes);
         let range = KeyRange::between(start.into(), end.map(|end| Bytes::copy_from_slice(&end)));
-        let gaps = self.counts.map(|(counts, _)| counts.lease_gaps());
+        let gaps = self.counts.map(|source| source.counts.lease_gaps());
         let live = Live { reads: self.reads, column: Column::LeaseKeys, gaps };
         let mut cursor = live.cursor(Order::Ascending, &range)?;
-        while let Some(key) = cursor.row().and_then(|(key, _)| key.strip_prefix(&lease)) {
+        while let Some(key) = cursor.row().and_then(|(key, _)| key.strip_prefix(&lease_prefix)) {
             if keys.len() == most || bytes > KEY_BYTES_MAX {
-                return Ok((keys, true));
+                let has_more = true;
+                return Ok((keys, has_more));
             }
             bytes += key.len();
             keys.push(Bytes::copy_from_slice(key));
@@ -337,11 +347,18 @@ impl Timeline for Rows<'_> {
             }
             (None, At::Now) => self.scan_newest(order, range, &mut fetcher)?,
             (None, At::Before(position)) => {
-                let newest = self.state()?.revision;
-                if position.main > newest {
+                let newest_revision = self.state()?.revision;
+                if position.main > newest_revision {
                     self.scan_newest(order, range, &mut fetcher)?;
                 } else {
-                    scan_before(self.live_rows(), order, range, position, newest, &mut fetcher)?;
+                    scan_before(
+                        self.live_rows(),
+                        order,
+                        range,
+                        position,
+                        newest_revision,
+                        &mut fetcher,
+                    )?;
                 }
             }
         }
@@ -349,7 +366,9 @@ impl Timeline for Rows<'_> {
     }
 
     fn count(&self, range: &KeyRange, at: At) -> Result<i64, Fault> {
-        let Some((counts, newest)) = self.counts else { return self.scan_count(range, at) };
+        let Some(CountSource { counts, newest }) = self.counts else {
+            return self.scan_count(range, at);
+        };
         if range.as_single().is_some() {
             return self.scan_count(range, at);
         }
@@ -357,13 +376,19 @@ impl Timeline for Rows<'_> {
             return Ok(0);
         }
         let revision = self.state()?.revision;
-        let now = counts.count(range, self.reads, revision, newest)?;
-        let At::Before(from) = at else { return Ok(now) };
+        let current_count = counts.count(range, self.reads, revision, newest)?;
+        let At::Before(from) = at else { return Ok(current_count) };
         // Correct the current count by the keys created and deleted since `from`. If that needs
         // more rows than the range has keys, scanning the range is cheaper. The number of revisions
         // does not predict the cost: most revisions overwrite a key.
-        match net_created_from(self.reads, range, from, revision, now.max(BIRTHS_MIN))? {
-            Some(net_created) => Ok(now - net_created),
+        match net_created_from(
+            self.reads,
+            range,
+            from,
+            revision,
+            current_count.max(BIRTHS_BUDGET_MIN),
+        )? {
+            Some(net_created) => Ok(current_count - net_created),
             None => self.scan_count(range, at),
         }
     }

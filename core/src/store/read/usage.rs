@@ -31,9 +31,9 @@ const ROW_BYTES: usize = 256;
 pub struct UsageScan {
     census: Census,
     /// The store's state when the scan began.
-    first: StateRow,
+    state_at_start: StateRow,
     /// The store's state at the latest slice.
-    last: StateRow,
+    state_at_last_slice: StateRow,
     next: Next,
 }
 
@@ -42,7 +42,7 @@ pub struct UsageScan {
 enum Next {
     Event(Revision),
     Live(Bytes),
-    None,
+    Finished,
 }
 
 /// The result of a scan.
@@ -60,23 +60,28 @@ pub struct Scanned {
 
 impl UsageScan {
     pub fn new(rows: &Rows<'_>, query: Query) -> Result<Self, Fault> {
-        let first = rows.state()?;
+        let state = rows.state()?;
         let next = Next::Event(Revision::default());
-        Ok(Self { census: Census::new(query), first, last: first, next })
+        Ok(Self {
+            census: Census::new(query),
+            state_at_start: state,
+            state_at_last_slice: state,
+            next,
+        })
     }
 
     /// Reads the next slice from `rows`, which must not change during the call. Returns `true` when
     /// the scan is complete.
     pub fn advance(&mut self, rows: &Rows<'_>) -> Result<bool, Fault> {
         let mut budget = SLICE_BYTES;
-        self.last = rows.state()?;
+        self.state_at_last_slice = rows.state()?;
         if let Next::Event(from) = self.next {
             self.next = self.read_history(rows, from, &mut budget)?;
         }
         if let Next::Live(from) = &self.next {
             self.next = self.read_live(rows, &from.clone(), &mut budget)?;
         }
-        Ok(matches!(self.next, Next::None))
+        Ok(matches!(self.next, Next::Finished))
     }
 
     fn read_history(
@@ -85,9 +90,10 @@ impl UsageScan {
         from: Revision,
         budget: &mut usize,
     ) -> Result<Next, Fault> {
-        let from = from.max(Revision::start_of(self.last.compacted + 1));
+        let from = from.max(Revision::start_of(self.state_at_last_slice.compacted + 1));
+        // The live keys come next, unless the budget runs out within the history.
         let mut next = Next::Live(self.census.prefix().clone());
-        rows.scan_events(from, self.first.revision, &mut |event, row_bytes| {
+        rows.scan_events(from, self.state_at_start.revision, &mut |event, row_bytes| {
             if *budget == 0 {
                 next = Next::Event(event.at);
                 return Ok(ControlFlow::Break(()));
@@ -119,39 +125,40 @@ impl UsageScan {
             }
             cursor.advance()?;
         }
-        Ok(Next::None)
+        Ok(Next::Finished)
     }
 
     /// Whether this scan would only repeat the result `earlier`: that result is exact, and the
     /// store has not changed since.
     pub fn would_repeat(&self, earlier: &Scanned) -> bool {
         earlier.changed_bytes == 0
-            && earlier.revision == self.first.revision
-            && earlier.compacted == self.first.compacted
+            && earlier.revision == self.state_at_start.revision
+            && earlier.compacted == self.state_at_start.compacted
     }
 
     /// Returns the bytes that were counted so far, and the approximate total.
     pub fn progress(&self) -> (u64, u64) {
-        let total = self.first.totals.logical_bytes().unsigned_abs();
+        let total = self.state_at_start.totals.logical_bytes().unsigned_abs();
         (self.census.bytes().min(total), total)
     }
 
     pub fn finish(self) -> Scanned {
         // `dead` counts all versions that were ever overwritten or deleted, and `forgotten` counts
         // the dead versions that were compacted.
-        let first = self.first.totals;
-        let last = self.last.totals;
+        let first = self.state_at_start.totals;
+        let last = self.state_at_last_slice.totals;
         let ended_rows = last.dead.rows - first.dead.rows;
         let ended_bytes = last.dead.bytes - first.dead.bytes;
+        // Each written version is either still live, or has ended.
         let written_rows = last.live_rows - first.live_rows + ended_rows;
         let written_bytes = last.live_bytes - first.live_bytes + ended_bytes;
-        let compacted = last.forgotten.bytes - first.forgotten.bytes;
+        let compacted_bytes = last.forgotten.bytes - first.forgotten.bytes;
         Scanned {
             sizes: self.census.finish(),
-            revision: self.last.revision,
-            compacted: self.last.compacted,
+            revision: self.state_at_last_slice.revision,
+            compacted: self.state_at_last_slice.compacted,
             changed_keys: written_rows.max(ended_rows).unsigned_abs(),
-            changed_bytes: written_bytes.max(ended_bytes).max(compacted).unsigned_abs(),
+            changed_bytes: written_bytes.max(ended_bytes).max(compacted_bytes).unsigned_abs(),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | the files arrive in `incoming/state`, and every block is verified | complete SST files stay, and the other files are fetched again (`tables.rs`) |
 //! | `incoming/COMPLETE` is written | the next start continues the installation |
-//! | if the raft log lacks the snapshot's applied entry, it is reset to continue after that entry; term and vote stay | the next start repeats this step |
+//! | if the raft log lacks the snapshot's applied entry, it is reset to continue after that entry; term and vote stay, unless the snapshot's term is newer | the next start repeats this step |
 //! | `incoming/state` becomes `state` | the rest of `incoming` is removed |
 //!
 //! A member that has data never installs a snapshot without `COMPLETE`.
@@ -114,7 +114,8 @@ impl Incoming {
     /// the snapshot is too old for the log. It is called again after a crash.
     pub fn install(&self, move_log: impl FnOnce() -> Result<bool, Fault>) -> Result<(), Fault> {
         if self.stage.has(Name::State) {
-            if move_log()? {
+            let has_moved_log = move_log()?;
+            if has_moved_log {
                 Failpoint::SnapshotLogMoved.reach();
                 self.stage.swap_in([Name::State])?;
                 Failpoint::SnapshotInstalled.reach();

@@ -68,44 +68,10 @@ type Visit<'v> = &'v mut dyn FnMut(Row) -> Result<(), Fault>;
 impl<'i> Bolt<'i> {
     /// Reads the metas. `name` stands for the file in errors, and `len` is its size in bytes.
     pub fn open(input: &'i dyn Input, len: u64, name: &str) -> Result<Self, Fault> {
-        // The outer error is a failed read. The inner error says why the bytes are not a valid meta
-        // page.
-        let meta_at = |offset: u64| -> Result<Result<Meta, &str>, Fault> {
-            let mut page = [0; META_LEN];
-            if offset + META_LEN as u64 > len {
-                return Ok(Err("it is too short"));
-            }
-            input.read_at(&mut page, offset).map_err(|error| unreadable(name, offset, &error))?;
-            Ok(Meta::decode(&page))
+        let meta = match newest_meta(input, len, name)? {
+            MetaPage::Valid(meta) => meta,
+            MetaPage::Invalid(why) => return Err(no_meta_fault(input, len, name, why)),
         };
-        // As in bbolt, the newer of the two meta pages is used, or the older one if a crash has
-        // torn the newer.
-        let mut newest = meta_at(0)?;
-        // The second meta is at the offset of one page size. If the first meta is torn, the page
-        // size is unknown, so every possible size is tried.
-        for size in PAGE_SIZES {
-            if newest.is_ok_and(|meta| meta.page_size != size) {
-                continue;
-            }
-            let Ok(second) = meta_at(size)? else { continue };
-            let is_newer = match newest {
-                Ok(first) => first.transaction < second.transaction,
-                Err(_torn) => true,
-            };
-            if second.page_size == size && is_newer {
-                newest = Ok(second);
-            }
-        }
-
-        let meta = newest.map_err(|why| {
-            // Without a valid meta, the file may be an archive or encrypted, which needs other
-            // advice.
-            let mut head = vec![0; len.min(packed::HEAD_BYTES) as usize];
-            match input.read_at(&mut head, 0).ok().and_then(|()| packed::advice(&head)) {
-                Some(advice) => Fault::corrupt(format!("{name}: {advice}")),
-                None => not_etcd(name, why),
-            }
-        })?;
         let bolt = Self { input, name: name.to_owned(), meta };
         if bolt.bytes() > len {
             let pages = bolt.bytes();
@@ -155,8 +121,9 @@ impl<'i> Bolt<'i> {
 
     /// Visits the buckets in the order of their names.
     pub(super) fn buckets(&self, visit: Visit<'_>) -> Result<(), Fault> {
-        let mut bucket = |row: Row| if row.is_bucket { visit(row) } else { Ok(()) };
-        self.walk(&mut bucket).visit_page(0, self.meta.root)
+        let mut visit_bucket = |row: Row| if row.is_bucket { visit(row) } else { Ok(()) };
+        // The root has no parent, so errors name the first meta page, which is page 0.
+        self.walk(&mut visit_bucket).visit_page(0, self.meta.root)
     }
 
     /// Visits the rows of one of the [`Self::buckets`].
@@ -167,19 +134,19 @@ impl<'i> Bolt<'i> {
         }
         let root = value.get_u64_le();
         let _sequence = value.get_u64_le();
-        let mut plain = |row: Row| {
+        let mut visit_plain_row = |row: Row| {
             if row.is_bucket {
                 return Err(self.damaged_at(row.page, "a row of etcd is marked as a bucket"));
             }
             visit(row)
         };
         if root != 0 {
-            return self.walk(&mut plain).visit_page(page, root);
+            return self.walk(&mut visit_plain_row).visit_page(page, root);
         }
         // A root of 0 marks an inline bucket, whose only leaf follows the bucket's header.
         match Header::decode(&value) {
             Ok(header) if header.is_leaf => {
-                self.walk(&mut plain).visit_elements(page, &value, header)
+                self.walk(&mut visit_plain_row).visit_elements(page, &value, header)
             }
             _ => Err(self.damaged_at(page, "a small bucket has no leaf")),
         }
@@ -191,18 +158,19 @@ impl<'i> Bolt<'i> {
             visit,
             path: Vec::new(),
             pages_left: self.meta.pages,
-            last: Bytes::new(),
-            floor: Bytes::new(),
+            last_row_key: Bytes::new(),
+            highest_branch_key: Bytes::new(),
         }
     }
 
     /// Reads the page `id` together with its overflow pages. The caller has checked that `id` is
     /// inside the file.
-    fn read(&self, id: u64) -> Result<(Bytes, Header), Fault> {
+    fn read_page(&self, id: u64) -> Result<(Bytes, Header), Fault> {
         let Meta { page_size, pages, .. } = self.meta;
         let read = |buffer: &mut [u8], offset| {
-            let read = self.input.read_at(buffer, offset);
-            read.map_err(|error| unreadable(&self.name, offset, &error))
+            self.input
+                .read_at(buffer, offset)
+                .map_err(|error| unreadable(&self.name, offset, &error))
         };
         let mut page = vec![0; page_size as usize];
         read(&mut page, id * page_size)?;
@@ -224,6 +192,57 @@ impl<'i> Bolt<'i> {
     }
 }
 
+/// What was found at the offset of a meta page.
+#[derive(Clone, Copy)]
+enum MetaPage {
+    Valid(Meta),
+    /// The text says why the bytes are not a meta page.
+    Invalid(&'static str),
+}
+
+/// Returns the newer of the two meta pages or, as bbolt does, the older one if a crash has torn the
+/// newer. If neither is valid, it returns the defect of the first page.
+fn newest_meta(input: &dyn Input, len: u64, name: &str) -> Result<MetaPage, Fault> {
+    let mut newest = read_meta(input, len, name, 0)?;
+    // The second meta is at the offset of one page size. If the first meta is torn, the page size
+    // is unknown, so every possible size is tried.
+    for size in PAGE_SIZES {
+        if matches!(newest, MetaPage::Valid(first) if first.page_size != size) {
+            continue;
+        }
+        let MetaPage::Valid(second) = read_meta(input, len, name, size)? else { continue };
+        let is_newer = match newest {
+            MetaPage::Valid(first) => first.transaction < second.transaction,
+            MetaPage::Invalid(_) => true,
+        };
+        if second.page_size == size && is_newer {
+            newest = MetaPage::Valid(second);
+        }
+    }
+    Ok(newest)
+}
+
+fn read_meta(input: &dyn Input, len: u64, name: &str, offset: u64) -> Result<MetaPage, Fault> {
+    if offset + META_LEN as u64 > len {
+        return Ok(MetaPage::Invalid("it is too short"));
+    }
+    let mut page = [0; META_LEN];
+    input.read_at(&mut page, offset).map_err(|error| unreadable(name, offset, &error))?;
+    Ok(Meta::decode(&page).map_or_else(MetaPage::Invalid, MetaPage::Valid))
+}
+
+/// Builds the fault for a file without a valid meta page. The file may be an archive or encrypted,
+/// which needs other advice.
+fn no_meta_fault(input: &dyn Input, len: u64, name: &str, why: &str) -> Fault {
+    let mut head = vec![0; len.min(packed::HEAD_BYTES) as usize];
+    if input.read_at(&mut head, 0).is_ok()
+        && let Some(advice) = packed::advice(&head)
+    {
+        return Fault::corrupt(format!("{name}: {advice}"));
+    }
+    not_etcd(name, why)
+}
+
 /// One pass through a tree.
 struct Walk<'w> {
     bolt: &'w Bolt<'w>,
@@ -233,9 +252,9 @@ struct Walk<'w> {
     /// How many more pages the walk may read. If it runs out, some page was reached twice.
     pages_left: u64,
     /// The key of the row that was visited last.
-    last: Bytes,
+    last_row_key: Bytes,
     /// The highest branch key so far. No later row may have a lower key.
-    floor: Bytes,
+    highest_branch_key: Bytes,
 }
 
 impl Walk<'_> {
@@ -251,7 +270,7 @@ impl Walk<'_> {
         if self.path.contains(&id) || self.path.len() == DEPTH_MAX {
             return Err(bolt.damaged_at(parent, format!("its pointer to page {id} makes a loop")));
         }
-        let (page, header) = bolt.read(id)?;
+        let (page, header) = bolt.read_page(id)?;
         let left = self.pages_left.checked_sub(header.overflow + 1);
         self.pages_left =
             left.ok_or_else(|| bolt.damaged_at(id, "it is reached more than once"))?;
@@ -268,12 +287,16 @@ impl Walk<'_> {
     fn visit_elements(&mut self, id: u64, page: &Bytes, header: Header) -> Result<(), Fault> {
         for element in elements(page, header) {
             match element.map_err(|why| self.bolt.damaged_at(id, why))? {
-                Element::Child { key, page } if key > self.last => {
-                    self.floor = key.max(std::mem::take(&mut self.floor));
-                    self.visit_page(id, page)?;
+                Element::Child { key, page: child } if key > self.last_row_key => {
+                    if key > self.highest_branch_key {
+                        self.highest_branch_key = key;
+                    }
+                    self.visit_page(id, child)?;
                 }
-                Element::Row { key, value, is_bucket } if key > self.last && key >= self.floor => {
-                    self.last = key.clone();
+                Element::Row { key, value, is_bucket }
+                    if key > self.last_row_key && key >= self.highest_branch_key =>
+                {
+                    self.last_row_key = key.clone();
                     (self.visit)(Row { page: id, page_bytes: page.len(), key, value, is_bucket })?;
                 }
                 _ => return Err(self.bolt.damaged_at(id, "its keys are out of order")),

@@ -14,6 +14,8 @@ use crate::store::etcd::layout::{BUCKET_KEY, REVISION_SEPARATOR, TOMBSTONE};
 
 /// A higher revision counts as damage. The limit leaves room for a bump and for all later writes.
 pub const REVISION_MAX: i64 = i64::MAX / 2;
+/// The approximate size of a row without its key and its value.
+const ROW_OVERHEAD_BYTES: u64 = 64;
 
 /// A put or a delete.
 #[derive(Debug)]
@@ -30,7 +32,7 @@ pub(super) struct Change {
 impl Change {
     /// The approximate size of the change's row.
     pub(super) fn bytes(&self) -> u64 {
-        (self.kv.key.len() + self.kv.value.len()) as u64 + 64
+        (self.kv.key.len() + self.kv.value.len()) as u64 + ROW_OVERHEAD_BYTES
     }
 
     /// Whether the change overwrites or deletes an existing key.
@@ -59,16 +61,15 @@ pub(super) fn visit_changes(
         let position = decode_position(&key).filter(|(at, _)| *at > last);
         let (at, is_delete) =
             position.ok_or_else(|| bolt.damaged_at(page, "the key of a row is no revision"))?;
-        let before = std::mem::replace(&mut last, at);
+        let previous = last;
+        last = at;
         if value.is_empty() && !is_delete {
             // A bump writes an empty row, only to record the new revision.
             bump = Some(at.main);
             return Ok(());
         }
-        let expected = before.main.max(compacted).max(Revision::FIRST) + 1;
-        let begins_next_revision = at == Revision::start_of(expected);
-        let continues_revision = at.main == before.main && at.sub - 1 == before.sub;
-        if at.main > compacted && !begins_next_revision && !continues_revision {
+        // A compaction removes rows, so only the rows after it must be consecutive.
+        if at.main > compacted && !follows_directly(at, previous, compacted) {
             let what = format!("changes before revision {} are missing", at.main);
             return Err(bolt.damaged_at(page, what));
         }
@@ -81,7 +82,17 @@ pub(super) fn visit_changes(
     Ok(Visited { last: last.main, bump })
 }
 
-/// The position in the key of a row, and whether the row is a delete.
+/// Whether no change is missing between the rows at `previous` and at `at`.
+fn follows_directly(at: Revision, previous: Revision, compacted: i64) -> bool {
+    // An empty store is at `Revision::FIRST`, so its first change has the revision after that.
+    let next_revision = previous.main.max(compacted).max(Revision::FIRST) + 1;
+    let begins_next_revision = at == Revision::start_of(next_revision);
+    let continues_revision = at.main == previous.main && at.sub - 1 == previous.sub;
+    begins_next_revision || continues_revision
+}
+
+/// Returns the position in the key of a row, and whether the row is a delete. The key consists of
+/// the main revision (8 bytes), a separator, the sub revision (8 bytes), and a mark for a delete.
 pub(super) fn decode_position(key: &[u8]) -> Option<(Revision, bool)> {
     let (main, [REVISION_SEPARATOR, rest @ ..]) = key.split_at_checked(8)? else { return None };
     let (sub, mark @ ([] | [TOMBSTONE])) = rest.split_at_checked(8)? else { return None };

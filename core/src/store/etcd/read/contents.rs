@@ -20,6 +20,8 @@ use crate::store::etcd::layout::{
 const MINOR_MAX: u64 = 7;
 /// Progress is reported after about this many bytes.
 const REPORT_BYTES: u64 = 1 << 20;
+/// The approximate size of a row of this store's history without the user's key.
+const HISTORY_ROW_OVERHEAD_BYTES: u64 = 40;
 
 #[derive(Debug, Default)]
 pub struct Contents {
@@ -60,7 +62,8 @@ impl Contents {
             if change.at.main >= compacted {
                 // The store writes the key twice: in its column `events`, and in either `births` or
                 // `history`.
-                contents.event_bytes += 2 * (change.kv.key.len() as u64 + 40);
+                contents.event_bytes +=
+                    2 * (change.kv.key.len() as u64 + HISTORY_ROW_OVERHEAD_BYTES);
             }
             if contents.change_bytes >= reported + REPORT_BYTES {
                 reported = contents.change_bytes;
@@ -85,10 +88,7 @@ impl Contents {
             }
             STORAGE_VERSION => {
                 self.has_storage_version = true;
-                let mut numbers = row.value.split(|it| *it == b'.');
-                let mut next = || str::from_utf8(numbers.next()?).ok()?.parse::<u64>().ok();
-                let major = next().ok_or_else(damaged)?;
-                let minor = next().ok_or_else(damaged)?;
+                let (major, minor) = parse_major_minor(&row.value).ok_or_else(damaged)?;
                 if (major, minor) > (3, MINOR_MAX) {
                     return Err(Fault::corrupt(format!(
                         "{}: etcd {major}.{minor} wrote it, and this version reads files up to \
@@ -101,6 +101,14 @@ impl Contents {
         }
         Ok(())
     }
+}
+
+/// Parses the first two numbers of a version such as `3.6.0`.
+fn parse_major_minor(version: &[u8]) -> Option<(u64, u64)> {
+    let mut parts = version.split(|it| *it == b'.');
+    let major = str::from_utf8(parts.next()?).ok()?.parse().ok()?;
+    let minor = str::from_utf8(parts.next()?).ok()?.parse().ok()?;
+    Some((major, minor))
 }
 
 pub fn leases(bolt: &Bolt<'_>) -> Result<Leases, Fault> {

@@ -8,7 +8,7 @@ use metastore_messages::etcdserverpb::{AlarmMember, AlarmType};
 use prost::Message;
 use serde::Deserialize;
 
-use super::bolt::Bolt;
+use super::bolt::{Bolt, Row};
 use crate::store::etcd::layout::{BUCKET_ALARM, BUCKET_MEMBERS, BUCKET_META, STORAGE_VERSION};
 
 /// Members beyond this number are not shown. No real cluster has that many.
@@ -43,29 +43,38 @@ struct MemberRow {
 impl Description {
     /// Reads all rows.
     pub fn read(bolt: &Bolt<'_>) -> Result<Self, Fault> {
-        let mut found = Self { bytes: bolt.bytes(), ..Self::default() };
-        bolt.buckets(&mut |bucket| {
-            found.hash = crc32c::crc32c_append(found.hash, &bucket.key);
-            let name = bucket.key.clone();
-            bolt.rows_of(bucket, &mut |row| {
-                found.hash = crc32c::crc32c_append(found.hash, &row.key);
-                found.hash = crc32c::crc32c_append(found.hash, &row.value);
-                if name == BUCKET_META && row.key == STORAGE_VERSION {
-                    found.storage_version = Some(String::from_utf8_lossy(&row.value).into_owned());
-                } else if name == BUCKET_ALARM {
-                    if let Some(kind) = decode_alarm(&row.key)
-                        && !found.alarms.contains(&kind)
-                    {
-                        found.alarms.push(kind);
-                    }
-                } else if name == BUCKET_MEMBERS && found.members.len() < MEMBERS_MAX {
-                    let damaged = || bolt.damaged_at(row.page, "a member does not decode");
-                    found.members.push(decode_member(&row.value).ok_or_else(damaged)?);
+        let mut description = Self { bytes: bolt.bytes(), ..Self::default() };
+        bolt.buckets(&mut |bucket| description.add_bucket(bolt, bucket))?;
+        Ok(description)
+    }
+
+    fn add_bucket(&mut self, bolt: &Bolt<'_>, bucket: Row) -> Result<(), Fault> {
+        self.hash = crc32c::crc32c_append(self.hash, &bucket.key);
+        let bucket_name = bucket.key.clone();
+        bolt.rows_of(bucket, &mut |row| self.add_row(bolt, &bucket_name, &row))
+    }
+
+    fn add_row(&mut self, bolt: &Bolt<'_>, bucket_name: &[u8], row: &Row) -> Result<(), Fault> {
+        self.hash = crc32c::crc32c_append(self.hash, &row.key);
+        self.hash = crc32c::crc32c_append(self.hash, &row.value);
+        match bucket_name {
+            BUCKET_META if row.key == STORAGE_VERSION => {
+                self.storage_version = Some(String::from_utf8_lossy(&row.value).into_owned());
+            }
+            BUCKET_ALARM => {
+                if let Some(kind) = decode_alarm(&row.key)
+                    && !self.alarms.contains(&kind)
+                {
+                    self.alarms.push(kind);
                 }
-                Ok(())
-            })
-        })?;
-        Ok(found)
+            }
+            BUCKET_MEMBERS if self.members.len() < MEMBERS_MAX => {
+                let damaged = || bolt.damaged_at(row.page, "a member does not decode");
+                self.members.push(decode_member(&row.value).ok_or_else(damaged)?);
+            }
+            _ => {}
+        }
+        Ok(())
     }
 }
 

@@ -45,8 +45,8 @@ pub fn import(
             totals: Totals::default(),
             batch: Batch::default(),
             threads,
-            writing: None,
-            spare: Batch::default(),
+            write_thread: None,
+            spare_batch: Batch::default(),
         };
         import.write_changes(progress)?;
         import.finish(if keeps_history { contents.compacted } else { contents.revision })
@@ -65,18 +65,18 @@ struct Import<'i, 'e> {
     threads: &'i Scope<'i, 'e>,
     /// The thread that writes the previous group while the next group is read. It returns its
     /// emptied batch for reuse.
-    writing: Option<ScopedJoinHandle<'i, Result<Batch, Fault>>>,
+    write_thread: Option<ScopedJoinHandle<'i, Result<Batch, Fault>>>,
     /// A batch whose memory is used again.
-    spare: Batch,
+    spare_batch: Batch,
 }
 
 impl Import<'_, '_> {
     fn write_changes(&mut self, progress: &dyn Fn(u64)) -> Result<(), Fault> {
         let mut group = Vec::<Change>::new();
-        let mut done = 0;
+        let mut imported_bytes = 0;
         let mut page_bytes = 0;
         visit_changes(self.bolt, self.contents.compacted, &mut |change| {
-            done += change.bytes();
+            imported_bytes += change.bytes();
             if group.last().is_none_or(|last| last.page != change.page) {
                 page_bytes += change.page_bytes;
             }
@@ -84,7 +84,7 @@ impl Import<'_, '_> {
             if group.len() == KEYS_MAX || page_bytes >= GROUP_BYTES {
                 self.write_group(&mut group)?;
                 page_bytes = 0;
-                progress(done);
+                progress(imported_bytes);
             }
             Ok(())
         })?;
@@ -94,8 +94,8 @@ impl Import<'_, '_> {
 
     /// Returns when all groups so far are written.
     fn wait_for_write(&mut self) -> Result<(), Fault> {
-        if let Some(thread) = self.writing.take() {
-            self.spare = thread.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+        if let Some(thread) = self.write_thread.take() {
+            self.spare_batch = thread.join().unwrap_or_else(|panic| resume_unwind(panic))?;
         }
         Ok(())
     }
@@ -106,13 +106,13 @@ impl Import<'_, '_> {
         let store = self.store;
         // A change that overwrites or deletes a key must look up the previous version, so all
         // earlier groups must be in the store by then.
-        let ended = group.iter().filter(|it| it.ends_a_version()).map(|it| it.kv.key.clone());
-        let ended: Vec<_> = ended.collect();
-        let has_lookups = !ended.is_empty();
+        let ending_changes = group.iter().filter(|it| it.ends_a_version());
+        let keys_to_look_up: Vec<_> = ending_changes.map(|it| it.kv.key.clone()).collect();
+        let has_lookups = !keys_to_look_up.is_empty();
         if has_lookups {
             self.wait_for_write()?;
         }
-        let fetched = store.prefetch(ended)?;
+        let fetched = store.prefetch(keys_to_look_up)?;
         let rows = store.newest().with_prefetched(&fetched);
         let mut overlay = Overlay::new(&rows);
         for change in group.drain(..) {
@@ -120,7 +120,8 @@ impl Import<'_, '_> {
                 // No change of the group reads an earlier one, so the overlay need not grow.
                 overlay = Overlay::new(&rows);
             }
-            // The totals count the versions that end up to `events_from` as compacted.
+            // A compaction keeps the events of its own revision, but the versions that they ended
+            // count as compacted. That is why this is `<=`, whereas `add_to_batch` uses `<`.
             let is_compacted = change.at.main <= self.events_from;
             for mutation in self.apply_change(&mut overlay, change)? {
                 self.add_to_batch(&mutation);
@@ -131,7 +132,8 @@ impl Import<'_, '_> {
         }
 
         self.wait_for_write()?;
-        let mut batch = std::mem::replace(&mut self.batch, std::mem::take(&mut self.spare));
+        let empty_batch = std::mem::take(&mut self.spare_batch);
+        let mut batch = std::mem::replace(&mut self.batch, empty_batch);
         let thread = Builder::new().spawn_scoped(self.threads, move || {
             // The batch is not sorted, because the rows already ascend in every column that is
             // keyed by revision.
@@ -141,7 +143,7 @@ impl Import<'_, '_> {
         });
         let refused =
             |error| Fault::system(format!("cannot start a thread: {error}; raise the limit"));
-        self.writing = Some(thread.map_err(refused)?);
+        self.write_thread = Some(thread.map_err(refused)?);
         Ok(())
     }
 
@@ -154,6 +156,7 @@ impl Import<'_, '_> {
         // A change that creates a key needs no lookup. If the key wrongly exists already, `finish`
         // detects that from the number of live keys.
         let old = if change.ends_a_version() { overlay.live(&change.kv.key)? } else { None };
+        // Up to the compacted revision, etcd may have removed the key's earlier versions.
         if change.at.main > self.contents.compacted && !follows(&change, old.as_ref()) {
             let main = change.at.main;
             let what = format!("revision {main} does not follow the last version of its key");
@@ -200,10 +203,12 @@ impl Import<'_, '_> {
     fn finish(mut self, compacted: i64) -> Result<(), Fault> {
         let Contents { revision, leases, auth, .. } = self.contents;
         let engine = self.store.engine();
-        if counts::write_chunks(engine)? != self.totals.live_rows {
+        let stored_keys = counts::write_chunks(engine)?;
+        if stored_keys != self.totals.live_rows {
             return Err(self.bolt.damaged("a key is created twice, without a delete in between"));
         }
         for (id, ttl) in leases.iter() {
+            // `left` is the remaining time at the lease's last checkpoint, or 0 without one.
             self.batch.add(&match leases.left(id) {
                 0 => Mutation::SetLease { id, ttl },
                 left => Mutation::SetLeaseLeft { id, ttl, left },

@@ -88,32 +88,43 @@ pub(super) fn elements(
     // begin at `next_offset`. Pages have no checksums, so this check is what detects a wrong count
     // or length.
     let mut next_offset = PAGE_HEADER_LEN + header.count * ELEMENT_LEN;
-    (0..header.count).map(move |index| {
-        let start = PAGE_HEADER_LEN + index * ELEMENT_LEN;
-        let fields = page.get(start..start + ELEMENT_LEN);
-        let mut fields = fields.ok_or("it has more elements than fit into it")?;
-        let flags = if header.is_leaf { fields.get_u32_le() } else { 0 };
-        let distance = fields.get_u32_le() as usize;
-        let key_len = fields.get_u32_le() as usize;
-        if start.checked_add(distance) != Some(next_offset) {
-            return Err("an element does not point at its key");
-        }
-        if !(1..=KEY_LEN_MAX).contains(&key_len) || flags & !ELEMENT_BUCKET != 0 {
-            return Err("an element has an impossible key or flag");
-        }
-        let mut take = |len: usize| {
-            let end = next_offset.checked_add(len).filter(|end| *end <= page.len());
-            let end = end.ok_or("an element reaches beyond the page")?;
-            let taken = page.slice(next_offset..end);
-            next_offset = end;
-            Ok::<_, &str>(taken)
-        };
-        let key = take(key_len)?;
-        Ok(if header.is_leaf {
-            let value = take(fields.get_u32_le() as usize)?;
-            Element::Row { key, value, is_bucket: flags == ELEMENT_BUCKET }
-        } else {
-            Element::Child { key, page: fields.get_u64_le() }
-        })
-    })
+    (0..header.count).map(move |index| decode_element(page, header, index, &mut next_offset))
+}
+
+/// Decodes the element `index`, and moves `next_offset` past its key and its value.
+fn decode_element(
+    page: &Bytes,
+    header: Header,
+    index: usize,
+    next_offset: &mut usize,
+) -> Result<Element, &'static str> {
+    let start = PAGE_HEADER_LEN + index * ELEMENT_LEN;
+    let fields = page.get(start..start + ELEMENT_LEN);
+    let mut fields = fields.ok_or("it has more elements than fit into it")?;
+    // Only the elements of a leaf begin with flags.
+    let flags = if header.is_leaf { fields.get_u32_le() } else { 0 };
+    let distance_to_key = fields.get_u32_le() as usize;
+    let key_len = fields.get_u32_le() as usize;
+    if start.checked_add(distance_to_key) != Some(*next_offset) {
+        return Err("an element does not point at its key");
+    }
+    if !(1..=KEY_LEN_MAX).contains(&key_len) || flags & !ELEMENT_BUCKET != 0 {
+        return Err("an element has an impossible key or flag");
+    }
+    let key = take_bytes(page, next_offset, key_len)?;
+    if !header.is_leaf {
+        return Ok(Element::Child { key, page: fields.get_u64_le() });
+    }
+    let value_len = fields.get_u32_le() as usize;
+    let value = take_bytes(page, next_offset, value_len)?;
+    Ok(Element::Row { key, value, is_bucket: flags == ELEMENT_BUCKET })
+}
+
+/// Returns the `len` bytes of `page` at `offset`, and moves `offset` past them.
+fn take_bytes(page: &Bytes, offset: &mut usize, len: usize) -> Result<Bytes, &'static str> {
+    let end = offset.checked_add(len).filter(|end| *end <= page.len());
+    let end = end.ok_or("an element reaches beyond the page")?;
+    let bytes = page.slice(*offset..end);
+    *offset = end;
+    Ok(bytes)
 }

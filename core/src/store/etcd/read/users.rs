@@ -27,12 +27,12 @@ pub fn tables(bolt: &Bolt<'_>) -> Result<Tables, Fault> {
     Ok(Tables::restore(&rows))
 }
 
-/// Reads the rows of the roles, the users and the switch. If there are neither users nor roles, it
-/// returns no rows at all, so that the imported store stays at the first feature level.
+/// Reads the rows of the roles, the users and the switch. If there are neither users nor roles and
+/// auth is off, it returns no rows, so that the imported store stays at the first feature level.
 pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
     let switch = read_switch(bolt)?;
     let mut rows = Vec::new();
-    let mut roles = BTreeSet::new();
+    let mut role_names = BTreeSet::new();
     let mut bytes = 0;
     // Roles are read first, so that a user's references to missing roles can be dropped.
     for bucket in [BUCKET_ROLES, BUCKET_USERS] {
@@ -46,14 +46,17 @@ pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
             }
             let damaged = || bolt.damaged_at(page, "a user or a role does not decode");
             let name: Arc<str> = str::from_utf8(&key).map_err(|_utf8| damaged())?.into();
-            // Decoded from a slice, so that the result does not keep the page in memory.
-            rows.push(if bucket == BUCKET_ROLES {
-                roles.insert(Arc::clone(&name));
-                Row::Role(name, Some(decode_role(&key, &value).ok_or_else(damaged)?))
+            // The value is decoded from a slice, so that the result does not keep the page in
+            // memory.
+            if bucket == BUCKET_ROLES {
+                role_names.insert(Arc::clone(&name));
+                let role = decode_role(&key, &value).ok_or_else(damaged)?;
+                rows.push(Row::Role(name, Some(role)));
             } else {
-                let user = decode_user(&key, &value, &roles, switch.revision);
-                Row::User(name, Some(user.ok_or_else(damaged)?))
-            });
+                let user =
+                    decode_user(&key, &value, &role_names, switch.revision).ok_or_else(damaged)?;
+                rows.push(Row::User(name, Some(user)));
+            }
             Ok(())
         })?;
     }
@@ -91,6 +94,7 @@ fn read_switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
 fn decode_user(name: &[u8], row: &[u8], roles: &BTreeSet<Arc<str>>, since: u64) -> Option<User> {
     let user = authpb::User::decode(row).ok().filter(|it| it.name == name)?;
     let has_password = !user.options.is_some_and(|it| it.no_password);
+    // The role `root` can be granted without having been created.
     let exists = |role: &String| role == ROOT || roles.contains(role.as_str());
     Some(User {
         password: has_password.then_some(PasswordHash(user.password)),
@@ -102,7 +106,7 @@ fn decode_user(name: &[u8], row: &[u8], roles: &BTreeSet<Arc<str>>, since: u64) 
 fn decode_role(name: &[u8], row: &[u8]) -> Option<Role> {
     let role = authpb::Role::decode(row).ok().filter(|it| it.name == name)?;
     let mut permissions: Vec<Permission> = Vec::new();
-    let mut indexes = BTreeMap::new();
+    let mut index_by_bounds: BTreeMap<(Bytes, Bytes), usize> = BTreeMap::new();
     for authpb::Permission { perm_type, key, range_end } in role.key_permission {
         let access = Access::from_wire(perm_type)?;
         // Older versions of etcd accept a permission for the empty key, which no client can write.
@@ -114,13 +118,15 @@ fn decode_role(name: &[u8], row: &[u8]) -> Option<Role> {
         };
         // etcd may list a range twice, and then grants both kinds of access. Such entries are
         // merged.
-        let index = *indexes.entry((key.clone(), range_end.clone())).or_insert(permissions.len());
-        match permissions.get_mut(index) {
-            Some(earlier) if earlier.access != access => earlier.access = Access::ReadWrite,
-            Some(_same) => {}
-            None => {
-                permissions.push(Permission { access, range: KeyRange::from_wire(key, range_end) });
+        let bounds = (key.clone(), range_end.clone());
+        let earlier = index_by_bounds.get(&bounds).and_then(|index| permissions.get_mut(*index));
+        if let Some(earlier) = earlier {
+            if earlier.access != access {
+                earlier.access = Access::ReadWrite;
             }
+        } else {
+            index_by_bounds.insert(bounds, permissions.len());
+            permissions.push(Permission { access, range: KeyRange::from_wire(key, range_end) });
         }
     }
     permissions.sort_by(|a, b| a.range.start().cmp(b.range.start()));

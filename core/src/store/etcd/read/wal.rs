@@ -26,6 +26,11 @@ const CONF_CHANGE: i32 = 1;
 const ADD_VOTER: i32 = 0;
 const REMOVE: i32 = 1;
 const ADD_LEARNER: i32 = 3;
+
+const LENGTH_WORD_BYTES: u64 = 8;
+/// The approximate memory that an entry takes in addition to its data.
+const ENTRY_OVERHEAD_BYTES: usize = 128;
+/// A longer record counts as damaged.
 const RECORD_BYTES_MAX: u64 = 128 << 20;
 /// No further entries are kept once they take this many bytes. A database that lacks more is far
 /// behind its log.
@@ -92,6 +97,21 @@ struct Snapshot {
     index: u64,
 }
 
+/// The contents of a frame's length word, in bytes.
+struct FrameLengths {
+    record: u64,
+    padding: u64,
+}
+
+impl FrameLengths {
+    fn decode(word: u64) -> Self {
+        let highest_byte = word >> 56;
+        let is_padded = highest_byte & 0b1000_0000 != 0;
+        let padding = if is_padded { highest_byte & 0b111 } else { 0 };
+        Self { record: word & (u64::MAX >> 8), padding }
+    }
+}
+
 /// The entries that follow the last one in the database.
 #[derive(Debug, Default)]
 pub struct Tail {
@@ -111,6 +131,7 @@ pub struct Tail {
     pub removed: BTreeSet<u64>,
     /// The approximate memory that `entries` takes.
     bytes: usize,
+    /// The checksum of the last record that was read; 0 before the first.
     crc: u32,
 }
 
@@ -124,27 +145,34 @@ impl Tail {
     pub fn read(&mut self, file: &mut dyn Read, is_last: bool) -> Result<(), String> {
         let mut offset = 0;
         loop {
-            let at = |what: &str| format!("the record at byte {offset} {what}");
-            let unreadable = |error: io::Error| at(&format!("cannot be read: {error}"));
-            let head = read_up_to(file, 8).map_err(unreadable)?;
+            let record_error = |what: &str| format!("the record at byte {offset} {what}");
+            let unreadable = |error: io::Error| record_error(&format!("cannot be read: {error}"));
+            let head = read_up_to(file, LENGTH_WORD_BYTES).map_err(unreadable)?;
             // Fewer than 8 bytes mean the end of the file, as a word of zeros does.
             let word = head.try_into().map_or(0, u64::from_le_bytes);
             if word == 0 {
-                return if offset == 0 && !is_last { Err(at("is missing")) } else { Ok(()) };
+                return if offset == 0 && !is_last {
+                    Err(record_error("is missing"))
+                } else {
+                    Ok(())
+                };
             }
-            let len = word & (u64::MAX >> 8);
-            let is_padded = word >> 63 == 1;
-            let padding = if is_padded { (word >> 56) & 7 } else { 0 };
+            let FrameLengths { record: len, padding } = FrameLengths::decode(word);
             if len > RECORD_BYTES_MAX {
-                return Err(at("has an impossible length"));
+                return Err(record_error("has an impossible length"));
             }
             let frame = Bytes::from(read_up_to(file, len + padding).map_err(unreadable)?);
             let is_whole = frame.len() as u64 == len + padding;
-            if !is_whole || self.add_record(frame.slice(..len as usize)).is_none() {
-                let is_torn = is_last && (!is_whole || has_empty_sector(&frame, offset + 8));
-                return if is_torn { Ok(()) } else { Err(at("is damaged")) };
+            if !is_whole {
+                // The file ends inside the frame. In the last file, that is a torn write.
+                return if is_last { Ok(()) } else { Err(record_error("is damaged")) };
             }
-            offset += 8 + len + padding;
+            let added = self.add_record(frame.slice(..len as usize));
+            if added.is_none() {
+                let is_torn = is_last && has_empty_sector(&frame, offset + LENGTH_WORD_BYTES);
+                return if is_torn { Ok(()) } else { Err(record_error("is damaged")) };
+            }
+            offset += LENGTH_WORD_BYTES + len + padding;
         }
     }
 
@@ -168,6 +196,7 @@ impl Tail {
         Some(())
     }
 
+    /// Updates `added` and `removed` if `entry` changes the members.
     fn note_members(&mut self, entry: &Entry) {
         if entry.index <= self.applied || self.added.len() >= IDS_MAX {
             return;
@@ -185,15 +214,15 @@ impl Tail {
 
     /// Adds an entry. As in Raft, it replaces the entry with the same index and all later entries.
     fn add_entry(&mut self, entry: Entry) {
-        let weight = |entry: &Entry| entry.data.len() + 128;
+        let memory_bytes = |entry: &Entry| entry.data.len() + ENTRY_OVERHEAD_BYTES;
         self.last = entry.index;
         self.note_members(&entry);
         while let Some(replaced) = self.entries.pop_if(|it| it.index >= entry.index) {
-            self.bytes -= weight(&replaced);
+            self.bytes -= memory_bytes(&replaced);
         }
-        let before = self.entries.last().map_or(self.applied, |it| it.index);
-        if entry.index.checked_sub(1) == Some(before) && self.bytes < KEPT_BYTES_MAX {
-            self.bytes += weight(&entry);
+        let last_kept_index = self.entries.last().map_or(self.applied, |it| it.index);
+        if entry.index.checked_sub(1) == Some(last_kept_index) && self.bytes < KEPT_BYTES_MAX {
+            self.bytes += memory_bytes(&entry);
             self.entries.push(entry);
         }
     }

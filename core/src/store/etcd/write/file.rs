@@ -74,8 +74,9 @@ impl<'r> SnapshotFile<'r> {
         let state = StateRow::read(reads)?;
         let runs = keys::sort(reads, &state, scratch, supervisor)?;
         let mut file = Self { reads, state, runs, extent: Extent::default(), rows: 0 };
-        (file.extent, file.rows) =
-            file.add_buckets(Pages::counted(), &mut || supervisor.check())?;
+        let counted = file.add_buckets(Pages::counted(), &mut || supervisor.check())?;
+        file.extent = counted.extent;
+        file.rows = counted.key_rows;
         Ok(file)
     }
 
@@ -92,41 +93,30 @@ impl<'r> SnapshotFile<'r> {
         &self,
         send: &mut dyn FnMut(Bytes) -> Result<(), WriteError>,
     ) -> Result<(), WriteError> {
-        let mut hash = digest::Context::new(&digest::SHA256);
-        let mut blob = Vec::with_capacity(BLOB_BYTES);
-        let mut put = |mut bytes: &[u8]| {
-            // A full blob waits for one more byte, so that the last blob is never empty.
-            while bytes.len() > BLOB_BYTES - blob.len() {
-                let (fitting, rest) = bytes.split_at(BLOB_BYTES - blob.len());
-                blob.extend_from_slice(fitting);
-                hash.update(&blob);
-                send(std::mem::replace(&mut blob, Vec::with_capacity(BLOB_BYTES)).into())?;
-                bytes = rest;
-            }
-            blob.extend_from_slice(bytes);
-            Ok(())
-        };
-        let written = self.add_buckets(Pages::written(self.extent, &mut put)?, &mut || Ok(()))?;
-        if written != (self.extent, self.rows) {
+        let mut blobs = BlobSender::new(send);
+        let mut put = |bytes: &[u8]| blobs.put(bytes);
+        let pages = Pages::written(self.extent, &mut put)?;
+        // This pass needs no check, because `send` can abort it.
+        let written = self.add_buckets(pages, &mut || Ok(()))?;
+        if written.extent != self.extent || written.key_rows != self.rows {
             return Err(mismatch());
         }
-        hash.update(&blob);
-        send(blob.into())?;
-        send(Bytes::copy_from_slice(hash.finish().as_ref()))
+        blobs.finish()
     }
 
-    /// Makes one pass, which adds all buckets to `pages`. Returns the file's extent, and the number
-    /// of rows in the bucket `key`. `check` is called regularly, and may abort the pass.
+    /// Makes one pass, which adds all buckets to `pages`. `check` is called regularly, and may
+    /// abort the pass.
     fn add_buckets(
         &self,
         mut pages: Pages<'_>,
         check: &mut dyn FnMut() -> Result<(), WriteError>,
-    ) -> Result<(Extent, u64), WriteError> {
+    ) -> Result<PassTotals, WriteError> {
         let reads = self.reads;
         let mut roots = Vec::new();
         let mut rows = 0;
         for name in BUCKETS {
-            let mut tree = Tree::new(&mut pages, 0);
+            let element_flags = 0;
+            let mut tree = Tree::new(&mut pages, element_flags);
             match name {
                 layout::BUCKET_AUTH => buckets::auth_switch(reads, &mut tree)?,
                 layout::BUCKET_ROLES => buckets::roles(reads, &mut tree)?,
@@ -136,14 +126,60 @@ impl<'r> SnapshotFile<'r> {
                 layout::BUCKET_KEY => {
                     rows = keys::add_all(reads, &self.runs, &mut tree, check)?;
                 }
-                _empty => {}
+                // The other buckets must exist, but stay empty.
+                _ => {}
             }
             roots.push((name, tree.finish()?));
         }
+        // The root bucket contains a row for each of the other buckets.
         let mut tree = Tree::new(&mut pages, layout::ELEMENT_BUCKET);
-        roots.into_iter().try_for_each(|(name, root)| tree.add(name, &bucket_value(root)))?;
+        for (name, root) in roots {
+            tree.add(name, &bucket_value(root))?;
+        }
         let root = tree.finish()?;
-        Ok((pages.extent(root), rows))
+        Ok(PassTotals { extent: pages.extent(root), key_rows: rows })
+    }
+}
+
+/// What one pass has counted or written.
+struct PassTotals {
+    extent: Extent,
+    /// The number of rows in the bucket `key`.
+    key_rows: u64,
+}
+
+/// Divides the bytes of the file into blobs of [`BLOB_BYTES`], and hashes and sends the blobs.
+struct BlobSender<'s> {
+    send: &'s mut dyn FnMut(Bytes) -> Result<(), WriteError>,
+    hash: digest::Context,
+    unsent: Vec<u8>,
+}
+
+impl<'s> BlobSender<'s> {
+    fn new(send: &'s mut dyn FnMut(Bytes) -> Result<(), WriteError>) -> Self {
+        let hash = digest::Context::new(&digest::SHA256);
+        Self { send, hash, unsent: Vec::with_capacity(BLOB_BYTES) }
+    }
+
+    fn put(&mut self, mut bytes: &[u8]) -> Result<(), WriteError> {
+        // A full blob waits for one more byte, so that `finish` never sends an empty blob.
+        while bytes.len() > BLOB_BYTES - self.unsent.len() {
+            let (fitting, rest) = bytes.split_at(BLOB_BYTES - self.unsent.len());
+            self.unsent.extend_from_slice(fitting);
+            self.hash.update(&self.unsent);
+            let blob = std::mem::replace(&mut self.unsent, Vec::with_capacity(BLOB_BYTES));
+            (self.send)(blob.into())?;
+            bytes = rest;
+        }
+        self.unsent.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Sends the remaining bytes, and then the hash as a blob of its own.
+    fn finish(mut self) -> Result<(), WriteError> {
+        self.hash.update(&self.unsent);
+        (self.send)(self.unsent.into())?;
+        (self.send)(Bytes::copy_from_slice(self.hash.finish().as_ref()))
     }
 }
 
@@ -155,7 +191,8 @@ pub fn export(store: &Store, scratch: &Path, out: &mut dyn Write) -> Result<Expo
         let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
         if is_full { Fault::full(text) } else { Fault::disk(text) }
     };
-    let exported = SnapshotFile::prepare(store.engine().newest(), scratch, &mut Volume(scratch));
+    let exported =
+        SnapshotFile::prepare(store.engine().newest(), scratch, &mut WholeVolume(scratch));
     let exported = exported.and_then(|file| {
         file.write(&mut |blob| Ok(out.write_all(&blob).map_err(unwritten)?))?;
         out.flush().map_err(unwritten)?;
@@ -173,9 +210,9 @@ pub fn export(store: &Store, scratch: &Path, out: &mut dyn Write) -> Result<Expo
 
 /// A supervisor that lets the sort use all free space on the directory's volume, and never aborts
 /// it.
-struct Volume<'v>(&'v Path);
+struct WholeVolume<'v>(&'v Path);
 
-impl Supervisor for Volume<'_> {
+impl Supervisor for WholeVolume<'_> {
     fn reserve(&mut self, bytes: u64) -> Result<(), u64> {
         let free = free_bytes(self.0);
         if bytes <= free { Ok(()) } else { Err(free) }

@@ -41,28 +41,43 @@ pub(super) fn sort(
 ) -> Result<Runs, WriteError> {
     let mut sorter = Sorter::new(scratch, MEMORY_BYTES, supervisor);
     let mut head = BytesMut::new();
-    let mut add = |Entry { row, is_tombstone, .. }: Entry<'_>| {
-        if Fields::decode(row.fields).is_none() {
-            return Err(damaged_row(Column::Latest, row.key).into());
-        }
-        let around = row.around_value();
-        head.clear();
-        let (before, after) = if let Some((before, value, after)) = &around {
-            head.put_u8(PUT_APART);
-            // No value is as long as 4 GiB.
-            let numbers = [value.len as u32, value.crc, after.len() as u32];
-            numbers.into_iter().for_each(|number| head.put_u32(number));
-            (before.as_ref(), *after)
-        } else {
-            head.put_u8(if is_tombstone { DELETE } else { PUT });
-            (row.fields, [].as_slice())
-        };
-        head.put_u8(KEY_TAG);
-        put_varint(&mut head, row.key.len() as u64);
-        sorter.add(row.modified, &[&head, row.key, before, after])
-    };
-    Entries::open(&Rows::new(reads), state.revision, state.compacted)?.visit(&mut add)?;
+    let mut entries = Entries::open(&Rows::new(reads), state.revision, state.compacted)?;
+    entries.visit(&mut |entry| add_record(&mut sorter, &entry, &mut head))?;
+    drop(entries);
     sorter.finish()
+}
+
+/// Encodes `entry` as a record, and adds it to `sorter`. `head` is a reused buffer for the bytes
+/// that precede the user's key.
+fn add_record(
+    sorter: &mut Sorter<'_>,
+    entry: &Entry<'_>,
+    head: &mut BytesMut,
+) -> Result<(), WriteError> {
+    let row = entry.row;
+    if Fields::decode(row.fields).is_none() {
+        return Err(damaged_row(Column::Latest, row.key).into());
+    }
+    head.clear();
+    let Some((fields_before, value, fields_after)) = row.around_value() else {
+        // The row contains its value, or is a delete.
+        head.put_u8(if entry.is_tombstone { DELETE } else { PUT });
+        put_key_header(head, row.key);
+        return sorter.add(row.modified, &[head, row.key, row.fields]);
+    };
+    head.put_u8(PUT_APART);
+    // No value is as long as 4 GiB.
+    head.put_u32(value.len as u32);
+    head.put_u32(value.crc);
+    head.put_u32(fields_after.len() as u32);
+    put_key_header(head, row.key);
+    sorter.add(row.modified, &[head, row.key, fields_before.as_ref(), fields_after])
+}
+
+/// Appends the protobuf tag and the length of the field `key`, with which a `KeyValue` begins.
+fn put_key_header(head: &mut BytesMut, key: &[u8]) {
+    head.put_u8(KEY_TAG);
+    put_varint(head, key.len() as u64);
 }
 
 /// Adds all rows to `tree`, and returns their number. `check` is called every [`CHECK_ROWS`] rows,
@@ -97,11 +112,12 @@ fn add_row(
     if kind == PUT_APART {
         let mut numbers = &body.take::<APART_LEN>()?[..];
         let value = Apart { len: numbers.get_u32() as usize, crc: numbers.get_u32() };
-        let after = numbers.get_u32() as usize;
+        let fields_after_len = numbers.get_u32() as usize;
         return tree.add_with(&key, body.left() + value.len, &mut |put| {
-            body.copy(body.left().saturating_sub(after), put)?;
+            let fields_before_len = body.left().saturating_sub(fields_after_len);
+            body.copy(fields_before_len, put)?;
             copy_value(reads, at, value, put)?;
-            body.copy(after, put)
+            body.copy(fields_after_len, put)
         });
     }
     // The key of a delete is the revision key, followed by the byte `TOMBSTONE`.

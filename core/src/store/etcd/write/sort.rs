@@ -28,7 +28,7 @@ pub(super) struct Sorter<'s> {
     reserved: u64,
     /// `None` until the supervisor refuses space; then the total space that was available. After a
     /// refusal, records are counted and discarded, so that the error can say how much is needed.
-    available: Option<u64>,
+    available_at_refusal: Option<u64>,
 }
 
 /// The sorted runs of all records. They can be merged several times.
@@ -53,7 +53,7 @@ impl<'s> Sorter<'s> {
             records,
             needed: 0,
             reserved: 0,
-            available: None,
+            available_at_refusal: None,
         }
     }
 
@@ -72,10 +72,11 @@ impl<'s> Sorter<'s> {
     pub(super) fn finish(mut self) -> Result<Runs, WriteError> {
         // If there is a file, the last run is written to it too. This frees the run's memory for
         // the buffers of the merge.
-        if self.reserved > 0 {
+        let has_file = self.reserved > 0;
+        if has_file {
             self.spill()?;
         }
-        if let Some(available) = self.available {
+        if let Some(available) = self.available_at_refusal {
             return Err(WriteError::NoSpace { needed: self.needed, available });
         }
         let sorted = self
@@ -88,13 +89,15 @@ impl<'s> Sorter<'s> {
     /// Moves the records in memory to the scratch file, or discards them if the space has run out.
     fn spill(&mut self) -> Result<(), WriteError> {
         self.supervisor.check()?;
-        if self.available.is_none()
-            && let Err(left) = self.supervisor.reserve(self.needed - self.reserved)
-        {
-            self.available = Some(self.reserved + left);
-            self.records = sort::Sorter::default();
+        if self.available_at_refusal.is_none() {
+            let reservation = self.supervisor.reserve(self.needed - self.reserved);
+            if let Err(unreserved) = reservation {
+                self.available_at_refusal = Some(self.reserved + unreserved);
+                // The sort will fail. Dropping the old sorter frees its scratch file at once.
+                self.records = sort::Sorter::default();
+            }
         }
-        if self.available.is_some() {
+        if self.available_at_refusal.is_some() {
             self.records.discard();
             return Ok(());
         }

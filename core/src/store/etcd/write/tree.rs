@@ -29,6 +29,12 @@ const FREELIST_PAGE: u64 = 2;
 /// A callback that writes the bytes of a value or of a page to the given sink.
 pub(super) type Fill<'f> = &'f mut dyn FnMut(Put<'_>) -> Result<(), WriteError>;
 
+/// The [`Fill`] for a page that needs no further bytes.
+#[expect(clippy::unnecessary_wraps, reason = "it has the signature of `Fill`")]
+fn write_nothing(_put: Put<'_>) -> Result<(), WriteError> {
+    Ok(())
+}
+
 /// The root page and the size of a file, as its meta pages record them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Extent {
@@ -61,17 +67,12 @@ impl<'o> Pages<'o> {
     /// counted as `extent`.
     pub(super) fn written(extent: Extent, out: Put<'o>) -> Result<Self, WriteError> {
         let mut pages = Self { out: Some(out), next: 0 };
+        // Both meta pages describe the same tree. bbolt uses the one with the higher transaction.
         for transaction in [2, 1] {
-            let mut meta = Vec::with_capacity(META_SUMMED_LEN + size_of::<u64>());
-            // The zeros are the file's flags and, below, the sequence of the root bucket.
-            [MAGIC, VERSION, PAGE_BYTES as u32, 0].into_iter().for_each(|it| meta.put_u32_le(it));
-            for number in [extent.root, 0, FREELIST_PAGE, extent.pages, transaction] {
-                meta.put_u64_le(number);
-            }
-            meta.put_u64_le(meta_checksum(&meta));
+            let meta = encode_meta(extent, transaction);
             pages.append(PAGE_META, 0, meta.len(), &mut |put| put(&meta))?;
         }
-        pages.append(PAGE_FREELIST, 0, 0, &mut |_put| Ok(()))?;
+        pages.append(PAGE_FREELIST, 0, 0, &mut write_nothing)?;
         Ok(pages)
     }
 
@@ -94,7 +95,8 @@ impl<'o> Pages<'o> {
         let Some(out) = &mut self.out else { return Ok(id) };
         out(&id.to_le_bytes())?;
         out([flags, count as u16].map(u16::to_le_bytes).as_flattened())?;
-        out(&(pages as u32 - 1).to_le_bytes())?;
+        let overflow_pages = pages as u32 - 1;
+        out(&overflow_pages.to_le_bytes())?;
         let mut filled = 0;
         fill(&mut |bytes| {
             filled += bytes.len();
@@ -107,6 +109,21 @@ impl<'o> Pages<'o> {
         out([0; PAGE_BYTES].get(..padding).unwrap_or_default())?;
         Ok(id)
     }
+}
+
+/// Encodes the fields of a meta page, followed by their checksum.
+fn encode_meta(extent: Extent, transaction: u64) -> Vec<u8> {
+    let file_flags = 0;
+    let root_bucket_sequence = 0;
+    let mut meta = Vec::with_capacity(META_SUMMED_LEN + size_of::<u64>());
+    for number in [MAGIC, VERSION, PAGE_BYTES as u32, file_flags] {
+        meta.put_u32_le(number);
+    }
+    for number in [extent.root, root_bucket_sequence, FREELIST_PAGE, extent.pages, transaction] {
+        meta.put_u64_le(number);
+    }
+    meta.put_u64_le(meta_checksum(&meta));
+    meta
 }
 
 /// Builds the error for a second pass whose bytes do not match the lengths of the first pass.
@@ -145,6 +162,7 @@ pub(super) struct Tree<'t, 'o> {
     rows: Vec<u8>,
     /// The size of the open leaf without its page header.
     leaf_len: usize,
+    /// The first key of the open leaf.
     first_key: Vec<u8>,
     /// For each height, the pages that have no parent yet. Leaves come first.
     levels: Vec<Vec<Child>>,
@@ -184,7 +202,7 @@ impl<'t, 'o> Tree<'t, 'o> {
         let row_len = ELEMENT_LEN + key.len() + len;
         let room = LEAF_BYTES - PAGE_HEADER_LEN;
         if self.leaf_len > 0 && self.leaf_len + row_len > room {
-            self.close_leaf(&mut |_put| Ok(()))?;
+            self.close_leaf(&mut write_nothing)?;
         }
         if self.leaf_len == 0 {
             self.first_key = key.to_vec();
@@ -207,8 +225,9 @@ impl<'t, 'o> Tree<'t, 'o> {
 
     /// Writes the pages that are still open, and returns the root page.
     pub(super) fn finish(mut self) -> Result<u64, WriteError> {
+        // An empty bucket still needs one leaf as its root.
         if self.leaf_len > 0 || self.levels.is_empty() {
-            self.close_leaf(&mut |_put| Ok(()))?;
+            self.close_leaf(&mut write_nothing)?;
         }
         let mut height = 0;
         loop {
@@ -227,7 +246,8 @@ impl<'t, 'o> Tree<'t, 'o> {
     fn close_leaf(&mut self, rest: Fill<'_>) -> Result<(), WriteError> {
         let count = self.lengths.len();
         let page = self.pages.append(PAGE_LEAF, count, self.leaf_len, &mut |put| {
-            // bbolt stores the offset of each key relative to the key's own element.
+            // bbolt stores the offset of each key relative to the key's own element. The next
+            // element is `ELEMENT_LEN` bytes later, and its key follows this key and its value.
             let mut distance = count * ELEMENT_LEN;
             for &Lengths { key, value } in &self.lengths {
                 let element = [self.flags, distance as u32, key as u32, value as u32];
@@ -259,9 +279,11 @@ impl<'t, 'o> Tree<'t, 'o> {
         self.write_branch(height + 1, children)
     }
 
+    /// Writes a branch above `children`, and adds it to the level `height`.
     fn write_branch(&mut self, height: usize, children: Vec<Child>) -> Result<(), WriteError> {
         let len = children.iter().map(|child| ELEMENT_LEN + child.first_key.len()).sum();
         let page = self.pages.append(PAGE_BRANCH, children.len(), len, &mut |put| {
+            // As in a leaf, the offset of each key is relative to the key's own element.
             let mut distance = children.len() * ELEMENT_LEN;
             for Child { first_key: key, page } in &children {
                 put([distance as u32, key.len() as u32].map(u32::to_le_bytes).as_flattened())?;
@@ -286,7 +308,7 @@ mod tests {
         let mut tree = Tree::new(pages, 0);
         for number in 0..rows {
             tree.add(&number.to_be_bytes(), b"").unwrap();
-            tree.close_leaf(&mut |_put| Ok(())).unwrap();
+            tree.close_leaf(&mut write_nothing).unwrap();
         }
         let root = tree.finish().unwrap();
         pages.extent(root)

@@ -37,8 +37,10 @@ const BORDER_BYTES_MAX: usize = 512;
 const COUNTED_MAX: u64 = 64;
 /// The fewest segments in a gap. Skipping a single segment is not worth a second cursor.
 const GAP_SEGMENTS_MIN: usize = 2;
+/// 2^64 divided by the golden ratio. Its multiples are spread evenly, and serve as random numbers.
+const GOLDEN_RATIO_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The gaps of one column. The thread that writes changes them, and all threads read them.
+/// The gaps of one column. Only the writing thread updates them; all threads read them.
 #[derive(Debug)]
 pub struct Gaps {
     column: Column,
@@ -53,32 +55,39 @@ struct Segments {
     has_uncounted: bool,
     sampler: Sampler,
     /// The ranges that the write which is being prepared removes, each with one tombstone.
-    removed: Vec<KeyRange>,
+    range_tombstones: Vec<KeyRange>,
 }
 
 #[derive(Debug, Clone)]
 struct Segment {
     start: Bytes,
-    keys: Keys,
+    keys: KeyCount,
+}
+
+/// A segment whose keys have to be counted.
+struct UncountedSegment {
+    /// Its index in [`Segments::list`].
+    index: usize,
+    range: KeyRange,
 }
 
 /// The number of live keys in a segment, including the changes of the write that is being prepared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Keys {
+enum KeyCount {
     /// The segment has been empty since this revision.
-    NoneSince(i64),
+    EmptySince(i64),
     /// One or more.
     Exactly(u64),
     /// A lower bound. When it reaches 0, the segment must be counted again.
     AtLeast(u64),
 }
 
-impl Keys {
+impl KeyCount {
     const UNCOUNTED: Self = Self::AtLeast(0);
 
     const fn one_more(self) -> Self {
         match self {
-            Self::NoneSince(_) => Self::Exactly(1),
+            Self::EmptySince(_) => Self::Exactly(1),
             Self::Exactly(keys) => Self::Exactly(keys + 1),
             Self::AtLeast(keys) => Self::AtLeast(keys + 1),
         }
@@ -86,10 +95,11 @@ impl Keys {
 
     const fn one_less(self, revision: i64) -> Self {
         match self {
-            Self::Exactly(1) => Self::NoneSince(revision),
+            Self::Exactly(1) => Self::EmptySince(revision),
             Self::Exactly(keys) => Self::Exactly(keys - 1),
             Self::AtLeast(keys) => Self::AtLeast(keys.saturating_sub(1)),
-            Self::NoneSince(_) => Self::UNCOUNTED,
+            // A delete contradicts the count, so the segment is counted again.
+            Self::EmptySince(_) => Self::UNCOUNTED,
         }
     }
 
@@ -98,15 +108,15 @@ impl Keys {
     const fn at_most_one_less(self) -> Self {
         match self {
             Self::Exactly(keys) | Self::AtLeast(keys) => Self::AtLeast(keys.saturating_sub(1)),
-            Self::NoneSince(_) => self,
+            Self::EmptySince(_) => self,
         }
     }
 
     /// The keys of two segments together.
     fn plus(self, other: Self) -> Self {
         match (self, other) {
-            (Self::NoneSince(a), Self::NoneSince(b)) => Self::NoneSince(a.max(b)),
-            (Self::NoneSince(_), keys) | (keys, Self::NoneSince(_)) => keys,
+            (Self::EmptySince(a), Self::EmptySince(b)) => Self::EmptySince(a.max(b)),
+            (Self::EmptySince(_), keys) | (keys, Self::EmptySince(_)) => keys,
             (Self::Exactly(a), Self::Exactly(b)) => Self::Exactly(a + b),
             (Self::Exactly(a) | Self::AtLeast(a), Self::Exactly(b) | Self::AtLeast(b)) => {
                 Self::AtLeast(a + b)
@@ -114,8 +124,8 @@ impl Keys {
         }
     }
 
-    const fn are_none_at(self, revision: i64) -> bool {
-        matches!(self, Self::NoneSince(since) if since <= revision)
+    const fn is_empty_at(self, revision: i64) -> bool {
+        matches!(self, Self::EmptySince(since) if since <= revision)
     }
 }
 
@@ -124,7 +134,7 @@ impl Keys {
 struct Sampler {
     chosen: Vec<Bytes>,
     /// Deletes to pass before the next one is chosen.
-    left: u64,
+    deletes_to_skip: u64,
     /// How often `chosen` was full and lost every second border. Each time, the distance between
     /// the following borders doubles.
     halvings: u32,
@@ -133,15 +143,16 @@ struct Sampler {
 
 impl Sampler {
     fn add(&mut self, key: &[u8]) {
-        if let Some(left) = self.left.checked_sub(1) {
-            self.left = left;
+        if let Some(deletes_to_skip) = self.deletes_to_skip.checked_sub(1) {
+            self.deletes_to_skip = deletes_to_skip;
             return;
         }
         // The distance varies. With a fixed distance, if deletes alternated between two ranges, one
         // of the ranges might never get a border.
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.random = self.random.wrapping_add(GOLDEN_RATIO_STEP);
+        // The distance lies between a half and one and a half of the average.
         let distance = DELETES_PER_BORDER / 2 + (self.random >> 32) % DELETES_PER_BORDER;
-        self.left = distance << self.halvings;
+        self.deletes_to_skip = distance << self.halvings;
         self.choose(key);
     }
 
@@ -155,7 +166,8 @@ impl Sampler {
 
     /// Returns the chosen borders, and goes back to the normal distance for the next write.
     fn take(&mut self) -> Vec<Bytes> {
-        self.left >>= std::mem::take(&mut self.halvings);
+        self.deletes_to_skip >>= self.halvings;
+        self.halvings = 0;
         std::mem::take(&mut self.chosen)
     }
 }
@@ -171,13 +183,13 @@ impl Gaps {
 
     /// Counts a new key. To be called before its row is written.
     pub(in crate::store::read) fn track_created(&self, key: &[u8]) {
-        self.segments.write().change(key, Keys::one_more);
+        self.segments.write().update_count(key, KeyCount::one_more);
     }
 
     /// Counts a live key that `revision` deletes.
     pub(in crate::store::read) fn track_deleted(&self, key: &[u8], revision: i64) {
         let mut segments = self.segments.write();
-        segments.change(key, |keys| keys.one_less(revision));
+        segments.update_count(key, |keys| keys.one_less(revision));
         segments.sampler.add(key);
     }
 
@@ -192,7 +204,7 @@ impl Gaps {
         // and each recount would step over all its tombstones. Its number is then left unchanged,
         // which is safe: a number that is too high only prevents a gap.
         if segment.is_some_and(|segment| Some(&*segment.start) != truncated_key) {
-            segments.change(key, Keys::at_most_one_less);
+            segments.update_count(key, KeyCount::at_most_one_less);
         }
         segments.sampler.add(key);
     }
@@ -203,8 +215,8 @@ impl Gaps {
         let overlapping = segments.count_starting_up_to(first).saturating_sub(1)
             ..segments.count_starting_up_to(last);
         for Segment { keys, .. } in segments.list.get_mut(overlapping).unwrap_or_default() {
-            if !matches!(keys, Keys::NoneSince(_)) {
-                *keys = Keys::UNCOUNTED;
+            if !matches!(keys, KeyCount::EmptySince(_)) {
+                *keys = KeyCount::UNCOUNTED;
             }
         }
         segments.has_uncounted = true;
@@ -212,12 +224,12 @@ impl Gaps {
         for border in [first, last, &successor(last)] {
             segments.sampler.choose(border);
         }
-        segments.removed.push(KeyRange::spanning(Bytes::copy_from_slice(first), last));
+        segments.range_tombstones.push(KeyRange::spanning(Bytes::copy_from_slice(first), last));
     }
 
     /// Notes a range tombstone of the write that is being prepared.
     pub(in crate::store::read) fn track_removed(&self, range: KeyRange) {
-        self.segments.write().removed.push(range);
+        self.segments.write().range_tombstones.push(range);
     }
 
     /// Adds the new borders, and counts the keys of the segments that may be empty. The writer
@@ -225,20 +237,22 @@ impl Gaps {
     pub fn settle(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
         let mut segments = self.segments.write();
         let uncounted = segments.add_borders();
-        let removed = std::mem::take(&mut segments.removed);
+        let range_tombstones = std::mem::take(&mut segments.range_tombstones);
         drop(segments);
         // When a seek lands inside a range tombstone, RocksDB steps over all later rows that the
         // tombstone covers, regardless of the cursor's bound. To pay that cost only once, the
         // segments under one tombstone share a cursor.
-        let share_tombstone = |(_, a): &(usize, KeyRange), (_, b): &(usize, KeyRange)| {
-            removed.iter().any(|range| range.contains(a.start()) && range.contains(b.start()))
+        let share_tombstone = |one: &UncountedSegment, next: &UncountedSegment| {
+            range_tombstones.iter().any(|tombstone| {
+                tombstone.contains(one.range.start()) && tombstone.contains(next.range.start())
+            })
         };
         for run in uncounted.chunk_by(share_tombstone) {
-            let (Some((_, first)), Some((_, last))) = (run.first(), run.last()) else { continue };
+            let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
             // Readers must not wait for the disk, so this holds no lock.
-            let end = last.end().map(AsRef::as_ref);
-            let mut cursor = reads.cursor(self.column, first.start(), end)?;
-            for (index, range) in run {
+            let end = last.range.end().map(AsRef::as_ref);
+            let mut cursor = reads.cursor(self.column, first.range.start(), end)?;
+            for UncountedSegment { index, range } in run {
                 let keys = count(cursor.as_mut(), range, revision)?;
                 if let Some(segment) = self.segments.write().list.get_mut(*index) {
                     segment.keys = keys;
@@ -256,7 +270,8 @@ impl Gaps {
         let from = segments.count_starting_up_to(range.start()).saturating_sub(1);
         let to = range.end().map_or(list.len(), |end| list.partition_point(|it| it.start < *end));
         let overlapping = list.get(from..to)?;
-        let is_empty = |segment: &Segment| segment.keys.are_none_at(revision);
+        let is_empty = |segment: &Segment| segment.keys.is_empty_at(revision);
+        // A segment with keys forms a run of its own, which is too short to be a gap.
         let mut runs = overlapping.chunk_by(|a, b| is_empty(a) && is_empty(b));
         let is_gap = |run: &&[Segment]| run.len() >= GAP_SEGMENTS_MIN;
         let run = match order {
@@ -274,17 +289,18 @@ impl Segments {
         self.list.partition_point(|segment| segment.start.as_ref() <= key)
     }
 
-    fn change(&mut self, key: &[u8], change: impl FnOnce(Keys) -> Keys) {
+    /// Applies `update` to the count of the segment that contains `key`, if there is one.
+    fn update_count(&mut self, key: &[u8], update: impl FnOnce(KeyCount) -> KeyCount) {
         let index = self.count_starting_up_to(key).checked_sub(1);
         if let Some(Segment { keys, .. }) = index.and_then(|index| self.list.get_mut(index)) {
-            *keys = change(*keys);
-            self.has_uncounted |= *keys == Keys::UNCOUNTED;
+            *keys = update(*keys);
+            self.has_uncounted |= *keys == KeyCount::UNCOUNTED;
         }
     }
 
-    /// Splits the segments at the borders that the sampler has chosen. Returns the index and the
-    /// range of each segment that has to be counted.
-    fn add_borders(&mut self) -> Vec<(usize, KeyRange)> {
+    /// Splits the segments at the borders that the sampler has chosen. Returns the segments that
+    /// have to be counted.
+    fn add_borders(&mut self) -> Vec<UncountedSegment> {
         let borders = self.sampler.take();
         if self.list.len() + borders.len() > SEGMENTS_MAX {
             self.merge_pairs();
@@ -292,35 +308,39 @@ impl Segments {
         for border in borders {
             self.split(border);
         }
-        if !std::mem::take(&mut self.has_uncounted) {
+        if !self.has_uncounted {
             return Vec::new();
         }
-        let uncounted = self.list.iter().enumerate().filter(|(_, it)| it.keys == Keys::UNCOUNTED);
-        let with_range = |(index, segment): (usize, &Segment)| {
-            let end = self.list.get(index + 1).map(|next| next.start.clone());
-            (index, KeyRange::between(segment.start.clone(), end))
-        };
-        uncounted.map(with_range).collect()
+        self.has_uncounted = false;
+        let mut uncounted = Vec::new();
+        for (index, segment) in self.list.iter().enumerate() {
+            if segment.keys == KeyCount::UNCOUNTED {
+                let end = self.list.get(index + 1).map(|next| next.start.clone());
+                let range = KeyRange::between(segment.start.clone(), end);
+                uncounted.push(UncountedSegment { index, range });
+            }
+        }
+        uncounted
     }
 
     /// Adds a border at `start`. Both parts of an empty segment stay empty; the parts of any other
     /// segment have to be counted.
     fn split(&mut self, start: Bytes) {
         let index = self.count_starting_up_to(&start);
-        let mut keys = Keys::UNCOUNTED;
+        let mut keys = KeyCount::UNCOUNTED;
         match index.checked_sub(1).and_then(|index| self.list.get_mut(index)) {
             Some(old) if old.start == start => return,
-            Some(old) if matches!(old.keys, Keys::NoneSince(_)) => keys = old.keys,
-            Some(old) => old.keys = Keys::UNCOUNTED,
+            Some(old) if matches!(old.keys, KeyCount::EmptySince(_)) => keys = old.keys,
+            Some(old) => old.keys = KeyCount::UNCOUNTED,
             None => {}
         }
-        self.has_uncounted |= keys == Keys::UNCOUNTED;
+        self.has_uncounted |= keys == KeyCount::UNCOUNTED;
         self.list.insert(index, Segment { start, keys });
     }
 
     fn merge_pairs(&mut self) {
         let merge = |pair: &[Segment]| {
-            let keys = pair.iter().map(|segment| segment.keys).reduce(Keys::plus)?;
+            let keys = pair.iter().map(|segment| segment.keys).reduce(KeyCount::plus)?;
             Some(Segment { start: pair.first()?.start.clone(), keys })
         };
         self.list = self.list.chunks(2).filter_map(merge).collect();
@@ -328,7 +348,7 @@ impl Segments {
 }
 
 /// Counts the keys of `range`, up to [`COUNTED_MAX`]. `cursor` must not have passed any of them.
-fn count(cursor: &mut dyn Cursor, range: &KeyRange, revision: i64) -> Result<Keys, Fault> {
+fn count(cursor: &mut dyn Cursor, range: &KeyRange, revision: i64) -> Result<KeyCount, Fault> {
     if cursor.row().is_some_and(|(key, _)| key < range.start()) {
         cursor.seek(range.start())?;
     }
@@ -336,9 +356,9 @@ fn count(cursor: &mut dyn Cursor, range: &KeyRange, revision: i64) -> Result<Key
     while cursor.row().is_some_and(|(key, _)| range.contains(key)) {
         keys += 1;
         if keys == COUNTED_MAX {
-            return Ok(Keys::AtLeast(keys));
+            return Ok(KeyCount::AtLeast(keys));
         }
         cursor.advance()?;
     }
-    Ok(if keys == 0 { Keys::NoneSince(revision) } else { Keys::Exactly(keys) })
+    Ok(if keys == 0 { KeyCount::EmptySince(revision) } else { KeyCount::Exactly(keys) })
 }

@@ -18,7 +18,9 @@ use crate::store::columns::Column;
 use crate::store::engine::{Cursor, Reads};
 
 /// The number of moves on `history` before the first try to switch to `events`.
-const FIRST_TRY: i64 = 32;
+const MOVES_AT_FIRST_TRY: i64 = 32;
+/// The number of moves grows by this factor from one try to the next.
+const MOVES_GROWTH_PER_TRY: i64 = 4;
 /// Events that a try may read for each move so far. An event is cheaper than a move.
 const EVENTS_PER_MOVE: i64 = 2;
 /// A try is abandoned if the rows that it has built take more memory than this.
@@ -29,90 +31,92 @@ const ROWS_BYTES_MAX: usize = 1 << 20;
 type Row = (Vec<u8>, [u8; POSITION_LEN]);
 
 /// A cursor over the rows of `history` for the keys of `range`. It may leave out versions that
-/// ended before the position `before`, or after the revision `newest`. It seeks only forward.
+/// ended before `read_position`, or after `newest_revision`. It seeks only forward.
 pub(in crate::store::read) fn history<'r>(
     reads: &'r dyn Reads,
     order: Order,
     range: &KeyRange,
-    before: Revision,
-    newest: i64,
+    read_position: Revision,
+    newest_revision: i64,
 ) -> Result<Box<dyn Cursor + 'r>, Fault> {
     let from = codec::escape_key_start(range.start());
     let to = range.end().map(|key| codec::escape_key_start(key));
     let source =
-        KeySource::History(reads.cursor_in(order, Column::History, &from, to.as_deref())?);
+        RowSource::History(reads.cursor_in(order, Column::History, &from, to.as_deref())?);
     let range = range.clone();
-    Ok(Box::new(Recent {
+    Ok(Box::new(RecentHistory {
         reads,
         order,
         range,
-        before,
-        newest,
+        read_position,
+        newest_revision,
         source,
         moves: 0,
-        next_try: FIRST_TRY,
+        moves_at_next_try: MOVES_AT_FIRST_TRY,
     }))
 }
 
-struct Recent<'r> {
+struct RecentHistory<'r> {
     reads: &'r dyn Reads,
     order: Order,
     range: KeyRange,
-    before: Revision,
-    newest: i64,
-    source: KeySource<'r>,
+    read_position: Revision,
+    newest_revision: i64,
+    source: RowSource<'r>,
     moves: i64,
-    next_try: i64,
+    moves_at_next_try: i64,
 }
 
-enum KeySource<'r> {
+enum RowSource<'r> {
     History(Box<dyn Cursor + 'r>),
     /// The remaining rows, built from `events`. They are in reverse order: the next row is last.
     Events(Vec<Row>),
 }
 
-impl Recent<'_> {
+impl RecentHistory<'_> {
     /// Counts a move on `history`. If a try is due and the events are few enough, switches to them.
     fn count_move(&mut self) -> Result<(), Fault> {
         self.moves += 1;
-        if self.moves != self.next_try {
+        if self.moves != self.moves_at_next_try {
             return Ok(());
         }
-        self.next_try *= 4;
+        self.moves_at_next_try *= MOVES_GROWTH_PER_TRY;
         let Some((current, _)) = self.row() else { return Ok(()) };
         let Some(mut rows) = self.rows_from_events(EVENTS_PER_MOVE * self.moves)? else {
             return Ok(());
         };
+        // The cursor has passed the rows before its current row.
         rows.retain(|(key, _)| !self.order.is_before(key, current));
         rows.sort_unstable();
         if self.order == Order::Ascending {
             rows.reverse();
         }
-        self.source = KeySource::Events(rows);
+        self.source = RowSource::Events(rows);
         Ok(())
     }
 
-    /// Builds the range's rows of `history` from the events since the position `before`. Returns
-    /// `None` if there are more than `most` events, or if the rows take too much memory.
-    fn rows_from_events(&self, most: i64) -> Result<Option<Vec<Row>>, Fault> {
+    /// Builds the range's rows of `history` from the events since `read_position`. Returns `None`
+    /// if there are more than `events_max` events, or if the rows take too much memory.
+    fn rows_from_events(&self, events_max: i64) -> Result<Option<Vec<Row>>, Fault> {
         // Each revision has at least one event.
-        if self.newest - self.before.main > most {
+        if self.newest_revision - self.read_position.main > events_max {
             return Ok(None);
         }
-        let from = encode_position(self.before);
-        let to = encode_position(Revision::start_of(self.newest + 1));
+        let from = encode_position(self.read_position);
+        let to = encode_position(Revision::start_of(self.newest_revision + 1));
         let mut events = self.reads.cursor(Column::Events, &from, Some(&to))?;
         let mut rows = Vec::new();
         let mut bytes = 0;
-        let mut left = most;
+        let mut events_left = events_max;
         while let Some((at, row)) = events.row() {
-            if left == 0 || bytes > ROWS_BYTES_MAX {
+            if events_left == 0 || bytes > ROWS_BYTES_MAX {
                 return Ok(None);
             }
-            left -= 1;
+            events_left -= 1;
             let damaged = || codec::damaged_row(Column::Events, at);
             let event = codec::decode_event(at, row).ok_or_else(damaged)?;
             if !event.ended.is_empty() && self.range.contains(event.key) {
+                // An encoded version begins with the position of the change that wrote it.
                 let made_at = *event.ended.first_chunk().ok_or_else(damaged)?;
                 let mut key = codec::escape_key(event.key);
                 key.extend_from_slice(at);
@@ -125,18 +129,21 @@ impl Recent<'_> {
     }
 }
 
-impl Cursor for Recent<'_> {
+impl Cursor for RecentHistory<'_> {
     fn row(&self) -> Option<(&[u8], &[u8])> {
         match &self.source {
-            KeySource::History(cursor) => cursor.row(),
-            KeySource::Events(rows) => rows.last().map(|(key, made_at)| (&key[..], &made_at[..])),
+            RowSource::History(cursor) => cursor.row(),
+            RowSource::Events(rows) => rows.last().map(|(key, made_at)| (&key[..], &made_at[..])),
         }
     }
 
     fn advance(&mut self) -> Result<(), Fault> {
         match &mut self.source {
-            KeySource::History(cursor) => cursor.advance().and_then(|()| self.count_move()),
-            KeySource::Events(rows) => {
+            RowSource::History(cursor) => {
+                cursor.advance()?;
+                self.count_move()
+            }
+            RowSource::Events(rows) => {
                 rows.pop();
                 Ok(())
             }
@@ -145,8 +152,12 @@ impl Cursor for Recent<'_> {
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
         match &mut self.source {
-            KeySource::History(cursor) => cursor.seek(key).and_then(|()| self.count_move()),
-            KeySource::Events(rows) => {
+            RowSource::History(cursor) => {
+                cursor.seek(key)?;
+                self.count_move()
+            }
+            RowSource::Events(rows) => {
+                // The rows before `key` are at the end of the list.
                 rows.truncate(rows.partition_point(|(row, _)| !self.order.is_before(row, key)));
                 Ok(())
             }

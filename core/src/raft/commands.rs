@@ -1,6 +1,9 @@
 //! Converts commands to the messages of `proto/metastore/raft/v1/command.proto`, which the raft log
 //! stores, and back. A conversion from a message returns `None` if the message contains an unknown
 //! or invalid value.
+//!
+//! The enums `AlarmKind`, `AlarmCause`, `SortTarget` and `Relation` are stored as their
+//! discriminants, so the numbers that are matched here must equal those discriminants.
 
 use metastore_domain::KeyRange;
 use metastore_domain::alarm::{AlarmCause, AlarmKind};
@@ -24,6 +27,11 @@ const PROMOTE_MEMBER: u32 = 2;
 const REMOVE_MEMBER: u32 = 3;
 const UPDATE_MEMBER: u32 = 4;
 const TAKE_MEMBER: u32 = 5;
+
+// The values of `Range.sort_order`, which are stored too.
+const UNSORTED: u32 = 0;
+const ASCENDING: u32 = 1;
+const DESCENDING: u32 = 2;
 
 pub(super) fn to_wire(command: &Command) -> wire::envelope::Command {
     use wire::envelope::Command as Wire;
@@ -237,10 +245,12 @@ fn operation_from_wire(operation: wire::Operation, depth: usize) -> Option<Opera
 }
 
 fn range_to_wire(range: &Range) -> wire::Range {
-    let (sort_order, sort_target) = match range.sort {
-        None => (0, 0),
-        Some(Sort { target, descending }) => (if descending { 2 } else { 1 }, target as u32),
+    let sort_order = match range.sort {
+        None => UNSORTED,
+        Some(Sort { descending: false, .. }) => ASCENDING,
+        Some(Sort { descending: true, .. }) => DESCENDING,
     };
+    let sort_target = range.sort.as_ref().map_or(0, |sort| sort.target as u32);
     wire::Range {
         key: range.range.start().clone(),
         range_end: range.range.wire_end(),
@@ -267,9 +277,9 @@ fn range_from_wire(range: wire::Range) -> Option<Range> {
         _ => return None,
     };
     let sort = match range.sort_order {
-        0 => None,
-        1 => Some(Sort { target, descending: false }),
-        2 => Some(Sort { target, descending: true }),
+        UNSORTED => None,
+        ASCENDING => Some(Sort { target, descending: false }),
+        DESCENDING => Some(Sort { target, descending: true }),
         _ => return None,
     };
     Some(Range {

@@ -18,14 +18,14 @@ use metastore_domain::Fault;
 use metastore_messages::failpoints::{Failpoint, Limit};
 use metastore_messages::peer::Message as WireMessage;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use raft::{Config, GetEntriesContext, RawNode, StateRole};
+use raft::{Config, GetEntriesContext, RawNode, Ready, StateRole};
 
 use super::log::cached::CachedLog;
 use super::log::{EntryData, LogStore};
 use super::members::{self, Members};
 use super::slog_bridge;
 use super::unsynced::Unsynced;
-use super::wire::{self, Known, Refused};
+use super::wire::{self, Receiver, Refused};
 use crate::disk::faults::damaged;
 
 /// Ticks between heartbeats of a leader.
@@ -126,7 +126,7 @@ impl Driver {
     ) -> Result<Self, Fault> {
         let Stored { applied, configuration, lineage } = stored;
         let cached_log = CachedLog::open(log, members::decode(configuration)?, lineage, applied)?;
-        let raft = Config {
+        let raft_config = Config {
             id: config.member,
             election_tick: config.election_ticks,
             // `tick` sets a deterministic timeout in this range, because the library's random
@@ -143,7 +143,7 @@ impl Driver {
             pre_vote: true,
             ..Config::default()
         };
-        let node = RawNode::new(&raft, cached_log, &slog_bridge::logger())
+        let node = RawNode::new(&raft_config, cached_log, &slog_bridge::logger())
             .map_err(|error| damaged(format!("the raft library refuses the raft log: {error}")))?;
         let mut driver = Self {
             node,
@@ -199,29 +199,16 @@ impl Driver {
     pub fn step(&mut self, from: u64, message: WireMessage) -> Result<(), Refused> {
         self.check_history(from, &message)?;
         let raft = &self.node.raft;
-        let known = Known {
+        let receiver = Receiver {
             member: raft.id,
             leader: raft.leader_id,
             leads: raft.state == StateRole::Leader,
             term: raft.term,
             last_index: raft.raft_log.last_index(),
         };
-        let Some(mut message) = wire::from_wire(from, message, known)? else { return Ok(()) };
-        // A stale rejection must not move the follower's next index below its matched index.
-        let is_stale_rejection = message.reject
-            && message.get_msg_type() == MessageType::MsgAppendResponse
-            && raft.prs().get(from).is_some_and(|follower| message.index <= follower.matched);
+        let Some(mut message) = wire::from_wire(from, message, receiver)? else { return Ok(()) };
         let kind = message.get_msg_type();
-        if matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
-            && message.term == raft.term
-            && raft.prs().get(from).is_some()
-        {
-            self.responded_at.insert(from, self.ticks);
-            // A voter sends heartbeat responses to a candidate while it syncs its vote.
-            if raft.state == StateRole::Candidate && kind == MessageType::MsgHeartbeatResponse {
-                self.extend_election_for_vote();
-            }
-        }
+        self.record_response(from, &message);
         // A pre-vote is ignored while the current election may still succeed.
         let disrupts_election = kind == MessageType::MsgRequestPreVote && self.is_voting();
         if disrupts_election || !self.unsynced.has_room_for(kind) {
@@ -235,12 +222,38 @@ impl Driver {
         }
         if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
             self.timeout_now = Some((message, self.ticks));
-        } else if !is_stale_rejection {
+        } else if !self.is_stale_rejection(from, &message) {
             // The library counts a follower's response towards the quorum here. An error means that
             // the sender is no member any more.
             drop(self.node.step(message));
         }
         Ok(())
+    }
+
+    /// Records that the member `from` is active, if `message` is its response to an append or a
+    /// heartbeat of the current term.
+    fn record_response(&mut self, from: u64, message: &Message) {
+        let raft = &self.node.raft;
+        let kind = message.get_msg_type();
+        if matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
+            && message.term == raft.term
+            && raft.prs().get(from).is_some()
+        {
+            self.responded_at.insert(from, self.ticks);
+            // A voter sends heartbeat responses to a candidate while it syncs its vote.
+            if raft.state == StateRole::Candidate && kind == MessageType::MsgHeartbeatResponse {
+                self.extend_election_for_vote();
+            }
+        }
+    }
+
+    /// Whether `message` rejects an entry that the follower `from` is known to have. Such a
+    /// rejection must not move the follower's next index below its matched index.
+    fn is_stale_rejection(&self, from: u64, message: &Message) -> bool {
+        let follower = self.node.raft.prs().get(from);
+        message.reject
+            && message.get_msg_type() == MessageType::MsgAppendResponse
+            && follower.is_some_and(|follower| message.index <= follower.matched)
     }
 
     /// Builds an unsolicited append response that names the newest entry that is committed and
@@ -256,7 +269,8 @@ impl Driver {
         wire::to_wire(message)
     }
 
-    /// Reports that messages to `member` may be lost.
+    /// Reports that messages to `member` may be lost. A leadership transfer to that member is not
+    /// restarted any more.
     pub fn unreachable(&mut self, member: u64) {
         if self.node.raft.lead_transferee == Some(member) {
             self.transfer_repeats = 0;
@@ -284,13 +298,11 @@ impl Driver {
             let iteration = Iteration { messages: released, ..Iteration::default() };
             return Ok((!iteration.messages.is_empty()).then_some(iteration));
         }
-        self.node.mut_store().reads_nothing = self.withholds_committed;
-        let mut ready = self.node.ready();
-        self.node.mut_store().reads_nothing = false;
+        let mut ready = self.take_ready();
         let number = ready.number();
         let mut iteration = Iteration { messages: released, ..Iteration::default() };
         for entry in ready.take_committed_entries() {
-            iteration.committed.push(committed(entry)?);
+            iteration.committed.push(to_committed(entry)?);
         }
         let overflows = self.withholds_committed && !iteration.committed.is_empty();
         debug_assert!(!overflows, "I7: a full backlog receives more entries");
@@ -299,37 +311,20 @@ impl Driver {
                 iteration.reads.push((u64::from_be_bytes(context), read.index));
             }
         }
-        let leads = self.node.raft.state == StateRole::Leader;
-        let messages = if leads { ready.take_messages() } else { ready.take_persisted_messages() };
-        let entries = ready.take_entries();
-        let log = self.node.mut_store();
-        log.check_reads()?;
+        self.node.mut_store().check_reads()?;
+
         let must_sync = ready.must_sync() || self.unsynced.owes_commit();
         if must_sync {
-            let before = log.hard_state;
-            log.append(entries, ready.hs())?;
-            Failpoint::AfterAppend.reach();
-            let is_vote_new =
-                (log.hard_state.term, log.hard_state.vote) != (before.term, before.vote);
-            self.unsynced.record_append(number, is_vote_new, log.hard_state.commit);
+            self.append_to_log(&mut ready)?;
         } else if let Some(state) = ready.hs() {
             // The next append writes the commit index. If a crash loses it, a quorum determines it
             // again.
+            let log = self.node.mut_store();
             log.assert_may_follow(state);
             log.hard_state.commit = state.commit;
         }
-        for message in messages {
-            let to = message.to;
-            let kind = message.get_msg_type();
-            let lineage = self.lineage_for(&message);
-            let message = WireMessage { lineage, ..wire::to_wire(message) };
-            if self.unsynced.must_hold(leads, kind) {
-                self.unsynced.hold((to, message));
-            } else {
-                self.assert_may_send(kind, &message);
-                iteration.messages.push((to, message));
-            }
-        }
+        // This must follow the append, which determines the messages that have to wait for a sync.
+        self.send_or_hold_messages(&mut ready, &mut iteration);
         self.unsynced.withdraw_pre_votes(number);
         self.node.advance_append_async(ready);
         if self.unsynced.is_empty() {
@@ -343,6 +338,46 @@ impl Driver {
         // iteration then returns `None`, so that the caller does not spin.
         let is_empty = !must_sync && iteration.messages.is_empty() && iteration.reads.is_empty();
         if self.withholds_committed && is_empty { Ok(None) } else { Ok(Some(iteration)) }
+    }
+
+    /// Takes the library's next `Ready`. While committed entries are withheld, it contains none.
+    fn take_ready(&mut self) -> Ready {
+        self.node.mut_store().reads_nothing = self.withholds_committed;
+        let ready = self.node.ready();
+        self.node.mut_store().reads_nothing = false;
+        ready
+    }
+
+    /// Appends the entries and the hard state of `ready`, and records that they need a sync.
+    fn append_to_log(&mut self, ready: &mut Ready) -> Result<(), Fault> {
+        let entries = ready.take_entries();
+        let log = self.node.mut_store();
+        let before = log.hard_state;
+        log.append(entries, ready.hs())?;
+        Failpoint::AfterAppend.reach();
+        let after = log.hard_state;
+        let is_vote_new = (after.term, after.vote) != (before.term, before.vote);
+        self.unsynced.record_append(ready.number(), is_vote_new, after.commit);
+        Ok(())
+    }
+
+    /// Adds each message of `ready` to `iteration`, or holds it back if it must wait for a sync.
+    fn send_or_hold_messages(&mut self, ready: &mut Ready, iteration: &mut Iteration) {
+        let leads = self.node.raft.state == StateRole::Leader;
+        // The library returns a leader's messages from one method, and all others from the other.
+        let messages = if leads { ready.take_messages() } else { ready.take_persisted_messages() };
+        for message in messages {
+            let to = message.to;
+            let kind = message.get_msg_type();
+            let lineage = self.lineage_for(&message);
+            let message = WireMessage { lineage, ..wire::to_wire(message) };
+            if self.unsynced.must_hold(leads, kind) {
+                self.unsynced.hold((to, message));
+            } else {
+                self.assert_may_send(kind, &message);
+                iteration.messages.push((to, message));
+            }
+        }
     }
 
     /// Asserts that a message which is sent without waiting for a sync acknowledges only durable
@@ -389,7 +424,7 @@ impl Driver {
         if raft.state == StateRole::Leader && !members.voters.contains(&raft.id) {
             // Step down first: the raft library panics if the leader is not a voter.
             let term = raft.term;
-            raft.become_follower(term, 0);
+            raft.become_follower(term, raft::INVALID_ID);
         }
         let changed = self
             .node
@@ -425,7 +460,7 @@ impl Driver {
         self.node.mut_store().check_reads()?;
         let entries =
             entries.map_err(|error| damaged(format!("entry {index} of the raft log: {error}")))?;
-        entries.into_iter().map(committed).collect()
+        entries.into_iter().map(to_committed).collect()
     }
 
     /// Returns the term of the entry before `indexes`, and the first entries of that range: at
@@ -439,11 +474,12 @@ impl Driver {
         let log = &self.node.raft.raft_log;
         let Range { start, end } = indexes;
         let entries = log.slice(start, end, bytes_max, GetEntriesContext::empty(false));
-        let read = entries.and_then(|entries| Ok((log.term(start - 1)?, entries)));
+        let term_and_entries = entries.and_then(|entries| Ok((log.term(start - 1)?, entries)));
+        // A failed read of the disk looks like an empty result, so its fault is collected here.
         self.node.mut_store().check_reads()?;
-        let (term, entries) =
-            read.map_err(|error| damaged(format!("entry {start} of the raft log: {error}")))?;
-        Ok((term, entries.into_iter().map(committed).collect::<Result<_, _>>()?))
+        let (term, entries) = term_and_entries
+            .map_err(|error| damaged(format!("entry {start} of the raft log: {error}")))?;
+        Ok((term, entries.into_iter().map(to_committed).collect::<Result<_, _>>()?))
     }
 
     /// The newest entry that was known to be committed when the log was opened. A restart applies
@@ -453,7 +489,7 @@ impl Driver {
     }
 }
 
-fn committed(entry: Entry) -> Result<Committed, Fault> {
+fn to_committed(entry: Entry) -> Result<Committed, Fault> {
     let payload = match entry.get_entry_type() {
         EntryType::EntryNormal => entry.data,
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {

@@ -25,32 +25,39 @@ impl Driver {
         // aborted the transfer, and accepts writes again.
         self.timeout_now.take_if(|(_, tick)| *tick < one_timeout_ago);
         self.tick_unsynced_vote();
-        // This member must not campaign before it has applied all committed entries and synced its
-        // log: the library would read all entries to look for a change of members, and a sole voter
-        // wins at once, also with a log that is not durable. Until then the tick that would start a
-        // campaign is skipped. The member can still vote.
-        let is_ready = self.is_settled();
-        let longest = 2 * self.election_ticks - 1;
-        let timeout = if is_ready { self.election_timeout() } else { longest };
-        let raft = &mut self.node.raft;
-        raft.set_randomized_election_timeout(timeout);
-        let would_campaign =
-            raft.state != StateRole::Leader && raft.election_elapsed + 1 >= timeout;
-        let successor = raft.lead_transferee;
-        if !would_campaign || is_ready {
-            self.node.tick();
-        }
+        let transfer_target = self.node.raft.lead_transferee;
+        self.tick_library();
         if self.is_transferring() {
             return None;
         }
         // If a transfer was under way before this tick, the library has just aborted it. It is
         // restarted while repeats are left.
-        let target = successor?;
+        let target = transfer_target?;
         if self.transfer_repeats == 0 {
             return Some(target);
         }
         self.transfer(target, self.transfer_repeats - 1);
         None
+    }
+
+    /// Sets the election timeout, and passes the tick to the raft library.
+    ///
+    /// This member must not campaign before it has applied all committed entries and synced its
+    /// log: the library would read all entries to look for a change of members, and a sole voter
+    /// wins at once, also with a log that is not durable. Until then the tick that would start a
+    /// campaign is skipped. The member can still vote.
+    fn tick_library(&mut self) {
+        let may_campaign = self.is_settled();
+        // The library accepts only timeouts below twice `election_ticks`.
+        let longest_timeout = 2 * self.election_ticks - 1;
+        let timeout = if may_campaign { self.election_timeout() } else { longest_timeout };
+        let raft = &mut self.node.raft;
+        raft.set_randomized_election_timeout(timeout);
+        let would_campaign =
+            raft.state != StateRole::Leader && raft.election_elapsed + 1 >= timeout;
+        if !would_campaign || may_campaign {
+            self.node.tick();
+        }
     }
 
     /// While this member syncs its vote and knows no leader, restarts its election timeout and asks
@@ -59,7 +66,7 @@ impl Driver {
     /// counts as hung.
     fn tick_unsynced_vote(&mut self) {
         let raft = &mut self.node.raft;
-        if !self.unsynced.has_vote() || raft.leader_id != 0 {
+        if !self.unsynced.has_unsynced_vote() || raft.leader_id != 0 {
             self.vote_ticks = 0;
             return;
         }
@@ -86,7 +93,7 @@ impl Driver {
     /// synced recently. During that time, this member ignores requests for pre-votes.
     pub(super) fn is_voting(&self) -> bool {
         let is_recent = |tick| self.ticks - tick <= self.election_ticks / 2;
-        self.unsynced.has_vote() || self.voting_at.is_some_and(is_recent)
+        self.unsynced.has_unsynced_vote() || self.voting_at.is_some_and(is_recent)
     }
 
     /// The election timeout in ticks. It varies by voter and by term, to avoid split votes. A voter
@@ -96,15 +103,11 @@ impl Driver {
         let raft = &self.node.raft;
         let voters = &self.node.store().configuration.voters;
         // The voters are put in a pseudo-random order for each term, and their timeouts are spread
-        // evenly in that order. All members must compute the same order, whatever their library
-        // versions, so the SplitMix64 mixing function is written out here.
-        let order = |id: u64| {
-            let mixed = (id ^ raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15))
-                .wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            (mixed ^ (mixed >> 31), id)
-        };
-        let rank = voters.iter().filter(|id| order(**id) < order(raft.id)).count();
-        let rank = rank.min(voters.len().saturating_sub(1));
+        // evenly in that order.
+        let own_key = shuffle_key(raft.id, raft.term);
+        let voters_before = voters.iter().filter(|id| shuffle_key(**id, raft.term) < own_key);
+        // A member that is not a voter may come after all voters. It then shares the last rank.
+        let rank = voters_before.count().min(voters.len().saturating_sub(1));
         let shortest = self.election_ticks + 1;
         shortest + rank * (self.election_ticks - 1) / voters.len().max(1)
     }
@@ -159,4 +162,12 @@ impl Driver {
     fn is_settled(&self) -> bool {
         self.has_applied_all() && !self.is_syncing()
     }
+}
+
+/// The key by which members are sorted into the pseudo-random order of `term`. The id breaks ties.
+/// All members must compute the same order, whatever their library versions, so the SplitMix64
+/// mixing function is written out here.
+fn shuffle_key(id: u64, term: u64) -> (u64, u64) {
+    let mixed = (id ^ term.wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    (mixed ^ (mixed >> 31), id)
 }

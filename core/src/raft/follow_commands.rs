@@ -33,7 +33,7 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
     let change = match follow {
         Follow::Revision(it) => Wire::Revision(wire::SourceRevision {
             number: it.number,
-            changes: it.changes.iter().map(change_to_wire).collect(),
+            changes: it.changes.iter().map(key_change_to_wire).collect(),
             leases: grants(&it.leases),
         }),
         &Follow::Compact { revision } => Wire::Compact(wire::Compact { revision }),
@@ -78,7 +78,7 @@ pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
     Some(match follow.change? {
         Wire::Revision(it) => Follow::Revision(SourceRevision {
             number: it.number,
-            changes: it.changes.into_iter().map(change_from_wire).collect::<Option<_>>()?,
+            changes: it.changes.into_iter().map(key_change_from_wire).collect::<Option<_>>()?,
             leases: grants(&it.leases),
         }),
         Wire::Compact(wire::Compact { revision }) => Follow::Compact { revision },
@@ -113,7 +113,7 @@ pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
     })
 }
 
-fn change_to_wire(change: &KeyChange) -> wire::KeyChange {
+fn key_change_to_wire(change: &KeyChange) -> wire::KeyChange {
     let message = |kind| wire::KeyChange { kind, ..wire::KeyChange::default() };
     match change.clone() {
         KeyChange::Put(SourcePut { key, value, lease, create, version }) => {
@@ -129,7 +129,7 @@ fn change_to_wire(change: &KeyChange) -> wire::KeyChange {
     }
 }
 
-fn change_from_wire(change: wire::KeyChange) -> Option<KeyChange> {
+fn key_change_from_wire(change: wire::KeyChange) -> Option<KeyChange> {
     let wire::KeyChange { kind, key, value, lease, create_revision: create, version, last, count } =
         change;
     Some(match kind {
@@ -169,31 +169,48 @@ fn users_to_wire(users: &SourceUsers) -> wire::SourceUsers {
 
 /// Returns `None` for an empty name or key, which the stored rows cannot represent.
 fn users_from_wire(users: wire::SourceUsers) -> Option<SourceUsers> {
-    // The bytes are copied, because the auth tables keep them for a long time. A shared slice would
-    // keep the whole buffer of the log entry in memory.
-    let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-    let user = |wire::SourceUser { name, is_removed, password, roles }| {
-        let user = SourceUser { password: password.map(copy).map(PasswordHash), roles };
-        let user = if is_removed { None } else { Some(user) };
-        if name.is_empty() { None } else { Some((name, user)) }
-    };
-    let permission = |wire::SourcePermission { access, key, range_end }| {
-        let access = Access::from_wire(access)?;
-        if key.is_empty() {
-            return None;
-        }
-        Some(Permission { access, range: KeyRange::from_wire(copy(key), copy(range_end)) })
-    };
-    let role = |wire::SourceRole { name, is_removed, permissions }| {
-        let permissions = permissions.into_iter().map(permission).collect::<Option<_>>()?;
-        let permissions = if is_removed { None } else { Some(permissions) };
-        if name.is_empty() { None } else { Some((name, permissions)) }
-    };
     Some(SourceUsers {
         after_changes: users.after_changes,
         is_enabled: users.is_enabled,
         revision: users.auth_revision,
-        users: users.users.into_iter().map(user).collect::<Option<_>>()?,
-        roles: users.roles.into_iter().map(role).collect::<Option<_>>()?,
+        users: users.users.into_iter().map(user_from_wire).collect::<Option<_>>()?,
+        roles: users.roles.into_iter().map(role_from_wire).collect::<Option<_>>()?,
     })
+}
+
+/// Returns the name, with the user unless it was removed.
+fn user_from_wire(user: wire::SourceUser) -> Option<(String, Option<SourceUser>)> {
+    let wire::SourceUser { name, is_removed, password, roles } = user;
+    if name.is_empty() {
+        return None;
+    }
+    let password = password.map(|hash| PasswordHash(unshared(&hash)));
+    let user = if is_removed { None } else { Some(SourceUser { password, roles }) };
+    Some((name, user))
+}
+
+/// Returns the name, with the permissions unless the role was removed.
+fn role_from_wire(role: wire::SourceRole) -> Option<(String, Option<Vec<Permission>>)> {
+    let wire::SourceRole { name, is_removed, permissions } = role;
+    if name.is_empty() {
+        return None;
+    }
+    let permissions = permissions.iter().map(permission_from_wire).collect::<Option<_>>()?;
+    let permissions = if is_removed { None } else { Some(permissions) };
+    Some((name, permissions))
+}
+
+fn permission_from_wire(permission: &wire::SourcePermission) -> Option<Permission> {
+    let access = Access::from_wire(permission.access)?;
+    if permission.key.is_empty() {
+        return None;
+    }
+    let range = KeyRange::from_wire(unshared(&permission.key), unshared(&permission.range_end));
+    Some(Permission { access, range })
+}
+
+/// Copies bytes that the auth tables keep for a long time. A shared slice would keep the whole
+/// buffer of the log entry in memory.
+fn unshared(bytes: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(bytes)
 }

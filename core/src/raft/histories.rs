@@ -30,16 +30,17 @@ impl Driver {
     /// `before` to `applied`.
     pub(crate) fn changed_lineage(&self, before: u64, applied: u64) -> Option<Lineage> {
         let lineage = &self.node.store().lineage;
-        let has_changed = lineage.changed(before, applied).is_some();
+        let has_changed = lineage.encode_if_changed(before, applied).is_some();
         has_changed.then(|| lineage.clone())
     }
 
     /// Returns the lineage to attach to an outgoing message, if the message needs one.
     pub(super) fn lineage_for(&self, message: &Message) -> Option<wire::Lineage> {
         let raft = &self.node.raft;
+        // The library probes a follower until that follower accepts an append.
         let is_probed =
             || raft.prs().get(message.to).is_some_and(|it| it.state == ProgressState::Probe);
-        let is_due = match message.get_msg_type() {
+        let needs_lineage = match message.get_msg_type() {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => true,
             MessageType::MsgAppend => is_probed(),
             // Heartbeats with a context are for linearizable reads, and may be many.
@@ -48,7 +49,7 @@ impl Driver {
         };
         // A message of an earlier term gets no lineage, because the entries of that term may have
         // been replaced since the message was created.
-        if !is_due || message.term < raft.term {
+        if !needs_lineage || message.term < raft.term {
             return None;
         }
         Some(self.node.store().lineage.to_wire(raft.raft_log.committed))
@@ -62,12 +63,12 @@ impl Driver {
         message: &wire::Message,
     ) -> Result<(), Refused> {
         let raft = &mut self.node.raft;
-        let Some(other) = &message.lineage else { return Ok(()) };
+        let Some(sender_lineage) = &message.lineage else { return Ok(()) };
         // The library refuses an earlier term by itself, and tells the sender.
         if message.term < raft.term {
             return Ok(());
         }
-        if other.tenures.len() > TENURES_MAX {
+        if sender_lineage.tenures.len() > TENURES_MAX {
             return Err(Refused::Field("lineage"));
         }
         let sender_leads = is_append(message) || message.kind == MessageType::MsgHeartbeat as u32;
@@ -77,18 +78,24 @@ impl Driver {
             sender_leads || raft.raft_log.is_up_to_date(message.index, message.log_term);
         // The comparison excludes the entries that have arrived since the last iteration, because
         // the lineage does not include them yet.
-        let committed = raft.raft_log.committed.min(raft.raft_log.unstable.offset - 1);
-        if !must_compare || !raft.store().lineage.contradicts(&other.tenures, committed) {
+        let last_in_lineage = raft.raft_log.unstable.offset - 1;
+        let committed = raft.raft_log.committed.min(last_in_lineage);
+        if !must_compare || !raft.store().lineage.contradicts(&sender_lineage.tenures, committed) {
             return Ok(());
         }
         if raft.leader_id == from {
             let term = raft.term;
-            raft.become_follower(term, 0);
+            raft.become_follower(term, raft::INVALID_ID);
         }
         // A majority has accepted the sender's history only if the sender has committed an entry of
         // its own term. Otherwise it may be a deposed leader whose log lacks a committed entry.
-        let newest = other.tenures.last().filter(|it| it.term == message.term);
-        let has_majority = sender_leads && newest.is_some_and(|it| it.first <= other.commit);
+        let has_majority = sender_leads && has_committed_in_term(sender_lineage, message.term);
         Err(Refused::OtherHistory { has_majority })
     }
+}
+
+/// Whether `term` is the newest term of `lineage`, and its first entry is committed.
+fn has_committed_in_term(lineage: &wire::Lineage, term: u64) -> bool {
+    let newest = lineage.tenures.last();
+    newest.is_some_and(|tenure| tenure.term == term && tenure.first <= lineage.commit)
 }

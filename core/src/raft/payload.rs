@@ -19,6 +19,8 @@ use crate::disk::faults::{damaged, newer};
 
 /// The version of the encoding. An entry with another version is refused.
 const FORMAT: u32 = 1;
+/// The largest size of an appended protobuf field: a tag of 1 byte, and a varint of up to 10 bytes.
+const NUMBER_FIELD_BYTES_MAX: usize = 11;
 
 /// The bytes of a log entry.
 pub fn encode(proposal: &Proposal) -> Vec<u8> {
@@ -33,6 +35,7 @@ pub fn encode(proposal: &Proposal) -> Vec<u8> {
         user: user.to_owned(),
         auth_revision,
         is_internal: client.is_none(),
+        // `with_time_of_day` adds these two fields later.
         unix_ms: 0,
         skew_ms: 0,
         trace: proposal.trace.map_or_else(Bytes::new, |trace| Bytes::copy_from_slice(&trace.0)),
@@ -61,9 +64,9 @@ pub fn entry(proposal: &Proposal) -> EntryData {
 /// Sets `proposed_at` in an encoded proposal, without decoding it. The leader does this when it
 /// accepts the proposal, because only the leader's clock is used.
 pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
-    // The field number in `Envelope`. Its tag and its value take at most 11 bytes.
+    // The field number in `Envelope`.
     const PROPOSED_AT: u32 = 5;
-    let mut stamped = Vec::with_capacity(payload.len() + 11);
+    let mut stamped = Vec::with_capacity(payload.len() + NUMBER_FIELD_BYTES_MAX);
     stamped.extend_from_slice(payload);
     // If a field occurs twice, protobuf uses the last value.
     prost::encoding::int64::encode(PROPOSED_AT, &proposed_at, &mut stamped);
@@ -88,7 +91,7 @@ pub fn with_time_of_day(entry: EntryData, time: Option<Reading>) -> EntryData {
         return entry;
     }
     let mut payload = Vec::from(entry.payload);
-    payload.reserve_exact(11);
+    payload.reserve_exact(NUMBER_FIELD_BYTES_MAX);
     prost::encoding::int64::encode(UNIX_MS, &time.unix_ms, &mut payload);
     if time.skew_ms != 0 {
         prost::encoding::sint64::encode(SKEW_MS, &time.skew_ms, &mut payload);
@@ -158,10 +161,11 @@ pub fn decode(payload: Bytes) -> Result<Proposal, Fault> {
 /// entry that does not decode must never enter the log, because applying it would stop the member,
 /// again after each restart.
 pub fn read(data: &EntryData) -> Result<Proposal, Fault> {
-    decode(match data.changes_members {
-        true => members::payload(0, &data.payload)?,
-        false => data.payload.clone(),
-    })
+    if !data.changes_members {
+        return decode(data.payload.clone());
+    }
+    // The entry has no index yet, so an error message names entry 0.
+    decode(members::payload(0, &data.payload)?)
 }
 
 /// Refuses a proposal that no member could apply: one that does not decode, or a membership change

@@ -64,6 +64,7 @@ impl Driver {
     /// Whether this member and `other` together form a majority of the voters.
     pub fn is_majority_with(&self, other: u64) -> bool {
         let voters = &self.node.store().configuration.voters;
+        // Two voters are a majority of at most three.
         voters.len() <= 3 && voters.contains(&self.node.raft.id) && voters.contains(&other)
     }
 

@@ -22,19 +22,19 @@ type Addressed = (u64, Message);
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
     /// The newest iteration that has appended something.
-    appended: u64,
+    appended_iteration: u64,
     /// The newest iteration with a new term or vote.
-    voted: u64,
+    vote_iteration: u64,
     /// For each sync under way, the oldest first: the newest iteration that it makes durable.
-    covered: VecDeque<u64>,
+    syncs_under_way: VecDeque<u64>,
     /// The newest iteration that is durable.
-    synced: u64,
+    synced_iteration: u64,
     /// The commit index that has to become durable.
     wanted_commit: u64,
     appended_commit: AppendedCommit,
     held: VecDeque<Held>,
     /// The iterations that have waited for a sync since the last one ended.
-    iterations: u32,
+    waiting_iterations: u32,
 }
 
 /// The commit index that was last appended to satisfy [`Unsynced::request_commit`].
@@ -57,29 +57,29 @@ struct Held {
 impl Unsynced {
     /// Whether everything that was appended is durable.
     pub(super) fn is_empty(&self) -> bool {
-        self.appended <= self.synced
+        self.appended_iteration <= self.synced_iteration
     }
 
     /// Records that `iteration` has written to the log, with the commit index `commit`.
     pub(super) fn record_append(&mut self, iteration: u64, is_vote_new: bool, commit: u64) {
-        self.appended = iteration;
+        self.appended_iteration = iteration;
         if self.owes_commit() {
             self.appended_commit = AppendedCommit { iteration, index: commit };
         }
         if is_vote_new {
-            self.voted = iteration;
+            self.vote_iteration = iteration;
         }
     }
 
     /// Whether the newest term or vote is not durable yet.
-    pub(super) fn has_vote(&self) -> bool {
-        self.voted > self.synced
+    pub(super) fn has_unsynced_vote(&self) -> bool {
+        self.vote_iteration > self.synced_iteration
     }
 
     /// Returns whether a commit index of at least `index` is durable, and asks for one if not.
     pub(super) fn request_commit(&mut self, index: u64) -> bool {
         self.wanted_commit = index;
-        !self.owes_commit() && self.appended_commit.iteration <= self.synced
+        !self.owes_commit() && self.appended_commit.iteration <= self.synced_iteration
     }
 
     /// Whether the next iteration has to append the commit index.
@@ -96,17 +96,21 @@ impl Unsynced {
     /// * A heartbeat response says only that this member follows, or is syncing its vote. If it
     ///   waited, a slow disk would look like a lost member.
     pub(super) fn must_hold(&self, leads: bool, kind: MessageType) -> bool {
-        if leads { self.has_vote() } else { !self.is_empty() && !is_heartbeat_response(kind) }
+        if leads {
+            self.has_unsynced_vote()
+        } else {
+            !self.is_empty() && !is_heartbeat_response(kind)
+        }
     }
 
     pub(super) fn hold(&mut self, (to, message): Addressed) {
-        self.held.push_back(Held { iteration: self.appended, to, message });
+        self.held.push_back(Held { iteration: self.appended_iteration, to, message });
     }
 
     /// If `iteration` has changed the term or the vote, drops the granted pre-votes that are still
     /// held. Their receivers would otherwise campaign too, and a split vote costs several syncs.
     pub(super) fn withdraw_pre_votes(&mut self, iteration: u64) {
-        if self.voted == iteration {
+        if self.vote_iteration == iteration {
             let pre_vote = MessageType::MsgRequestPreVoteResponse as u32;
             self.held.retain(|it| it.message.kind != pre_vote || it.message.reject);
         }
@@ -114,43 +118,46 @@ impl Unsynced {
 
     /// Counts an iteration that the raft library must remember until a sync ends.
     pub(super) fn count_iteration(&mut self) {
-        self.iterations = self.iterations.saturating_add(1);
+        self.waiting_iterations = self.waiting_iterations.saturating_add(1);
     }
 
     /// Whether an incoming message of this kind may be processed. It must be ignored if too many
     /// iterations or held messages already wait for a sync.
     pub(super) fn has_room_for(&self, kind: MessageType) -> bool {
-        self.iterations < ITERATIONS_MAX
+        self.waiting_iterations < ITERATIONS_MAX
             && (self.held.len() < HELD_MAX || kind != MessageType::MsgAppend)
     }
 
     /// Takes the messages that need not wait any more.
     pub(super) fn release(&mut self) -> Vec<Addressed> {
-        let ready = self.held.iter().take_while(|it| it.iteration <= self.synced).count();
-        self.held.drain(..ready).map(|it| (it.to, it.message)).collect()
+        let released =
+            self.held.iter().take_while(|it| it.iteration <= self.synced_iteration).count();
+        self.held.drain(..released).map(|it| (it.to, it.message)).collect()
     }
 
     /// Whether something was appended that no sync covers.
     pub(super) fn needs_sync(&self) -> bool {
-        self.appended > self.covered.back().copied().unwrap_or(self.synced)
+        self.appended_iteration
+            > self.syncs_under_way.back().copied().unwrap_or(self.synced_iteration)
     }
 
     /// Records that a sync begins, which covers everything that was appended.
     pub(super) fn cover_all(&mut self) {
-        self.covered.push_back(self.appended);
+        self.syncs_under_way.push_back(self.appended_iteration);
     }
 
     pub(super) fn under_way(&self) -> usize {
-        self.covered.len()
+        self.syncs_under_way.len()
     }
 
     /// Records that all syncs except the newest `under_way` have ended. Returns the newest
     /// iteration that has become durable, or `None` if no sync has ended since the last call.
     pub(super) fn record_ended_syncs(&mut self, under_way: usize) -> Option<u64> {
-        let ended = self.covered.len().saturating_sub(under_way);
-        self.synced = self.covered.drain(..ended).next_back()?;
-        self.iterations = 0;
-        Some(self.synced)
+        let ended = self.syncs_under_way.len().saturating_sub(under_way);
+        let newest_durable = self.syncs_under_way.drain(..ended).next_back()?;
+        self.synced_iteration = newest_durable;
+        self.waiting_iterations = 0;
+        Some(newest_durable)
     }
 }
 

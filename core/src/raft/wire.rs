@@ -15,10 +15,13 @@ use super::log::terms::NUMBER_MAX;
 const TERMS_AHEAD: u64 = 1 << 24;
 /// The context of a vote request in a leadership transfer: voters grant it despite a live leader.
 const TRANSFER: &[u8] = b"CampaignTransfer";
+// The two kinds of entries that members send.
+const NORMAL_ENTRY: u32 = EntryType::EntryNormal as u32;
+const CONF_CHANGE_ENTRY: u32 = EntryType::EntryConfChangeV2 as u32;
 
 /// The state of the receiving member, against which a message is validated.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Known {
+pub(super) struct Receiver {
     pub member: u64,
     /// 0: unknown.
     pub leader: u64,
@@ -80,36 +83,25 @@ pub(super) fn to_wire(message: Message) -> wire::Message {
 pub(super) fn from_wire(
     from: u64,
     message: wire::Message,
-    known: Known,
+    receiver: Receiver,
 ) -> Result<Option<Message>, Refused> {
     let kind = checked_kind(&message)?;
     check_numbers(&message)?;
-    require(message.term <= known.term.saturating_add(TERMS_AHEAD), "term")?;
+    require(message.term <= receiver.term.saturating_add(TERMS_AHEAD), "term")?;
     match kind {
         MessageType::MsgAppend => check_append(&message)?,
-        MessageType::MsgHeartbeat => {
-            let commit = message.commit;
-            let last_index = known.last_index;
-            if commit > last_index && message.term >= known.term {
-                return Err(Refused::Lost { commit, last_index });
-            }
-        }
-        MessageType::MsgAppendResponse => {
-            // A follower cannot acknowledge more than the leader has in the same term: a leader
-            // that loses the end of its log in a crash never leads in that term again.
-            let is_index_possible = message.index <= known.last_index || message.term != known.term;
-            if known.leads {
-                require(is_index_possible && message.reject_hint <= message.index, "index")?;
-            }
+        MessageType::MsgHeartbeat => check_heartbeat(&message, receiver)?,
+        MessageType::MsgAppendResponse if receiver.leads => {
+            check_append_response(&message, receiver)?;
         }
         // Only the current leader may ask this member to campaign.
-        MessageType::MsgTimeoutNow if from != known.leader => return Ok(None),
+        MessageType::MsgTimeoutNow if from != receiver.leader => return Ok(None),
         _ => {}
     }
     let mut checked = Message::default();
     checked.set_msg_type(kind);
     checked.from = from;
-    checked.to = known.member;
+    checked.to = receiver.member;
     checked.term = message.term;
     checked.index = message.index;
     checked.log_term = message.log_term;
@@ -118,19 +110,38 @@ pub(super) fn from_wire(
     checked.reject = message.reject;
     checked.reject_hint = message.reject_hint;
     checked.context = message.context;
-    let entries = (message.index + 1..).zip(message.entries).map(|(index, entry)| {
-        let mut checked = Entry::default();
-        checked.set_entry_type(match entry.kind {
-            2 => EntryType::EntryConfChangeV2,
-            _ => EntryType::EntryNormal,
-        });
-        checked.index = index;
-        checked.term = entry.term;
-        checked.data = entry.data;
-        checked
-    });
-    checked.entries = entries.collect();
+    // The entries are sent without indexes. They follow the entry `message.index`.
+    let entries = (message.index + 1..).zip(message.entries);
+    checked.entries = entries.map(|(index, entry)| entry_from_wire(index, entry)).collect();
     Ok(Some(checked))
+}
+
+fn entry_from_wire(index: u64, entry: wire::Entry) -> Entry {
+    let mut converted = Entry::default();
+    converted.set_entry_type(match entry.kind {
+        CONF_CHANGE_ENTRY => EntryType::EntryConfChangeV2,
+        _ => EntryType::EntryNormal,
+    });
+    converted.index = index;
+    converted.term = entry.term;
+    converted.data = entry.data;
+    converted
+}
+
+/// A leader limits the commit index of a heartbeat to the entries that the receiver has
+/// acknowledged. So the receiver's log must contain that entry, unless the term is outdated.
+fn check_heartbeat(message: &wire::Message, receiver: Receiver) -> Result<(), Refused> {
+    if message.commit > receiver.last_index && message.term >= receiver.term {
+        return Err(Refused::Lost { commit: message.commit, last_index: receiver.last_index });
+    }
+    Ok(())
+}
+
+/// A follower cannot acknowledge more than the leader has in the same term: a leader that loses the
+/// end of its log in a crash never leads in that term again.
+fn check_append_response(message: &wire::Message, leader: Receiver) -> Result<(), Refused> {
+    let is_index_possible = message.index <= leader.last_index || message.term != leader.term;
+    require(is_index_possible && message.reject_hint <= message.index, "index")
 }
 
 fn require(holds: bool, field: &'static str) -> Result<(), Refused> {
@@ -192,8 +203,7 @@ fn check_append(message: &wire::Message) -> Result<(), Refused> {
     let mut newest = message.log_term;
     for entry in &message.entries {
         require((newest..=message.term).contains(&entry.term), "entries")?;
-        // 0 is `EntryNormal`, and 2 is `EntryConfChangeV2`.
-        require(matches!(entry.kind, 0 | 2), "entries")?;
+        require(matches!(entry.kind, NORMAL_ENTRY | CONF_CHANGE_ENTRY), "entries")?;
         newest = entry.term;
     }
     Ok(())
@@ -203,7 +213,8 @@ fn check_append(message: &wire::Message) -> Result<(), Refused> {
 mod tests {
     use super::*;
 
-    const KNOWN: Known = Known { member: 1, leader: 2, leads: true, term: 5, last_index: 10 };
+    const RECEIVER: Receiver =
+        Receiver { member: 1, leader: 2, leads: true, term: 5, last_index: 10 };
 
     fn message(kind: MessageType) -> wire::Message {
         wire::Message { kind: kind as u32, term: 5, log_term: 4, index: 10, ..Default::default() }
@@ -217,7 +228,7 @@ mod tests {
             commit: 9,
             ..message(MessageType::MsgAppend)
         };
-        let taken = from_wire(2, sent.clone(), KNOWN).unwrap().unwrap();
+        let taken = from_wire(2, sent.clone(), RECEIVER).unwrap().unwrap();
         assert_eq!((taken.from, taken.to, taken.entries[1].index), (2, 1, 12));
         assert_eq!(to_wire(taken), sent);
     }
@@ -228,7 +239,7 @@ mod tests {
             MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgPropose, MsgReadIndex, MsgSnapshot,
         };
         let entry = |term, kind| wire::Entry { term, kind, data: bytes::Bytes::new() };
-        let refused = |message| from_wire(2, message, KNOWN).unwrap_err();
+        let refused = |message| from_wire(2, message, RECEIVER).unwrap_err();
         for kind in [MsgPropose, MsgReadIndex, MsgSnapshot] {
             assert_eq!(refused(message(kind)), Refused::Kind(kind as u32));
         }

@@ -31,6 +31,8 @@ const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
 /// Bytes that one iteration reads from the disk for followers. Without this bound, a follower that
 /// is far behind would delay the heartbeats. Its acknowledgement triggers the next read.
 const ITERATION_READ_MAX: u64 = 4 << 20;
+/// An estimate of an entry's bytes besides its data.
+const ENTRY_OVERHEAD_BYTES: u64 = 24;
 
 /// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.
 pub(crate) struct CachedLog {
@@ -46,9 +48,9 @@ pub(crate) struct CachedLog {
     cache: VecDeque<Entry>,
     cache_bytes: usize,
     /// How many committed entries stay in the cache.
-    committed_max: u64,
+    committed_entries_kept: u64,
     /// Bytes that were read for other members since the iteration began.
-    read_for_others: Cell<u64>,
+    bytes_read_for_followers: Cell<u64>,
     /// The first read that failed since the last [`Self::check_reads`].
     read_fault: RefCell<Option<Fault>>,
     /// Members that need entries which are not in the log any more.
@@ -95,8 +97,8 @@ impl CachedLog {
             terms,
             cache: VecDeque::new(),
             cache_bytes: 0,
-            committed_max: COMMITTED_MIN,
-            read_for_others: Cell::new(0),
+            committed_entries_kept: COMMITTED_MIN,
+            bytes_read_for_followers: Cell::new(0),
             read_fault: RefCell::new(None),
             behind: RefCell::default(),
             reads_nothing: false,
@@ -115,7 +117,7 @@ impl CachedLog {
         );
         // Old entries are evicted according to the commit index before this write. The entries that
         // this write commits are about to be applied, so they must stay cached.
-        self.evict_until(self.hard_state.commit.saturating_sub(self.committed_max));
+        self.evict_until(self.hard_state.commit.saturating_sub(self.committed_entries_kept));
         if let Some(state) = changed {
             self.assert_may_follow(state);
             let &eraftpb::HardState { term, vote, commit, .. } = state;
@@ -165,14 +167,14 @@ impl CachedLog {
     /// Removes entries up to `index`. Up to `keep` of the newest of these entries are retained, but
     /// only those that are cached.
     pub(crate) fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
-        self.committed_max = keep.max(COMMITTED_MIN);
+        self.committed_entries_kept = keep.max(COMMITTED_MIN);
         let last_uncached = self.cache.front().map_or(index, |first| first.index.saturating_sub(1));
         let before_retained = index.saturating_sub(keep);
-        let index = before_retained.max(last_uncached.min(index));
-        self.evict_until(index);
-        let last_removed = self.store.truncate(index)?;
+        let remove_until = before_retained.max(last_uncached.min(index));
+        self.evict_until(remove_until);
+        let last_removed = self.store.truncate(remove_until)?;
         debug_assert!(
-            last_removed <= index.max(self.terms.base().index),
+            last_removed <= remove_until.max(self.terms.base().index),
             "I4: the log has removed entries that are still needed"
         );
         self.terms.truncate(last_removed);
@@ -181,7 +183,7 @@ impl CachedLog {
 
     /// Resets the per-iteration budget of disk reads for followers.
     pub(crate) fn begin_iteration(&mut self) {
-        self.read_for_others.set(0);
+        self.bytes_read_for_followers.set(0);
     }
 
     /// The members that were found to be behind since the last call.
@@ -212,6 +214,7 @@ impl CachedLog {
             self.cache_bytes += entry.data.len();
             self.cache.push_back(entry);
         }
+        // The newest entry stays, even if it exceeds the limit by itself.
         while self.cache_bytes > Limit::LogCacheBytes.or(CACHE_BYTES_MAX) && self.cache.len() > 1 {
             self.evict_oldest();
         }
@@ -236,12 +239,14 @@ impl CachedLog {
 
     /// Reads entries from the disk. If that fails, returns no entries, and saves the fault for
     /// [`Self::check_reads`].
-    fn read(&self, low: u64, high: u64, bytes_max: u64) -> Vec<Entry> {
-        let read = self.store.read(low, high, bytes_max).unwrap_or_else(|fault| {
-            self.read_fault.borrow_mut().get_or_insert(fault);
-            Vec::new()
-        });
-        read.into_iter().map(to_raft).collect()
+    fn read_from_disk(&self, low: u64, high: u64, bytes_max: u64) -> Vec<Entry> {
+        match self.store.read(low, high, bytes_max) {
+            Ok(entries) => entries.into_iter().map(to_raft).collect(),
+            Err(fault) => {
+                self.read_fault.borrow_mut().get_or_insert(fault);
+                Vec::new()
+            }
+        }
     }
 }
 
@@ -287,22 +292,23 @@ impl Storage for CachedLog {
         let mut entries = Vec::new();
         if low < cached_from {
             // Only reads for followers can be deferred to a later iteration.
-            let is_for_others = context.can_async();
-            let read = self.read_for_others.get();
-            if is_for_others && read >= ITERATION_READ_MAX {
+            let is_for_follower = context.can_async();
+            let bytes_read = self.bytes_read_for_followers.get();
+            if is_for_follower && bytes_read >= ITERATION_READ_MAX {
                 return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
             }
-            entries = self.read(low, high.min(cached_from), max_size);
-            if is_for_others {
-                self.read_for_others.set(read + entries.iter().map(size_of).sum::<u64>());
+            entries = self.read_from_disk(low, high.min(cached_from), max_size);
+            if is_for_follower {
+                self.bytes_read_for_followers
+                    .set(bytes_read + entries.iter().map(message_bytes).sum::<u64>());
             }
         }
-        let mut size: u64 = entries.iter().map(size_of).sum();
+        let mut size: u64 = entries.iter().map(message_bytes).sum();
         // Entries of the cache follow only when the disk returned every entry before them.
         // Otherwise the next index is not in the cache, and the result ends here.
         for index in low + entries.len() as u64..high {
             let Some(entry) = self.cached(index) else { break };
-            size += size_of(entry);
+            size += message_bytes(entry);
             if size > max_size && !entries.is_empty() {
                 break;
             }
@@ -333,9 +339,9 @@ impl Storage for CachedLog {
     }
 }
 
-/// Bytes that an entry adds to a message.
-fn size_of(entry: &Entry) -> u64 {
-    entry.data.len() as u64 + 24
+/// Approximately the bytes that an entry adds to a message.
+fn message_bytes(entry: &Entry) -> u64 {
+    entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES
 }
 
 fn to_raft(entry: LogEntry) -> Entry {

@@ -25,6 +25,8 @@ use crate::disk::faults::damaged;
 pub(crate) const TENURES_MAX: usize = 64;
 /// The stored bytes of one tenure: term, first index, checksum.
 const TENURE_BYTES: usize = 20;
+/// The checksum of a tenure whose second entry is not known.
+const UNKNOWN_CHECKSUM: u32 = 0;
 
 /// The newest terms of a log, oldest first, without gaps.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -43,7 +45,8 @@ impl Lineage {
         tenures.retain(|it| it.first <= base.index);
         if tenures.last().is_none_or(|newest| newest.term != base.term) {
             // An earlier release has applied entries, and has not recorded their terms.
-            tenures = vec![Tenure { term: base.term, first: base.index, checksum: 0 }];
+            tenures =
+                vec![Tenure { term: base.term, first: base.index, checksum: UNKNOWN_CHECKSUM }];
         }
         let mut lineage = Self { tenures, second_index: None };
         let firsts = terms.firsts();
@@ -51,6 +54,7 @@ impl Lineage {
             lineage.append(*first, &[]);
             let index = first.index + 1;
             if terms.of(index) == Some(first.term) {
+                // A read returns at least one entry, even with a limit of 0 bytes.
                 for second in log.read(index, index + 1, 0)? {
                     lineage.append(LogPosition { index, ..*first }, &second.data);
                 }
@@ -62,29 +66,37 @@ impl Lineage {
     /// Updates the lineage for an appended entry, which replaces the entry with its index and all
     /// later entries.
     pub(crate) fn append(&mut self, entry: LogPosition, data: &[u8]) {
-        while self.tenures.pop_if(|it| it.first >= entry.index).is_some() {
+        while self.tenures.last().is_some_and(|newest| newest.first >= entry.index) {
+            self.tenures.pop();
             self.second_index = None;
         }
         match self.tenures.last_mut() {
             Some(newest) if newest.term == entry.term => {
                 if self.second_index == Some(entry.index) {
-                    let sum =
-                        crc32c::crc32c_append(crc32c::crc32c(data), &entry.index.to_be_bytes());
-                    // 0 is reserved for an unknown checksum.
-                    newest.checksum = sum.max(1);
+                    newest.checksum = entry_checksum(entry.index, data);
                 }
             }
-            previous => {
-                // A new term begins. If it replaces the second entry of the previous term, the
-                // checksum of that term is no longer valid.
-                if let Some(previous) = previous.filter(|it| it.first + 1 == entry.index) {
-                    previous.checksum = 0;
-                }
-                self.tenures.push(Tenure { term: entry.term, first: entry.index, checksum: 0 });
-                self.tenures.drain(..self.tenures.len().saturating_sub(TENURES_MAX));
-                self.second_index = Some(entry.index + 1);
-            }
+            _ => self.begin_term(entry),
         }
+    }
+
+    /// Adds a tenure for the term that begins with `entry`, and forgets the oldest tenures beyond
+    /// [`TENURES_MAX`].
+    fn begin_term(&mut self, entry: LogPosition) {
+        // If `entry` replaces the second entry of the previous term, the checksum of that term is
+        // no longer valid.
+        if let Some(previous) = self.tenures.last_mut()
+            && previous.first + 1 == entry.index
+        {
+            previous.checksum = UNKNOWN_CHECKSUM;
+        }
+        self.tenures.push(Tenure {
+            term: entry.term,
+            first: entry.index,
+            checksum: UNKNOWN_CHECKSUM,
+        });
+        self.tenures.drain(..self.tenures.len().saturating_sub(TENURES_MAX));
+        self.second_index = Some(entry.index + 1);
     }
 
     pub(crate) fn to_wire(&self, commit: u64) -> wire::Lineage {
@@ -93,17 +105,18 @@ impl Lineage {
 
     /// Encodes the lineage up to the entry `applied`, for the store. Returns `None` if the stored
     /// lineage cannot have changed since the entry `before` was applied.
-    pub(crate) fn changed(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
-        let known = || self.tenures.iter().filter(|it| it.first <= applied);
-        let newest = known().next_back()?;
+    pub(crate) fn encode_if_changed(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
+        let applied_tenures = || self.tenures.iter().filter(|it| it.first <= applied);
+        let newest = applied_tenures().next_back()?;
+        // A tenure is complete once its second entry, `first + 1`, is applied.
         if newest.first < before {
             return None;
         }
         let mut bytes = Vec::new();
-        for Tenure { term, first, checksum } in known() {
+        for Tenure { term, first, checksum } in applied_tenures() {
             // The checksum is stored only once the term's second entry is applied, because until
             // then that entry may be replaced.
-            let checksum = if *first < applied { *checksum } else { 0 };
+            let checksum = if *first < applied { *checksum } else { UNKNOWN_CHECKSUM };
             bytes.extend(term.to_be_bytes());
             bytes.extend(first.to_be_bytes());
             bytes.extend(checksum.to_be_bytes());
@@ -120,11 +133,13 @@ impl Lineage {
         let mut equal_until = committed;
         for own in &self.tenures {
             let Some(same) = other.iter().find(|it| it.term == own.term) else { continue };
-            if own.checksum != same.checksum && own.checksum != 0 && same.checksum != 0 {
+            let are_known = own.checksum != UNKNOWN_CHECKSUM && same.checksum != UNKNOWN_CHECKSUM;
+            if are_known && own.checksum != same.checksum {
                 return true;
             }
             equal_until = equal_until.max(own.first.min(same.first));
         }
+        // Terms change only where a tenure begins, so only those indexes are compared.
         let firsts = self.tenures.iter().chain(other).map(|it| it.first);
         firsts.filter(|index| *index <= equal_until).any(|index| {
             match (term_at(&self.tenures, index), term_at(other, index)) {
@@ -133,6 +148,11 @@ impl Lineage {
             }
         })
     }
+}
+
+/// The checksum of a term's second entry. It is never [`UNKNOWN_CHECKSUM`].
+fn entry_checksum(index: u64, data: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(data), &index.to_be_bytes()).max(1)
 }
 
 fn term_at(tenures: &[Tenure], index: u64) -> Option<u64> {
@@ -197,8 +217,8 @@ mod tests {
     #[test]
     fn the_store_keeps_the_terms_that_the_log_has_lost() {
         let lineage = of(&[(2, ""), (2, "a"), (2, "b"), (2, "c")]);
-        assert_eq!(lineage.changed(3, 5), None);
-        let stored = lineage.changed(2, 3).unwrap();
+        assert_eq!(lineage.encode_if_changed(3, 5), None);
+        let stored = lineage.encode_if_changed(2, 3).unwrap();
         assert_eq!(opened(&stored, LogPosition { index: 5, term: 2 }).tenures, lineage.tenures);
         let outdated = opened(&stored, LogPosition { index: 9, term: 4 });
         assert_eq!(outdated.tenures, [Tenure { term: 4, first: 9, checksum: 0 }]);

@@ -30,7 +30,7 @@ struct Disk {
     /// Whether a sync does nothing.
     skips_syncs: bool,
     /// For each sync in the background, the oldest first: how many unsynced writes it covers.
-    covered: VecDeque<usize>,
+    background_syncs: VecDeque<usize>,
     /// Whether background syncs are stalled.
     is_held: bool,
     /// Whether syncs overlap. Then each takes several calls of [`LogStore::syncs_under_way`].
@@ -81,7 +81,7 @@ impl MemoryLog {
         let contents = Contents { start, entries: Vec::new() };
         *disk = Disk { newest: contents.clone(), synced: contents, ..std::mem::take(&mut *disk) };
         disk.unsynced.clear();
-        disk.covered.clear();
+        disk.background_syncs.clear();
     }
 
     /// Makes all later syncs do nothing. This is a deliberate bug, which the simulation must
@@ -103,13 +103,13 @@ impl MemoryLog {
 
     /// Whether a sync in the background has not ended.
     pub fn is_syncing(&self) -> bool {
-        !self.disk.lock().covered.is_empty()
+        !self.disk.lock().background_syncs.is_empty()
     }
 
     /// A power cut. Of the writes that were not synced, the first `kept` survive.
     pub fn crash(&self, kept: usize) {
         let mut disk = self.disk.lock();
-        disk.covered.clear();
+        disk.background_syncs.clear();
         let unsynced = std::mem::take(&mut disk.unsynced);
         let mut survived = disk.synced.clone();
         for write in unsynced.into_iter().take(kept) {
@@ -135,6 +135,21 @@ impl Disk {
     fn write(&mut self, write: Write) {
         self.newest.apply(write.clone());
         self.unsynced.push(write);
+    }
+
+    /// Ends the oldest background sync, if there is one, and makes its writes durable.
+    fn end_oldest_sync(&mut self) {
+        let Some(write_count) = self.background_syncs.pop_front() else { return };
+        if self.skips_syncs {
+            return;
+        }
+        for write in self.unsynced.drain(..write_count) {
+            self.synced.apply(write);
+        }
+        // The counts of the later syncs included these writes.
+        for later_count in &mut self.background_syncs {
+            *later_count -= write_count;
+        }
     }
 }
 
@@ -169,35 +184,33 @@ impl LogStore for MemoryLog {
         let mut disk = self.disk.lock();
         let mut entries = write.entries.iter().cloned();
         disk.write(Write::Head(write.hard_state, entries.next()));
-        entries.for_each(|entry| disk.write(Write::Entry(entry)));
+        for entry in entries {
+            disk.write(Write::Entry(entry));
+        }
         Ok(())
     }
 
     fn start_sync(&mut self) -> Result<(), Fault> {
         let mut disk = self.disk.lock();
         let unsynced = disk.unsynced.len();
-        disk.covered.push_back(unsynced);
+        disk.background_syncs.push_back(unsynced);
         Ok(())
     }
 
     fn syncs_under_way(&mut self) -> Result<usize, Fault> {
-        let disk = &mut *self.disk.lock();
+        let mut disk = self.disk.lock();
         disk.polls += 1;
         let may_end = !disk.is_held && (!disk.is_slow || disk.polls.is_multiple_of(SLOW_POLLS));
-        if may_end
-            && let Some(covered) = disk.covered.pop_front()
-            && !disk.skips_syncs
-        {
-            disk.unsynced.drain(..covered).for_each(|write| disk.synced.apply(write));
-            disk.covered.iter_mut().for_each(|later| *later -= covered);
+        if may_end {
+            disk.end_oldest_sync();
         }
-        Ok(disk.covered.len())
+        Ok(disk.background_syncs.len())
     }
 
     fn sync_delay(&self) -> Option<Duration> {
         let disk = self.disk.lock();
         let most = if disk.is_slow { SYNCS_MAX } else { 1 };
-        (disk.covered.len() < most).then_some(Duration::ZERO)
+        (disk.background_syncs.len() < most).then_some(Duration::ZERO)
     }
 
     fn is_slow(&self) -> bool {
@@ -206,7 +219,7 @@ impl LogStore for MemoryLog {
 
     fn sync(&mut self) -> Result<(), Fault> {
         let mut disk = self.disk.lock();
-        disk.covered.clear();
+        disk.background_syncs.clear();
         if !disk.skips_syncs {
             disk.synced = disk.newest.clone();
             disk.unsynced.clear();
@@ -222,11 +235,15 @@ impl LogStore for MemoryLog {
         let disk = self.disk.lock();
         let wanted = disk.newest.entries.iter().filter(|entry| (low..high).contains(&entry.index));
         let mut bytes = 0;
-        let fits = |entry: &&LogEntry| {
+        let mut entries = Vec::new();
+        for entry in wanted {
             bytes += entry.bytes();
-            bytes <= bytes_max || entry.index == low
-        };
-        Ok(wanted.take_while(fits).cloned().collect())
+            if bytes > bytes_max && entry.index != low {
+                break;
+            }
+            entries.push(entry.clone());
+        }
+        Ok(entries)
     }
 
     fn truncate(&mut self, index: u64) -> Result<u64, Fault> {

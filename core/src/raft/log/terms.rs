@@ -34,7 +34,7 @@ pub enum Continuation {
     /// acknowledged later entries.
     Keep,
     /// The log is emptied, and begins again after the snapshot's last entry. The term and the vote
-    /// are kept.
+    /// are kept, unless the snapshot's term is newer.
     Reset,
     /// The snapshot is older than the start of the log, and cannot be used.
     TooOld,

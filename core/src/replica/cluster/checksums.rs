@@ -38,7 +38,7 @@ pub(crate) struct Checksums {
     /// Whether there is another member to compare with.
     pub(crate) is_on: bool,
     /// Entries in a section.
-    length: u64,
+    section_entries: u64,
     sum: u64,
     /// Whether `sum` covers all entries of the section so far. It does not if core started within
     /// the section, or if `is_on` was false for a change.
@@ -48,9 +48,13 @@ pub(crate) struct Checksums {
 }
 
 impl Checksums {
-    /// Starts with the entry after `applied`. A section has `length` entries.
-    pub(crate) fn new(length: u64, applied: u64) -> Self {
-        Self { length, is_whole: applied.is_multiple_of(length), ..Self::default() }
+    /// Starts with the entry after `applied`.
+    pub(crate) fn new(section_entries: u64, applied: u64) -> Self {
+        Self {
+            section_entries,
+            is_whole: applied.is_multiple_of(section_entries),
+            ..Self::default()
+        }
     }
 
     /// Adds the checksum of a mutation. The sum does not depend on the order, because members may
@@ -66,11 +70,13 @@ impl Checksums {
     /// Records that all changes of the entry `index` were added. If the entry ends a section,
     /// queues the section's sum, unless the sum is incomplete.
     pub(crate) fn end_entry(&mut self, index: u64) {
-        if index.is_multiple_of(self.length) {
+        if index.is_multiple_of(self.section_entries) {
             let sum = std::mem::take(&mut self.sum);
-            if std::mem::replace(&mut self.is_whole, true) {
+            if self.is_whole {
                 self.ended.push(SectionSum { index, sum });
             }
+            // The next section is summed from its first entry on.
+            self.is_whole = true;
         }
     }
 }
@@ -81,8 +87,14 @@ pub(crate) struct OwnSums {
     ended: Vec<SectionSum>,
     /// The number of sums at the end of `ended` that were not sent to the leader yet.
     unsent: usize,
-    /// The term and the id of the leader to which sums were sent last.
-    sent_to: Option<(u64, u64)>,
+    /// The leader to which sums were sent last.
+    sent_to: Option<Leadership>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Leadership {
+    term: u64,
+    leader: u64,
 }
 
 impl OwnSums {
@@ -96,20 +108,23 @@ impl OwnSums {
 
     /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
     pub(crate) fn take_unsent(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
-        let to = (term, leader);
+        let to = Leadership { term, leader };
         let is_new_receiver = self.sent_to != Some(to);
         self.sent_to = Some(to);
         if is_new_receiver {
             self.unsent = self.ended.len();
         }
-        let sent = self.ended.len() - std::mem::take(&mut self.unsent);
-        self.ended.iter().skip(sent).copied().collect()
+        let already_sent = self.ended.len() - self.unsent;
+        self.unsent = 0;
+        self.ended.iter().skip(already_sent).copied().collect()
     }
 
     /// Handles a reconnect to `peer`. If `peer` is the leader, all sums are sent again, because the
     /// last ones may be lost.
     pub(crate) fn handle_reconnect(&mut self, peer: u64) {
-        self.sent_to.take_if(|(_, leader)| *leader == peer);
+        if self.sent_to.is_some_and(|to| to.leader == peer) {
+            self.sent_to = None;
+        }
     }
 }
 
@@ -216,53 +231,79 @@ impl ConsistencyCheck {
     }
 
     /// Chooses the next step in repairing members with wrong data, and records a repair that
-    /// begins. `last` is the last index of the log. A member stops during its repair, so it is
-    /// chosen only if the other members form a quorum.
+    /// begins. A member stops during its repair, so it is chosen only if the other members form a
+    /// quorum.
     pub(crate) fn next_remedy(
         &mut self,
         leader: u64,
         followers: &[Follower],
-        last: u64,
+        last_index: u64,
     ) -> Option<Remedy> {
         // The leader is repaired first, because the other members fetch its snapshot.
-        let leader = Follower { id: leader, votes: true, matched: last, is_active: true };
-        let members = || once(&leader).chain(followers);
-        self.wrong.retain(|id, _| members().any(|it| it.id == *id));
-        let Self { wrong, repairing, .. } = self;
+        let leader = Follower { id: leader, votes: true, matched: last_index, is_active: true };
+        let members = once(&leader).chain(followers);
+        self.forget_ended_repairs(&members, last_index);
 
-        // A repair ends when the member has new data and has caught up.
-        let is_unrepaired = |member: &Follower| {
-            wrong.contains_key(&member.id) || member.matched + CAUGHT_UP_LAG_MAX < last
-        };
-        repairing.retain(|id| members().any(|it| it.id == *id && is_unrepaired(it)));
         // Only one active member is repaired at a time. It is told again until it reports the
         // repair, because a message may be lost.
-        if let Some(busy) = members().find(|it| it.is_active && repairing.contains(&it.id)) {
-            return wrong.get(&busy.id).map(|at| Remedy::Tell { member: busy.id, at: *at });
+        let in_repair = members.clone().find(|it| it.is_active && self.repairing.contains(&it.id));
+        if let Some(member) = in_repair {
+            return self.tell_if_wrong(member.id);
         }
 
-        let voters = members().filter(|it| it.votes).count();
-        let can_spare = |id: u64| {
-            let others = members().filter(|it| it.votes && it.is_active && it.id != id);
-            others.filter(|it| !repairing.contains(&it.id)).count() > voters / 2
-        };
         // An inactive member is not told yet: when it returns, the quorum may need it.
-        let next =
-            members().find(|it| it.is_active && wrong.contains_key(&it.id) && can_spare(it.id));
-        if let Some(member) = next.map(|it| it.id) {
-            repairing.insert(member);
-            return wrong.get(&member).map(|at| Remedy::Tell { member, at: *at });
+        let repairable = members.clone().find(|member| {
+            member.is_active
+                && self.wrong.contains_key(&member.id)
+                && self.has_quorum_without(member.id, &members)
+        });
+        if let Some(member) = repairable {
+            self.repairing.insert(member.id);
+            return self.tell_if_wrong(member.id);
         }
 
         // No member can be repaired now. With three or more voters, the leader waits until that
         // changes. With fewer, every quorum needs every voter, so writes are refused instead.
-        if voters > 2 {
+        let mut voters = members.filter(|it| it.votes);
+        if voters.clone().count() > 2 {
             return None;
         }
-        let is_waiting = |id: u64| wrong.contains_key(&id) && !repairing.contains(&id);
-        let member = members().find(|it| it.votes && is_waiting(it.id))?.id;
-        wrong.remove(&member);
+        let awaits_repair = |id: u64| self.wrong.contains_key(&id) && !self.repairing.contains(&id);
+        let member = voters.find(|it| awaits_repair(it.id))?.id;
+        // The finding is forgotten, so that this remedy is returned only once.
+        self.wrong.remove(&member);
         Some(Remedy::RefuseWrites { member })
+    }
+
+    /// Forgets the members that have left the cluster, and the repairs that have ended. A repair
+    /// ends when the member has new data and has caught up.
+    fn forget_ended_repairs<'m>(
+        &mut self,
+        members: &(impl Iterator<Item = &'m Follower> + Clone),
+        last_index: u64,
+    ) {
+        self.wrong.retain(|id, _| members.clone().any(|it| it.id == *id));
+        let is_unrepaired = |member: &Follower| {
+            self.wrong.contains_key(&member.id) || member.matched + CAUGHT_UP_LAG_MAX < last_index
+        };
+        self.repairing.retain(|id| members.clone().any(|it| it.id == *id && is_unrepaired(it)));
+    }
+
+    /// Whether a majority of the voters is active and not in repair, without the member `id`.
+    fn has_quorum_without<'m>(
+        &self,
+        id: u64,
+        members: &(impl Iterator<Item = &'m Follower> + Clone),
+    ) -> bool {
+        let voters = members.clone().filter(|it| it.votes);
+        let majority = voters.clone().count() / 2 + 1;
+        let others = voters.filter(|it| it.is_active && it.id != id);
+        others.filter(|it| !self.repairing.contains(&it.id)).count() >= majority
+    }
+
+    /// Returns `None` if the member has new data already.
+    fn tell_if_wrong(&self, member: u64) -> Option<Remedy> {
+        self.wrong.get(&member).map(|at| Remedy::Tell { member, at: *at })
     }
 
     /// Records that `member` has replaced the data that was wrong at entry `at`.
@@ -282,10 +323,11 @@ pub(crate) fn find_difference(sums: &BTreeMap<u64, Vote>, members: usize) -> Opt
     let possible_votes = votes.len() + members.saturating_sub(sums.len());
     let has_majority =
         |sum: &u64| votes.iter().filter(|vote| vote.sum == *sum).count() > possible_votes / 2;
-    let Some(right) = sums.values().map(|vote| vote.sum).find(has_majority) else {
+    let Some(majority_sum) = sums.values().map(|vote| vote.sum).find(has_majority) else {
         return (sums.len() == members).then_some(Finding::Undecided);
     };
-    let wrong: Vec<_> = sums.iter().filter(|(_, it)| it.sum != right).map(|(id, _)| *id).collect();
+    let wrong: Vec<_> =
+        sums.iter().filter(|(_, it)| it.sum != majority_sum).map(|(id, _)| *id).collect();
     (!wrong.is_empty()).then_some(Finding::Differ(wrong))
 }
 

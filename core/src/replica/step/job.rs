@@ -158,7 +158,7 @@ impl Job {
             writer.set_configuration(self.members.insert(Members { voters, learners }));
         }
         if let Some(lineage) = self.lineage.take()
-            && let Some(stored) = lineage.changed(before, applied.index)
+            && let Some(stored) = lineage.encode_if_changed(before, applied.index)
         {
             writer.set_lineage(&stored);
         }

@@ -200,7 +200,7 @@ impl World {
 
     fn finish_rollover(&mut self) {
         if self.log().rollover.is_some() {
-            self.log().settle(Duration::MAX).unwrap();
+            self.log().collect_syncs(Duration::MAX).unwrap();
             self.started_sync_has_ended();
         }
     }
@@ -218,7 +218,7 @@ impl World {
         while stage != Stage::Records
             && let Some(done) = log.syncer.take(Duration::MAX).unwrap()
         {
-            log.take_sync(done).unwrap();
+            log.record_sync(done).unwrap();
             self.started_sync_has_ended();
         }
         let mut rollover = log.rollover.take().unwrap();
@@ -326,7 +326,7 @@ fn a_crash_keeps_what_the_second_of_two_background_syncs_has_written() {
         let mut world = World::new();
         for _ in 0..2 {
             world.run(&LogCall::Append { count: 2, back: 0, bytes: 3000 });
-            world.log().settle(Duration::MAX).unwrap();
+            world.log().collect_syncs(Duration::MAX).unwrap();
             world.run(&LogCall::StartSync);
         }
         world.run(&LogCall::PowerCutInRollover { stage: Stage::Mark, seed });

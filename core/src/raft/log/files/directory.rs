@@ -19,11 +19,13 @@ use crate::disk::faults::io_fault;
 use crate::disk::volume::volume_bytes;
 
 /// Spare files may together take the space of this many full segments. Beyond that, retired
-/// segments are deleted. Each file counts as at least a quarter of a full segment, so up to four
-/// times as many small (compressed) files are kept.
+/// segments are deleted.
 const SPARES_MAX: u64 = 16;
+/// Each spare file counts as at least a quarter of a full segment. So at most four times
+/// [`SPARES_MAX`] small (compressed) files are kept.
+const SMALL_SPARE_DIVISOR: u64 = 4;
 /// Spare files may take up to 1/32 of the volume.
-const SPARES_PART: u64 = 32;
+const SPARES_VOLUME_DIVISOR: u64 = 32;
 
 /// The directory `log/`. Clones share the list of spare files.
 #[derive(Debug, Clone)]
@@ -110,13 +112,7 @@ impl LogDirectory {
     /// Takes a segment out of the log, durably. It becomes a spare file if the limits on spare
     /// files allow that, and is deleted otherwise.
     pub(super) fn retire(&self, segment: &Segment) -> Result<(), Fault> {
-        let full_bytes = self.segment_bytes;
-        let affordable = (volume_bytes(&self.path) / SPARES_PART).min(SPARES_MAX * full_bytes);
-        let counted = |bytes: u64| bytes.clamp(full_bytes / 4, full_bytes);
-        let taken: u64 = self.spares.lock().iter().map(|spare| counted(spare.bytes)).sum();
-        // An entry of many megabytes makes a segment that takes too much space for a spare file.
-        let is_usual = segment.bytes() < 2 * full_bytes;
-        if !is_usual || taken + counted(segment.bytes()) > affordable {
+        if !self.may_keep_as_spare(segment) {
             return self.remove(segment);
         }
         let spare = self.spare_path(segment.header().salt);
@@ -126,7 +122,18 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// Removes a segment.
+    fn may_keep_as_spare(&self, segment: &Segment) -> bool {
+        let full_bytes = self.segment_bytes;
+        let limit_bytes =
+            (volume_bytes(&self.path) / SPARES_VOLUME_DIVISOR).min(SPARES_MAX * full_bytes);
+        let counted_bytes = |bytes: u64| bytes.clamp(full_bytes / SMALL_SPARE_DIVISOR, full_bytes);
+        let spares_bytes: u64 = self.spares.lock().iter().map(|it| counted_bytes(it.bytes)).sum();
+        // An entry of many megabytes makes a segment that takes too much space for a spare file.
+        let is_oversized = segment.bytes() >= 2 * full_bytes;
+        !is_oversized && spares_bytes + counted_bytes(segment.bytes()) <= limit_bytes
+    }
+
+    /// Deletes a segment. Durable on return.
     pub(super) fn remove(&self, segment: &Segment) -> Result<(), Fault> {
         let path = segment.path();
         std::fs::remove_file(path).map_err(|error| io_fault(path, "remove", &error))?;

@@ -38,6 +38,10 @@ const DEFERRED_BYTES_MAX: u64 = 32 << 20;
 /// A record is closed when it reaches this size, because reading one entry requires reading its
 /// whole record.
 const RECORD_BYTES: u64 = 64 << 10;
+/// A new segment is extended with zeros in this many steps.
+const PREALLOCATION_STEPS: u64 = 4;
+/// A write counts as small if this many of its size fit into one such step: it has less than 8 KiB.
+const SMALL_WRITES_PER_STEP: u64 = 128;
 
 /// The raft log in segments.
 #[derive(Debug)]
@@ -75,12 +79,12 @@ impl FileLog {
     /// Compresses large entries from now on, also after the log is opened again.
     pub fn compress(&mut self) -> Result<(), Fault> {
         // A second rollover would drop the writes that the first one has deferred.
-        self.settle(Duration::MAX)?;
+        self.collect_syncs(Duration::MAX)?;
         if !self.active.header().is_compressed {
             let is_compressed = true;
             self.begin_rollover(is_compressed)?;
         }
-        self.settle(Duration::MAX)
+        self.collect_syncs(Duration::MAX)
     }
 
     /// Turns compression off, and rewrites each compressed segment uncompressed. Durable on return.
@@ -110,7 +114,8 @@ impl FileLog {
         std::fs::create_dir(path).map_err(|error| io_fault(path, "create", &error))?;
         let (directory, _none) = LogDirectory::open(path, segment_bytes)?;
         let hard_state = HardState { term: base.term, vote: 0, commit: base.index };
-        let active = directory.create(Header { resets: true, ..header(1, base, hard_state) })?;
+        let active =
+            directory.create(Header { resets: true, ..continuing_header(1, base, hard_state) })?;
         let contents = Contents::after(base, hard_state);
         Self::new(directory, Recovered { full: VecDeque::new(), active, contents }, ballast)
     }
@@ -149,7 +154,11 @@ impl FileLog {
         self.sync()?;
         let hard_state = self.contents.hard_state.after_reset_to(base);
         let Header { number, is_compressed, .. } = *self.active.header();
-        let next = Header { resets: true, is_compressed, ..header(number + 1, base, hard_state) };
+        let next = Header {
+            resets: true,
+            is_compressed,
+            ..continuing_header(number + 1, base, hard_state)
+        };
         let next = self.directory.create(next)?;
         self.activate(next)?;
         self.contents = Contents::after(base, hard_state);
@@ -160,7 +169,7 @@ impl FileLog {
     fn begin_rollover(&mut self, is_compressed: bool) -> Result<(), Fault> {
         let Contents { hard_state, terms, .. } = &self.contents;
         let number = self.active.header().number + 1;
-        let next = Header { is_compressed, ..header(number, terms.last(), *hard_state) };
+        let next = Header { is_compressed, ..continuing_header(number, terms.last(), *hard_state) };
         self.rollover = Some(Rollover::begin(&self.directory, next)?);
         Ok(())
     }
@@ -172,7 +181,7 @@ impl FileLog {
     }
 
     /// Records the result of a sync of the active segment.
-    fn take_sync(&mut self, done: Synced) -> Result<(), Fault> {
+    fn record_sync(&mut self, done: Synced) -> Result<(), Fault> {
         self.pacing.record_duration(done.took_us);
         self.last_sync_us = done.took_us;
         self.active.record_sync(done)
@@ -186,29 +195,38 @@ impl FileLog {
     /// Collects the results of the syncs under way, and advances a rollover as far as possible.
     /// When the rollover finishes, appends the deferred writes. Waits at most `timeout` for each
     /// sync.
-    fn settle(&mut self, timeout: Duration) -> Result<(), Fault> {
-        while !self.is_syncing_for_rollover()
-            && let Some(done) = self.syncer.take(timeout)?
-        {
-            self.take_sync(done)?;
+    fn collect_syncs(&mut self, timeout: Duration) -> Result<(), Fault> {
+        while !self.is_syncing_for_rollover() {
+            let Some(done) = self.syncer.take(timeout)? else { break };
+            self.record_sync(done)?;
         }
-        while let Some(rollover) = &mut self.rollover
-            && rollover.advance(&self.directory, &mut self.active, &mut self.syncer, timeout)?
-        {
-            self.rollover_stages += 1;
-            if let Some(done) = self.rollover.take_if(|rollover| rollover.stage == Stage::Done) {
-                self.last_sync_us = done.mark_us;
-                self.activate(done.next)?;
-                if let Some(write) = &done.deferred {
-                    self.append(write)?;
-                }
+        while let Some(rollover) = &mut self.rollover {
+            let has_advanced =
+                rollover.advance(&self.directory, &mut self.active, &mut self.syncer, timeout)?;
+            if !has_advanced {
+                break;
             }
+            self.rollover_stages += 1;
+            self.finish_rollover_if_done()?;
+        }
+        Ok(())
+    }
+
+    /// If the rollover has passed all stages, activates its segment and appends the deferred
+    /// writes. That append may begin another rollover.
+    fn finish_rollover_if_done(&mut self) -> Result<(), Fault> {
+        let finished = self.rollover.take_if(|rollover| rollover.stage == Stage::Done);
+        let Some(rollover) = finished else { return Ok(()) };
+        self.last_sync_us = rollover.mark_us;
+        self.activate(rollover.next)?;
+        if let Some(write) = &rollover.deferred {
+            self.append(write)?;
         }
         Ok(())
     }
 
     /// The size at which the active segment is full.
-    fn full_at(&self) -> u64 {
+    fn full_segment_bytes(&self) -> u64 {
         let waited_us = match self.syncer.under_way() {
             0 => 0,
             _ => self.pacing.passed_us(clock::monotonic_us()),
@@ -229,6 +247,17 @@ impl FileLog {
         added.map_err(|why| self.active.damaged(offset, &why))
     }
 
+    /// Extends a new segment with zeros, because a sync of a small write is much faster if the
+    /// file's blocks are already allocated. This is skipped after a large write: many clients then
+    /// share a sync, and the zeros would cost more than they save.
+    fn preallocate_after(&mut self, write: &LogWrite) {
+        let step_bytes = self.directory.segment_bytes / PREALLOCATION_STEPS;
+        let write_bytes: u64 = write.entries.iter().map(LogEntry::bytes).sum();
+        if write_bytes < step_bytes / SMALL_WRITES_PER_STEP {
+            self.active.preallocate(step_bytes, self.directory.segment_bytes);
+        }
+    }
+
     /// Returns how many of the oldest segments can be removed if the entries up to `index` are no
     /// longer needed.
     ///
@@ -236,12 +265,12 @@ impl FileLog {
     /// entry before its first entry) must be at most `index`. In addition, no record from that
     /// segment on may replace an entry at or before the base.
     fn count_removable(&self, index: u64) -> usize {
-        let mut lowest = u64::MAX;
+        let mut lowest_entry = u64::MAX;
         let newest_first = [&self.active].into_iter().chain(self.full.iter().rev());
         for (newer_count, segment) in newest_first.enumerate() {
-            lowest = lowest.min(segment.lowest_entry());
+            lowest_entry = lowest_entry.min(segment.lowest_entry());
             let base = segment.header().base.index;
-            if base <= index && base < lowest {
+            if base <= index && base < lowest_entry {
                 return self.full.len() - newer_count;
             }
         }
@@ -254,16 +283,24 @@ impl FileLog {
         self.retirer.retire(self.full.drain(..count).collect())
     }
 
+    fn deferred_entries(&self) -> &[LogEntry] {
+        match &self.rollover {
+            Some(Rollover { deferred: Some(write), .. }) => &write.entries,
+            _ => &[],
+        }
+    }
+
     /// Reads entries of the range `low..high`, but stops at the next point of the sparse index. The
     /// result is at least one entry, and about 64 KiB or one large entry.
     fn read_to_next_point(&self, low: u64, high: u64) -> Result<Vec<LogEntry>, Fault> {
-        let deferred = self.rollover.as_ref().and_then(|rollover| rollover.deferred.as_ref());
-        let deferred = deferred.map_or(&[][..], |write| &write.entries);
+        // Deferred entries are only in memory, and replace those on disk from their first index on.
+        let deferred = self.deferred_entries();
         let first_deferred = deferred.first().map_or(u64::MAX, |entry| entry.index);
         let missing =
             || damaged(format!("{}: entry {low} of the raft log is missing", self.location()));
-        if let Some(offset) = low.checked_sub(first_deferred) {
-            return Ok(vec![deferred.get(offset as usize).ok_or_else(missing)?.clone()]);
+        if low >= first_deferred {
+            let entry = deferred.get((low - first_deferred) as usize).ok_or_else(missing)?;
+            return Ok(vec![entry.clone()]);
         }
         let (point, end) = self.contents.index.find(low).ok_or_else(missing)?;
         let mut segments = self.full.iter().chain([&self.active]);
@@ -273,10 +310,11 @@ impl FileLog {
         let mut reader = segment.reader(point.offset)?;
         let mut entries = Vec::new();
         while low + (entries.len() as u64) < wanted.end {
-            let found = segment.read_next(&mut reader)?;
-            let torn = || segment.damaged(reader.offset(), "a record is damaged");
-            let read = found.ok_or_else(torn)?.record.entries.into_owned().into_iter();
-            entries.extend(read.filter(|entry| wanted.contains(&entry.index)));
+            let Some(found) = segment.read_next(&mut reader)? else {
+                return Err(segment.damaged(reader.offset(), "a record is damaged"));
+            };
+            let in_record = found.record.entries.into_owned();
+            entries.extend(in_record.into_iter().filter(|entry| wanted.contains(&entry.index)));
         }
         Ok(entries)
     }
@@ -294,7 +332,7 @@ impl LogStore for FileLog {
         let hard_state = write.hard_state;
         let mut left = write.entries.as_slice();
         loop {
-            if self.rollover.is_none() && self.active.plain_end() >= self.full_at() {
+            if self.rollover.is_none() && self.active.plain_end() >= self.full_segment_bytes() {
                 self.begin_rollover(self.active.header().is_compressed)?;
             }
             if let Some(rollover) = &mut self.rollover {
@@ -308,14 +346,7 @@ impl LogStore for FileLog {
             }
             left = later;
         }
-        // A sync of a small write is much faster if the file's blocks are already allocated. So a
-        // new segment is extended with zeros, a quarter of its size at a time. This is skipped
-        // after a large write: many clients then share a sync, and the zeros would cost more than
-        // they save.
-        let quarter = self.directory.segment_bytes / 4;
-        if write.entries.iter().map(LogEntry::bytes).sum::<u64>() < quarter / 128 {
-            self.active.preallocate(quarter, self.directory.segment_bytes);
-        }
+        self.preallocate_after(write);
         Ok(())
     }
 
@@ -332,7 +363,7 @@ impl LogStore for FileLog {
     }
 
     fn syncs_under_way(&mut self) -> Result<usize, Fault> {
-        self.settle(Duration::ZERO)?;
+        self.collect_syncs(Duration::ZERO)?;
         Ok(if self.is_syncing_for_rollover() { 0 } else { self.syncer.under_way() })
     }
 
@@ -346,11 +377,11 @@ impl LogStore for FileLog {
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.settle(Duration::MAX)?;
+        self.collect_syncs(Duration::MAX)?;
         // More may have been appended since the newest background sync began.
         if !self.active.is_durable() {
             let done = syncer::sync(&*self.active.file()?, self.active.end());
-            self.take_sync(done)?;
+            self.record_sync(done)?;
         }
         Ok(())
     }
@@ -396,7 +427,7 @@ impl LogStore for FileLog {
 }
 
 /// The header of a segment that continues the log, without compression.
-fn header(number: u64, base: LogPosition, hard_state: HardState) -> Header {
+fn continuing_header(number: u64, base: LogPosition, hard_state: HardState) -> Header {
     Header { number, salt: rand::random(), base, hard_state, resets: false, is_compressed: false }
 }
 

@@ -66,7 +66,7 @@ fn append(log: &mut FileLog, entries: &[LogEntry]) {
     log.last_sync_us = 0;
     log.append(&LogWrite { entries: entries.to_vec(), hard_state }).unwrap();
     if log.rollover.is_some() {
-        log.settle(Duration::MAX).unwrap();
+        log.collect_syncs(Duration::MAX).unwrap();
     }
 }
 
@@ -492,7 +492,7 @@ fn a_missing_file_is_named() {
 fn a_next_segment_without_records_is_removed() {
     let (dir, log) = TestDir::filled();
     let number = log.active.header().number + 1;
-    let next = header(number, BASE, HardState::default());
+    let next = continuing_header(number, BASE, HardState::default());
     log.directory.create(next).unwrap();
     drop(log);
     let mut log = dir.open().unwrap();

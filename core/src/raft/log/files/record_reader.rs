@@ -31,18 +31,24 @@ pub(super) struct RecordReader {
     offset: u64,
     salt: u64,
     /// The checksum of the record before `offset`; `None`: not known.
-    previous: Option<u32>,
+    previous_checksum: Option<u32>,
 }
 
 impl RecordReader {
     pub(super) fn new(file: &Arc<File>, offset: u64, salt: u64) -> io::Result<Self> {
         let file_bytes = file.metadata()?.len();
-        Ok(Self { reader: reader(file, offset), file_bytes, offset, salt, previous: None })
+        Ok(Self {
+            reader: buffered_reader(file, offset),
+            file_bytes,
+            offset,
+            salt,
+            previous_checksum: None,
+        })
     }
 
     /// Requires the first record to be the successor of the record with the checksum `previous`.
     pub(super) fn after_checksum(self, previous: u32) -> Self {
-        Self { previous: Some(previous), ..self }
+        Self { previous_checksum: Some(previous), ..self }
     }
 
     pub(super) fn offset(&self) -> u64 {
@@ -52,23 +58,23 @@ impl RecordReader {
     /// Returns the next record, or `None` if no intact record follows. A record begins either
     /// directly after the previous record or at the next page boundary, so both offsets are tried.
     pub(super) fn next(&mut self) -> io::Result<Option<FoundRecord>> {
-        let end = self.offset;
-        let page = self.offset.next_multiple_of(PAGE_BYTES);
-        let mut found = self.read()?;
-        if found.is_none() && page > end {
+        let previous_end = self.offset;
+        let next_page = self.offset.next_multiple_of(PAGE_BYTES);
+        let mut found = self.read_at_offset()?;
+        if found.is_none() && next_page > previous_end {
             let position = self.reader.stream_position()?;
-            self.reader.seek_relative(page.cast_signed() - position.cast_signed())?;
-            self.offset = page;
-            found = self.read()?;
+            self.reader.seek_relative(next_page.cast_signed() - position.cast_signed())?;
+            self.offset = next_page;
+            found = self.read_at_offset()?;
         }
         if found.is_none() {
-            self.offset = end;
+            self.offset = previous_end;
         }
         Ok(found)
     }
 
     /// Reads the record at `self.offset` and advances past it, if an intact record is there.
-    fn read(&mut self) -> io::Result<Option<FoundRecord>> {
+    fn read_at_offset(&mut self) -> io::Result<Option<FoundRecord>> {
         let mut bytes = [0; Head::BYTES];
         if !fill(&mut self.reader, &mut bytes)? {
             return Ok(None);
@@ -76,21 +82,21 @@ impl RecordReader {
         let Some(head) = Head::decode(&bytes).filter(|head| self.is_next(head)) else {
             return Ok(None);
         };
-        let Some(content) = self.content(head.length)? else { return Ok(None) };
+        let Some(content) = self.read_content(head.length)? else { return Ok(None) };
         let Some(record) = Record::decode(&bytes, content.into()) else { return Ok(None) };
         let offset = self.offset;
         self.offset = head.end(offset);
-        self.previous = Some(head.checksum);
+        self.previous_checksum = Some(head.checksum);
         Ok(Some(FoundRecord { offset, head, record }))
     }
 
     fn is_next(&self, head: &Head) -> bool {
         let Link { previous, salt, .. } = head.link;
-        salt == self.salt && self.previous.is_none_or(|expected| expected == previous)
+        salt == self.salt && self.previous_checksum.is_none_or(|expected| expected == previous)
     }
 
     /// Reads the content of a record, which follows its head, without the padding.
-    fn content(&mut self, length: u64) -> io::Result<Option<Vec<u8>>> {
+    fn read_content(&mut self, length: u64) -> io::Result<Option<Vec<u8>>> {
         // A damaged length may be any number, so no more is allocated than the file contains.
         let left = self.file_bytes.saturating_sub(self.offset);
         if length > left {
@@ -118,16 +124,18 @@ pub(super) struct Remains {
 /// which is in the head of each record.
 pub(super) fn find_remains(file: &Arc<File>, offset: u64, salt: u64) -> io::Result<Remains> {
     let mut position = offset;
-    let mut words = reader(file, offset);
+    let mut words = buffered_reader(file, offset);
     let mut word = [0; ALIGNMENT as usize];
     let mut remains = Remains::default();
     while fill(&mut words, &mut word)? {
         position += ALIGNMENT;
         if u64::from_be_bytes(word) == salt {
-            let start = position.saturating_sub(ALIGNMENT + Head::SALT_AT);
-            let whole = RecordReader::new(file, start, salt)?.next()?;
-            let durable_end = whole.map_or(0, |found| found.head.link.durable_end);
-            remains = Remains { end: position, durable_end: remains.durable_end.max(durable_end) };
+            // `position` is directly after the salt.
+            remains.end = position;
+            let record_start = position.saturating_sub(ALIGNMENT + Head::SALT_AT);
+            if let Some(intact) = RecordReader::new(file, record_start, salt)?.next()? {
+                remains.durable_end = remains.durable_end.max(intact.head.link.durable_end);
+            }
         }
     }
     Ok(remains)
@@ -142,7 +150,7 @@ pub(super) fn fill(reader: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool>
     }
 }
 
-fn reader(file: &Arc<File>, offset: u64) -> BufReader<FileFrom> {
+fn buffered_reader(file: &Arc<File>, offset: u64) -> BufReader<FileFrom> {
     BufReader::with_capacity(BUFFER_BYTES, FileFrom { file: Arc::clone(file), offset })
 }
 

@@ -35,32 +35,26 @@ pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<R
     let mut contents = Contents::after(first.base, first.hard_state);
     let mut next_number = first.number;
     let mut full = VecDeque::new();
-    // A crash during the removal of old segments can leave an unusable first segment: a record
-    // replaces entries that precede that segment. `restarts_at_next` is then set, the remaining
-    // records of the current segment are skipped, and the log starts afresh with the next segment.
-    // The skipped segments stay on disk until the next truncation.
-    let mut restarts_at_next = false;
+    let mut previous_records = Records::Added;
     while let Some(mut segment) = remaining.pop_front() {
         let header = *segment.header();
         if header.number != next_number {
             break;
         }
-        if std::mem::take(&mut restarts_at_next) {
+        if previous_records == Records::Skipped {
             contents = Contents::after(header.base, header.hard_state);
         }
         if header.base != contents.terms.last() {
             return Err(segment.damaged(0, "it does not continue the file before it"));
         }
-        let is_full = segment.read_all(&mut |offset, record| {
-            restarts_at_next |= contents.replaces_truncated_entries(record);
-            if restarts_at_next { Ok(()) } else { contents.add(header.number, offset, record) }
-        })?;
+        let ReadSegment { is_full, records } = read_segment(&mut segment, &mut contents)?;
         if is_full {
+            previous_records = records;
             full.push_back(segment.closed());
             next_number += 1;
             continue;
         }
-        if restarts_at_next {
+        if records == Records::Skipped {
             return Err(segment.damaged(0, "it replaces entries from before the oldest file"));
         }
         segment.erase_torn_end()?;
@@ -70,6 +64,39 @@ pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<R
     // The last segment that was read is marked as full, so its successor must exist.
     let missing = directory.path_of(next_number);
     Err(damaged(format!("{}: this file of the raft log is missing", missing.display())))
+}
+
+struct ReadSegment {
+    /// Whether the segment is marked as full, so that the log continues in the next segment.
+    is_full: bool,
+    records: Records,
+}
+
+/// What became of the records of a segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Records {
+    Added,
+    /// A record replaces entries that precede the first segment, which a crash during the removal
+    /// of old segments can cause. That record and the rest of its segment were skipped, and the log
+    /// starts afresh with the next segment. The skipped segments stay on disk until the next
+    /// truncation.
+    Skipped,
+}
+
+/// Reads all records of `segment`, and adds them to `contents` unless they must be skipped.
+fn read_segment(segment: &mut Segment, contents: &mut Contents) -> Result<ReadSegment, Fault> {
+    let number = segment.header().number;
+    let mut records = Records::Added;
+    let is_full = segment.read_all(&mut |offset, record| {
+        if contents.replaces_truncated_entries(record) {
+            records = Records::Skipped;
+        }
+        match records {
+            Records::Added => contents.add(number, offset, record),
+            Records::Skipped => Ok(()),
+        }
+    })?;
+    Ok(ReadSegment { is_full, records })
 }
 
 /// Retires the segments that precede the newest reset of the log, and returns the other segments.

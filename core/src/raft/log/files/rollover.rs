@@ -70,10 +70,11 @@ impl Rollover {
     pub(super) fn advance(
         &mut self,
         directory: &LogDirectory,
-        full: &mut Segment,
+        old_segment: &mut Segment,
         syncer: &mut Syncer,
         timeout: Duration,
     ) -> Result<bool, Fault> {
+        // In the first stage, the results belong to `FileLog`, and must not be taken here.
         let synced = if self.stage == Stage::Records { None } else { syncer.take(timeout)? };
         self.stage = match (self.stage, synced) {
             (Stage::Records, _) if syncer.under_way() == 0 => {
@@ -91,13 +92,13 @@ impl Rollover {
                 Failpoint::BetweenSegments.reach();
                 let hard_state = self.next.header().hard_state;
                 let last = Record { is_last: true, hard_state, entries: Cow::default() };
-                full.append(&last, &mut Compressor::default())?;
-                syncer.request(full.end())?;
+                old_segment.append(&last, &mut Compressor::default())?;
+                syncer.request(old_segment.end())?;
                 Stage::Mark
             }
             (Stage::Mark, Some(synced)) => {
                 self.mark_us = synced.took_us;
-                full.record_sync(synced)?;
+                old_segment.record_sync(synced)?;
                 Stage::Done
             }
             _ => return Ok(false),

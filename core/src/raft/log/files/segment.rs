@@ -41,7 +41,7 @@ pub(super) struct Segment {
     /// The offset after the last record.
     end: u64,
     /// Bytes that compression has saved.
-    saved: u64,
+    saved_bytes: u64,
     /// Whether the next record begins on a new page.
     is_page_ended: bool,
     /// The checksum of the last record, or of the header. The next record repeats it.
@@ -52,7 +52,7 @@ pub(super) struct Segment {
     /// below the index of the first entry, because a later record can replace earlier entries.
     lowest_entry: u64,
     /// The size of the file when it was opened, or after the last [`Self::preallocate`].
-    allocated: u64,
+    allocated_bytes: u64,
 }
 
 impl Segment {
@@ -79,18 +79,19 @@ impl Segment {
     }
 
     fn new(path: &Path, file: File, header: Header) -> Result<Self, Fault> {
-        let allocated = file.metadata().map_err(|error| io_fault(path, "read", &error))?.len();
+        let allocated_bytes =
+            file.metadata().map_err(|error| io_fault(path, "read", &error))?.len();
         Ok(Self {
             path: path.to_path_buf(),
             file: Some(Arc::new(file)),
             header,
             end: Header::BYTES as u64,
-            saved: 0,
+            saved_bytes: 0,
             is_page_ended: false,
             last_checksum: header.checksum(),
             durable_end: Header::BYTES as u64,
             lowest_entry: u64::MAX,
-            allocated,
+            allocated_bytes,
         })
     }
 
@@ -130,12 +131,12 @@ impl Segment {
 
     /// About where the last record would end without compression.
     pub(super) fn plain_end(&self) -> u64 {
-        self.end + self.saved
+        self.end + self.saved_bytes
     }
 
     /// The size of the file.
     pub(super) fn bytes(&self) -> u64 {
-        self.end.max(self.allocated)
+        self.end.max(self.allocated_bytes)
     }
 
     pub(super) fn is_durable(&self) -> bool {
@@ -152,16 +153,17 @@ impl Segment {
         self.file = Some(Arc::clone(&file));
         let mut reader = self.reader(self.end)?.after_checksum(self.last_checksum);
         let mut is_full = false;
-        let mut durable_end = self.end;
+        // The newest record tells how much of the file is known to have been synced.
+        let mut known_durable_end = self.end;
         while !is_full
             && let Some(FoundRecord { offset, head, record }) = self.read_next(&mut reader)?
         {
             visit(offset, &record).map_err(|why| self.damaged(offset, &why))?;
             self.advance(offset, &head, &record);
             is_full = record.is_last;
-            durable_end = head.link.durable_end;
+            known_durable_end = head.link.durable_end;
         }
-        let synced = self.rewrite_from(&file, durable_end).and_then(|()| file.sync_data());
+        let synced = self.rewrite_from(&file, known_durable_end).and_then(|()| file.sync_data());
         synced.map_err(|error| io_fault(&self.path, "sync", &error))?;
         self.durable_end = self.end;
         Ok(is_full)
@@ -195,7 +197,8 @@ impl Segment {
         if remains.durable_end > self.end {
             return Err(self.damaged(self.end, "a record is damaged, and newer ones are behind it"));
         }
-        if remains.end == 0 {
+        let has_leftovers = remains.end != 0;
+        if !has_leftovers {
             return Ok(());
         }
         let file = self.file()?;
@@ -254,9 +257,10 @@ impl Segment {
     pub(super) fn copy_records(&mut self, source: &Self) -> Result<(), Fault> {
         let mut reader = source.reader(Header::BYTES as u64)?;
         while reader.offset() < source.end {
-            let found = source.read_next(&mut reader)?;
-            let torn = || source.damaged(reader.offset(), "a record is damaged");
-            self.append(&found.ok_or_else(torn)?.record, &mut Compressor::default())?;
+            let Some(found) = source.read_next(&mut reader)? else {
+                return Err(source.damaged(reader.offset(), "a record is damaged"));
+            };
+            self.append(&found.record, &mut Compressor::default())?;
             self.durable_end = self.end;
         }
         self.file()?.sync_all().map_err(|error| io_fault(&self.path, "sync", &error))
@@ -274,11 +278,13 @@ impl Segment {
             durable_end: self.durable_end,
         };
         let (head, bytes) = record.encode(link, self.header.is_compressed.then_some(compressor));
-        let offset = match std::mem::take(&mut self.is_page_ended) {
-            true => self.end.next_multiple_of(PAGE_BYTES),
-            false => record_start(self.end, bytes.len() as u64),
-        };
         let len = bytes.len() as u64;
+        let offset = if self.is_page_ended {
+            self.end.next_multiple_of(PAGE_BYTES)
+        } else {
+            record_start(self.end, len)
+        };
+        self.is_page_ended = false;
         self.write_pages(bytes, offset)?;
         WRITTEN_BYTES.fetch_add(len, Ordering::Relaxed);
         self.advance(offset, &head, record);
@@ -290,8 +296,9 @@ impl Segment {
     /// kernel would first have to read the page from the disk.
     fn write_pages(&self, mut bytes: Vec<u8>, offset: u64) -> Result<(), Fault> {
         let end = offset + bytes.len() as u64;
-        if offset.next_multiple_of(PAGE_BYTES) < end {
-            let page_end = end.next_multiple_of(PAGE_BYTES).min(self.allocated);
+        let ends_in_new_page = offset.next_multiple_of(PAGE_BYTES) < end;
+        if ends_in_new_page {
+            let page_end = end.next_multiple_of(PAGE_BYTES).min(self.allocated_bytes);
             bytes.resize((page_end.max(end) - offset) as usize, 0);
         }
         let written = self.file()?.write_all_at(&bytes, offset);
@@ -303,7 +310,7 @@ impl Segment {
     /// the segment is full. Errors, such as a full disk, are ignored, because this is only an
     /// optimization.
     pub(super) fn preallocate(&mut self, bytes_max: u64, full_at: u64) {
-        if self.allocated > self.end {
+        if self.allocated_bytes > self.end {
             return;
         }
         // The remaining uncompressed bytes, scaled by the compression ratio so far.
@@ -311,14 +318,14 @@ impl Segment {
         let bytes = expected.min(bytes_max);
         let zeros = vec![0; bytes as usize];
         if self.file().is_ok_and(|file| file.write_all_at(&zeros, self.end).is_ok()) {
-            self.allocated = self.end + bytes;
+            self.allocated_bytes = self.end + bytes;
         }
     }
 
     /// Moves the end of the segment past a record that was read or written.
     fn advance(&mut self, offset: u64, head: &Head, record: &Record<'_>) {
         self.end = head.end(offset);
-        self.saved += (record.plain_length() as u64).saturating_sub(head.length);
+        self.saved_bytes += (record.plain_length() as u64).saturating_sub(head.length);
         self.last_checksum = head.checksum;
         let first = record.entries.first().map_or(u64::MAX, |entry| entry.index);
         self.lowest_entry = self.lowest_entry.min(first);

@@ -25,7 +25,8 @@ use crate::raft::log::interface::SYNCS_MAX;
 #[derive(Debug)]
 pub(super) struct Synced {
     pub result: io::Result<()>,
-    /// All bytes before this offset were synced.
+    /// All bytes before this offset were synced. This field and `took_us` are 0 for a sync that
+    /// [`Syncer::request_whole`] has started.
     pub end: u64,
     pub took_us: u64,
 }
@@ -98,13 +99,14 @@ impl Drop for Syncer {
 }
 
 impl Syncer {
-    /// Starts the threads. `path` is the active segment, and `sync` is the function that syncs it.
+    /// Starts the threads. `path` is the active segment, and `sync_records` syncs it.
     pub(super) fn start(
         path: &Path,
-        sync: impl Fn(&File, u64) -> Synced + Clone + Send + 'static,
+        sync_records: impl Fn(&File, u64) -> Synced + Clone + Send + 'static,
     ) -> Result<Self, Fault> {
         let wake = Wake::default();
-        let threads = (0..SYNCS_MAX).map(|_| Thread::start(sync.clone(), Arc::clone(&wake)));
+        let threads =
+            (0..SYNCS_MAX).map(|_| Thread::start(sync_records.clone(), Arc::clone(&wake)));
         let threads = threads.collect::<Result<_, _>>()?;
         let mut syncer = Self { threads, under_way: VecDeque::new(), wake };
         syncer.open(path)?;
@@ -114,9 +116,11 @@ impl Syncer {
     /// Syncs the segment at `path` from now on. To be called before records are appended to it.
     pub(super) fn open(&mut self, path: &Path) -> Result<(), Fault> {
         for thread in &mut self.threads {
+            // The previous segment is released first, even if the new one then fails to open.
             thread.file = None;
-            let file = File::options().write(true).open(path);
-            thread.file = Some(Arc::new(file.map_err(|error| io_fault(path, "open", &error))?));
+            let opened = File::options().write(true).open(path);
+            let file = opened.map_err(|error| io_fault(path, "open", &error))?;
+            thread.file = Some(Arc::new(file));
         }
         Ok(())
     }
@@ -179,18 +183,19 @@ impl Syncer {
 
 impl Thread {
     fn start(
-        sync: impl Fn(&File, u64) -> Synced + Send + 'static,
+        sync_records: impl Fn(&File, u64) -> Synced + Send + 'static,
         wake: Wake,
     ) -> Result<Self, Fault> {
-        let (requests, requested) = sync_channel(1);
-        let (result, results) = sync_channel(1);
+        // A thread gets no new request before its previous result is taken.
+        let (requests, request_receiver) = sync_channel(1);
+        let (result_sender, results) = sync_channel(1);
         let work = move || {
-            while let Ok(request) = requested.recv() {
+            while let Ok(request) = request_receiver.recv() {
                 let synced = match request {
-                    Request::Records(file, end) => sync(&file, end),
+                    Request::Records(file, end) => sync_records(&file, end),
                     Request::Whole(file) => Synced { result: file.sync_all(), end: 0, took_us: 0 },
                 };
-                if result.send(synced).is_err() {
+                if result_sender.send(synced).is_err() {
                     return;
                 }
                 if let Some(wake) = &*wake.lock() {
@@ -233,6 +238,7 @@ impl Pacing {
 
     /// Updates the usual duration. It falls at once, but rises by only about an eighth per sync.
     pub(super) fn record_duration(&mut self, took_us: u64) {
+        // The added 1 lets a duration below 8 microseconds rise too.
         let highest = if self.usual_us == 0 { took_us } else { self.usual_us * 9 / 8 + 1 };
         self.usual_us = took_us.min(highest);
     }

@@ -30,36 +30,13 @@ const CORE_DEADLINE: Duration = Duration::from_secs(2);
 /// Runs the command. With `explain`, the text output also lists the effective settings and the
 /// steps of the next start.
 pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
-    let Review { settings, mut errors, mut warnings } = environment::review(None);
-    let explains_start = explain && errors.is_empty();
-    if errors.is_empty() {
-        warnings.extend(server::start_warnings(&settings));
-        let follow_warnings = server::follow_warnings(&settings, || running_role(&settings));
-        warnings.extend(follow_warnings.unwrap_or_default());
-        errors.extend(missing_addresses(&settings));
-        errors.extend(metastore_settings::predict_directory_error(&settings));
+    let mut review = environment::review(None);
+    let are_settings_valid = review.errors.is_empty();
+    if are_settings_valid {
+        check_start(&mut review);
     }
-    errors.extend(missing_directories(&settings));
-    for Unwritable { finding, is_certain } in unwritable(&settings) {
-        if is_certain {
-            errors.push(finding);
-        } else {
-            warnings.push(finding);
-        }
-    }
-    errors.extend(metastore_settings::peer_address_mismatch(&settings, Duration::ZERO));
-    errors.extend(metastore_settings::data_dir_errors(&settings));
-    match Secrets::load(&settings) {
-        Ok(secrets) => warnings.extend(secrets.warnings),
-        Err(found) => errors.extend(found.into_iter().map(|error| settings.respelled(error))),
-    }
-    let (tls_errors, tls_warnings) = tls::check(&settings);
-    errors.extend(tls_errors);
-    warnings.extend(tls_warnings);
-    if let Ok(Some(foreign)) = data_dir::foreign(&settings.member.data_dir) {
-        errors.push(settings.finding("METASTORE_DATA_DIR", foreign.reason, foreign.remedy));
-    }
-    warnings.extend(metastore_settings::unit_warnings(&settings, Process::Core));
+    check_host(&mut review);
+    let Review { settings, errors, mut warnings } = review;
     warnings.retain(|warning| !warning.is_among(&errors));
 
     let code = if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EX_USAGE) };
@@ -69,12 +46,8 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
         return code;
     }
     if explain {
-        for effective in &settings.effective {
-            let meaning = settings.meaning(effective).map(|it| format!(": {it}"));
-            print_line(&format!("{effective}{}", meaning.unwrap_or_default()));
-        }
-        print_line("");
-        if explains_start {
+        print_effective_settings(&settings);
+        if are_settings_valid {
             for (number, step) in (1..).zip(server::explain_start(&settings)) {
                 print_line(&format!("start, step {number}: {step}"));
             }
@@ -86,6 +59,53 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
         [counted(errors.len(), "error", "errors"), counted(warnings.len(), "warning", "warnings")];
     print_line(&counts.join(", "));
     code
+}
+
+/// Adds the findings of the checks that run only if the settings themselves are valid.
+fn check_start(review: &mut Review) {
+    let Review { settings, errors, warnings } = review;
+    warnings.extend(server::start_warnings(settings));
+    let follow_warnings = server::follow_warnings(settings, || running_role(settings));
+    warnings.extend(follow_warnings.unwrap_or_default());
+    errors.extend(missing_addresses(settings));
+    errors.extend(metastore_settings::predict_directory_error(settings));
+}
+
+/// Adds the findings about this host's directories, names, secrets and certificates. These checks
+/// run even if some settings are invalid.
+fn check_host(review: &mut Review) {
+    let Review { settings, errors, warnings } = review;
+    errors.extend(missing_directories(settings));
+    for Unwritable { finding, is_certain } in unwritable(settings) {
+        if is_certain {
+            errors.push(finding);
+        } else {
+            warnings.push(finding);
+        }
+    }
+    // A name that does not resolve is not retried.
+    let patience = Duration::ZERO;
+    errors.extend(metastore_settings::peer_address_mismatch(settings, patience));
+    errors.extend(metastore_settings::data_dir_errors(settings));
+    match Secrets::load(settings) {
+        Ok(secrets) => warnings.extend(secrets.warnings),
+        Err(found) => errors.extend(found.into_iter().map(|error| settings.respelled(error))),
+    }
+    let (tls_errors, tls_warnings) = tls::check(settings);
+    errors.extend(tls_errors);
+    warnings.extend(tls_warnings);
+    if let Ok(Some(foreign)) = data_dir::foreign(&settings.member.data_dir) {
+        errors.push(settings.finding("METASTORE_DATA_DIR", foreign.reason, foreign.remedy));
+    }
+    warnings.extend(metastore_settings::unit_warnings(settings, Process::Core));
+}
+
+fn print_effective_settings(settings: &Settings) {
+    for effective in &settings.effective {
+        let meaning = settings.meaning(effective).map(|it| format!(": {it}"));
+        print_line(&format!("{effective}{}", meaning.unwrap_or_default()));
+    }
+    print_line("");
 }
 
 /// Asks the running core whether it is a standby, and for its revision. Returns `None` if core is
@@ -119,6 +139,30 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
     if metadata.is_some() {
         paths.push(("METASTORE_DATA_DIR", directory));
     }
+    paths.extend(socket_and_log_paths(settings));
+
+    let mut found = Vec::new();
+    for (variable, path) in paths {
+        let search = if path.is_dir() { Access::EXEC_OK } else { Access::empty() };
+        let Err(error) = access(path, Access::WRITE_OK | search) else { continue };
+        let remedy = match error {
+            // A path that does not exist is left to `missing_directories`, or is created by core.
+            Errno::NOENT => continue,
+            Errno::ROFS => "check the volume for errors, and mount it read-write",
+            _ => "allow the user of core to write to it",
+        };
+        let what =
+            if path == directory { "the directory".to_owned() } else { path.display().to_string() };
+        let finding =
+            settings.finding(variable, format!("{what} is not writable: {error}"), remedy);
+        found.push(Unwritable { finding, is_certain: error != Errno::ACCESS || owns_data_dir });
+    }
+    found
+}
+
+/// The paths to which core writes for its Unix sockets and log files, each with its setting's name.
+fn socket_and_log_paths(settings: &Settings) -> Vec<(&str, &Path)> {
+    let mut paths = Vec::new();
     for (variable, url) in settings.listened() {
         if let Some(parent) = url.socket_path().and_then(Path::parent) {
             paths.push((variable, parent));
@@ -131,28 +175,12 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
             continue;
         }
         paths.push(("METASTORE_LOG_OUTPUTS", file));
-        let is_created = settings.log.rotation.is_some() || !file.exists();
-        if is_created && let Some(parent) = file.parent() {
+        let creates_files = settings.log.rotation.is_some() || !file.exists();
+        if creates_files && let Some(parent) = file.parent() {
             paths.push(("METASTORE_LOG_OUTPUTS", parent));
         }
     }
-
-    let check = |(variable, path): (&str, &Path)| {
-        let search = if path.is_dir() { Access::EXEC_OK } else { Access::empty() };
-        let error = access(path, Access::WRITE_OK | search).err()?;
-        let remedy = match error {
-            // A path that does not exist is left to `missing_directories`, or is created by core.
-            Errno::NOENT => return None,
-            Errno::ROFS => "check the volume for errors, and mount it read-write",
-            _ => "allow the user of core to write to it",
-        };
-        let what =
-            if path == directory { "the directory".to_owned() } else { path.display().to_string() };
-        let finding =
-            settings.finding(variable, format!("{what} is not writable: {error}"), remedy);
-        Some(Unwritable { finding, is_certain: error != Errno::ACCESS || owns_data_dir })
-    };
-    paths.into_iter().filter_map(check).collect()
+    paths
 }
 
 /// Returns an error for each listen URL with an address that this machine does not have.

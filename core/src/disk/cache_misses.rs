@@ -20,7 +20,7 @@ const RECENT_READS: i64 = 4;
 
 thread_local! {
     /// [`blocks_read`] after this thread's last slow read.
-    static BLOCKS: Cell<usize> = const { Cell::new(0) };
+    static BLOCKS_AFTER_SLOW_READ: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Tracks the misses of a group of reads, such as the reads of one connection.
@@ -36,17 +36,22 @@ impl CacheMisses {
     }
 
     /// Runs `read` on this thread, and records a miss if it has waited for the disk.
-    pub fn observe<T>(&self, read: impl FnOnce() -> T) -> T {
-        self.observe_for(None, read)
+    pub fn track<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.track_for_both(None, read)
     }
 
-    /// As [`Self::observe`], but records the miss in `other` too.
-    pub fn observe_for<T>(&self, other: Option<&Self>, read: impl FnOnce() -> T) -> T {
+    /// As [`Self::track`], but records the miss in `other` too.
+    pub fn track_for_both<T>(&self, other: Option<&Self>, read: impl FnOnce() -> T) -> T {
         let began_us = clock::monotonic_us();
         let result = read();
         let ended_us = clock::monotonic_us();
         let took_us = ended_us - began_us;
-        if took_us >= SLOW_US && update_blocks_read() {
+        if took_us < SLOW_US {
+            return result;
+        }
+        let blocks = blocks_read();
+        let blocks_before = BLOCKS_AFTER_SLOW_READ.replace(blocks);
+        if blocks != blocks_before {
             let until_us = ended_us + RECENT_US.max(RECENT_READS * took_us);
             if let Some(other) = other {
                 other.recent_until_us.fetch_max(until_us, Ordering::Relaxed);
@@ -63,13 +68,6 @@ impl CacheMisses {
 fn is_simulated(now_us: i64) -> bool {
     let interval = Limit::MissIntervalSeconds.or(usize::MAX);
     interval != usize::MAX && ((now_us / 1_000_000) as usize).is_multiple_of(interval)
-}
-
-/// Updates this thread's count of read blocks, and returns whether the thread has read from a disk
-/// since the last call.
-fn update_blocks_read() -> bool {
-    let blocks = blocks_read();
-    BLOCKS.replace(blocks) != blocks
 }
 
 /// The blocks of 512 bytes that this thread has read from a disk. Unlike the duration of a read,
@@ -95,9 +93,9 @@ mod tests {
         let all = CacheMisses::default();
         let own = CacheMisses::default();
         let are_recorded_after = |blocks| {
-            all.observe_for(Some(&own), || {
+            all.track_for_both(Some(&own), || {
                 std::thread::sleep(Duration::from_millis(1));
-                BLOCKS.set(blocks_read().wrapping_sub(blocks));
+                BLOCKS_AFTER_SLOW_READ.set(blocks_read().wrapping_sub(blocks));
             });
             [&all, &own].map(|misses| misses.recent_until_us.load(Ordering::Relaxed) > 0)
         };

@@ -26,6 +26,8 @@ use super::unnamed;
 
 /// The maximum size of a record's three varints.
 pub const HEAD_BYTES_MAX: usize = 10 + 10 + 5;
+/// An estimate of their usual size, for the capacity of a buffer.
+const HEAD_BYTES_ESTIMATE: usize = 4;
 /// The maximum size of an I/O buffer. Larger reads and writes are not faster.
 const IO_BYTES: usize = 256 << 10;
 
@@ -67,11 +69,12 @@ impl Sorter {
 
     /// Creates the scratch file, unless it exists.
     pub fn create_file(&mut self, directory: &Path) -> io::Result<Arc<File>> {
-        let file = match self.file.take() {
-            Some(file) => file,
-            None => Arc::new(unnamed::create(directory)?),
-        };
-        Ok(Arc::clone(self.file.insert(file)))
+        if let Some(file) = &self.file {
+            return Ok(Arc::clone(file));
+        }
+        let file = Arc::new(unnamed::create(directory)?);
+        self.file = Some(Arc::clone(&file));
+        Ok(file)
     }
 
     /// Moves the records in memory to the scratch file, as one sorted run. After an error, the
@@ -80,6 +83,7 @@ impl Sorter {
         let file = self.create_file(directory)?;
         let start = self.runs.last().map_or(0, |run| run.end);
         let mut file = &*file;
+        // A failed spill may have left a partial run, which is overwritten.
         file.seek(SeekFrom::Start(start))?;
         let mut writer = BufWriter::with_capacity(IO_BYTES, PieceWriter(file));
         self.write_run(&mut writer)?;
@@ -103,14 +107,15 @@ impl Sorter {
         records.sort_unstable_by_key(|(key, _)| *key);
         let (earlier, later) = records.split_at(records.len() / 2);
         for (key, body) in earlier {
-            self.push(*key, &[part(&bodies, body)]);
+            self.push(*key, &[body_at(&bodies, body)]);
         }
         later.first().map(|(key, _)| *key)
     }
 
     /// Ends the input. The records that are still in memory become a run that stays in memory.
     pub fn finish(mut self) -> io::Result<Sorted> {
-        let mut last_run = Vec::with_capacity(self.bodies.len() + 4 * self.records.len());
+        let mut last_run =
+            Vec::with_capacity(self.bodies.len() + HEAD_BYTES_ESTIMATE * self.records.len());
         self.write_run(&mut last_run)?;
         let mut runs = vec![Run::Memory(last_run.into())];
         if let Some(file) = self.file {
@@ -122,21 +127,21 @@ impl Sorter {
     fn write_run(&mut self, out: &mut impl Write) -> io::Result<()> {
         self.records.sort_unstable_by_key(|(key, _)| *key);
         let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
-        let mut previous = 0;
+        let mut previous_main = 0;
         for (key, body) in &self.records {
             head.clear();
-            for number in [key.main.wrapping_sub(previous), key.sub, body.len() as i64] {
+            for number in [key.main.wrapping_sub(previous_main), key.sub, body.len() as i64] {
                 encode_varint(number.cast_unsigned(), &mut head);
             }
             out.write_all(&head)?;
-            out.write_all(part(&self.bodies, body))?;
-            previous = key.main;
+            out.write_all(body_at(&self.bodies, body))?;
+            previous_main = key.main;
         }
         Ok(())
     }
 }
 
-fn part<'b>(bodies: &'b [u8], range: &Range<u32>) -> &'b [u8] {
+fn body_at<'b>(bodies: &'b [u8], range: &Range<u32>) -> &'b [u8] {
     bodies.get(range.start as usize..range.end as usize).unwrap_or_default()
 }
 
@@ -193,25 +198,32 @@ pub type Body = io::Take<BufReader<Run>>;
 pub struct Merge {
     /// The unread body of each run's current record.
     bodies: Vec<Body>,
-    /// The next key of each run, with the index of that run in `bodies`.
-    heads: BinaryHeap<Reverse<(Revision, usize)>>,
-    /// The key of the current record, and the index of its run.
-    current: Option<(Revision, usize)>,
+    /// The next record of each run, with the lowest key on top.
+    heads: BinaryHeap<Reverse<Head>>,
+    current: Option<Head>,
+}
+
+/// A record whose key has been read. Heads are ordered by key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Head {
+    key: Revision,
+    /// The index of the record's run in [`Merge::bodies`].
+    run_index: usize,
 }
 
 impl Merge {
     /// Moves to the next record, and returns its key.
     pub fn next_key(&mut self) -> io::Result<Option<Revision>> {
-        if let Some((key, run_index)) = self.current {
+        if let Some(Head { key, run_index }) = self.current {
             self.read_head(run_index, key.main)?;
         }
         self.current = self.heads.pop().map(|Reverse(head)| head);
-        Ok(self.current.map(|(key, _)| key))
+        Ok(self.current.map(|head| head.key))
     }
 
     /// The body of the current record.
     pub fn body(&mut self) -> io::Result<&mut Body> {
-        let body = self.current.and_then(|(_, run_index)| self.bodies.get_mut(run_index));
+        let body = self.current.and_then(|head| self.bodies.get_mut(head.run_index));
         body.ok_or_else(|| ErrorKind::InvalidData.into())
     }
 
@@ -226,7 +238,7 @@ impl Merge {
         if !run.fill_buf()?.is_empty() {
             let main = previous_main.wrapping_add(read_varint(run)?);
             let sub = read_varint(run)?;
-            self.heads.push(Reverse((Revision { main, sub }, run_index)));
+            self.heads.push(Reverse(Head { key: Revision { main, sub }, run_index }));
             let len = read_varint(run)?;
             body.set_limit(len.cast_unsigned());
         }

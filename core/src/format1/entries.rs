@@ -50,12 +50,12 @@ impl OldLog {
         let db = databases::log(path)?;
         let get = |key: &[u8]| db.get(key).map_err(|error| fault(path, &error));
         let base = get(BASE)?.and_then(|row| decode_numbers(&row));
-        let [index, term] = base.ok_or_else(|| damaged_log(path, "has no beginning"))?;
-        let begins_after_applied = applied == Applied { index, term };
+        let [base_index, base_term] = base.ok_or_else(|| damaged_log(path, "has no beginning"))?;
+        let begins_after_applied = applied == Applied { index: base_index, term: base_term };
         let key = entry_key(applied.index);
         let entry = get(&key)?.and_then(|row| decode_entry(&key, &row));
-        let has_applied = entry.is_some_and(|entry| entry.term == applied.term);
-        if !has_applied && !begins_after_applied {
+        let contains_applied = entry.is_some_and(|entry| entry.term == applied.term);
+        if !contains_applied && !begins_after_applied {
             let why = format!("lacks entry {}, with which the rows end", applied.index);
             return Err(damaged_log(path, &why));
         }
@@ -68,9 +68,10 @@ impl OldLog {
     /// Otherwise the replay would find a bad entry only after the old files are deleted.
     pub(super) fn measure(&self) -> Result<Unapplied, Fault> {
         let mut found = Unapplied::default();
-        self.visit(&mut |entry| {
+        self.visit_unapplied(&mut |entry| {
             found.entries += 1;
             found.bytes += entry.bytes();
+            // The first entry of each term is empty, and contains no proposal.
             if !entry.data.is_empty() {
                 payload::decode(entry.data)?;
             }
@@ -79,24 +80,31 @@ impl OldLog {
         Ok(found)
     }
 
-    /// Appends the entries to `new`, which ends with the applied entry. Durable on return.
-    pub(super) fn copy_to(&self, new: &mut dyn LogStore) -> Result<(), Fault> {
+    /// Appends the entries to `new_log`, which ends with the applied entry. Durable on return.
+    pub(super) fn copy_to(&self, new_log: &mut dyn LogStore) -> Result<(), Fault> {
         // The hard state for a log that ends at `last`. Its commit index must lie between the
         // applied entry and the end of the log.
         let state_until = |last: u64| {
             let commit = self.hard_state.commit.min(last).max(self.applied.index);
             HardState { commit, ..self.hard_state }
         };
-        new.append(&LogWrite { entries: Vec::new(), hard_state: state_until(self.applied.index) })?;
-        self.visit(&mut |entry| {
-            new.append(&LogWrite { hard_state: state_until(entry.index), entries: vec![entry] })
+        // The hard state is written first, because there may be no entry to copy.
+        new_log.append(&LogWrite {
+            entries: Vec::new(),
+            hard_state: state_until(self.applied.index),
         })?;
-        new.sync()
+        self.visit_unapplied(&mut |entry| {
+            new_log.append(&LogWrite { hard_state: state_until(entry.index), entries: vec![entry] })
+        })?;
+        new_log.sync()
     }
 
     /// Calls `visit` for each unapplied entry, in order. Returns an error if an entry is missing,
     /// or if the entries contradict the hard state.
-    fn visit(&self, visit: &mut dyn FnMut(LogEntry) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn visit_unapplied(
+        &self,
+        visit: &mut dyn FnMut(LogEntry) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
         let path = self.db.path();
         let mut last = self.applied;
         let mut rows = self.db.raw_iterator();

@@ -53,7 +53,7 @@ pub struct OldRows<'r> {
 
 /// A callback that is called after each batch, with the number of old rows converted so far. An
 /// error ends the conversion.
-pub type Written<'w> = &'w mut dyn FnMut(u64) -> Result<(), Fault>;
+pub type AfterBatch<'w> = &'w mut dyn FnMut(u64) -> Result<(), Fault>;
 
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<(), Fault>;
 
@@ -72,7 +72,7 @@ impl<'r> OldRows<'r> {
     pub fn count(&self) -> Result<u64, Fault> {
         let mut count = self.state.totals.live_rows.cast_unsigned();
         for column in UNCHANGED.into_iter().chain([Column::Events]) {
-            self.visit(column, &mut |_key, _row| {
+            self.visit_column(column, &mut |_key, _row| {
                 count += 1;
                 Ok(())
             })?;
@@ -81,12 +81,12 @@ impl<'r> OldRows<'r> {
     }
 
     /// Writes all rows to the empty store `new`, and checks that it opens. Durable on return.
-    pub fn convert(&self, new: &Store, written: Written<'_>) -> Result<(), Fault> {
-        let mut output = Output { store: new, batch: Batch::default(), rows: 0, written };
+    pub fn convert(&self, new: &Store, after_batch: AfterBatch<'_>) -> Result<(), Fault> {
+        let mut output = Output { store: new, batch: Batch::default(), rows: 0, after_batch };
         let end_bytes = self.convert_latest(&mut output)?;
         self.convert_events(&mut output)?;
         for column in UNCHANGED {
-            self.visit(column, &mut |key, row| {
+            self.visit_column(column, &mut |key, row| {
                 output.batch.put(column, &[key], &[row]);
                 output.end_row()
             })?;
@@ -100,18 +100,20 @@ impl<'r> OldRows<'r> {
         let state = StateRow { totals: Totals { end_bytes, ..self.state.totals }, ..self.state };
         batch.put(Column::Meta, &[META_STATE], &[&state.encode()]);
         new.initialise(&mut batch)?;
-        members::decode(&new.recover()?.configuration).map(drop)
+        let recovered = new.recover()?;
+        members::decode(&recovered.configuration)?;
+        Ok(())
     }
 
     /// Returns the bytes that deleting all keys would take.
     fn convert_latest(&self, output: &mut Output<'_>) -> Result<i64, Fault> {
         let mut keys = 0;
         let mut bytes_to_end = 0;
-        self.visit(Column::Latest, &mut |key, row| {
-            let version = decode_version(Bytes::copy_from_slice(row));
-            let version = version.filter(|version| version.modified.main <= self.state.revision);
-            let version =
-                output.split_off_value(&version.ok_or_else(|| damaged_row(Column::Latest, key))?);
+        self.visit_column(Column::Latest, &mut |key, row| {
+            let old_version = decode_version(Bytes::copy_from_slice(row))
+                .filter(|version| version.modified.main <= self.state.revision)
+                .ok_or_else(|| damaged_row(Column::Latest, key))?;
+            let version = output.split_off_value(&old_version);
             keys += 1;
             bytes_to_end += end_bytes(key, &version.fields).cast_signed();
             output.batch.add(&Mutation::SetLive { key: Bytes::copy_from_slice(key), version });
@@ -128,31 +130,31 @@ impl<'r> OldRows<'r> {
     /// revision.
     fn convert_events(&self, output: &mut Output<'_>) -> Result<(), Fault> {
         let StateRow { revision, compacted, .. } = self.state;
-        let missing = |after: Revision| {
+        let gap_after = |after: Revision| {
             let Revision { main, sub } = after;
             damaged(format!("the column events has a gap after change {sub} of revision {main}"))
         };
         // The first event is expected at the compacted revision, whose events are kept because a
         // watch may start there. If nothing is compacted, it is expected at revision 2, because
-        // revision 1 has no event.
+        // revision 1 has no event. So `last` begins in the revision before the expected one.
         let mut last = Revision::start_of((compacted - 1).max(Revision::FIRST));
-        self.visit(Column::Events, &mut |position, row| {
+        self.visit_column(Column::Events, &mut |position, row| {
             let event = decode_event(position, row).filter(|(event, _)| event.at.main <= revision);
             let (mut event, is_created) =
                 event.ok_or_else(|| damaged_row(Column::Events, position))?;
-            let next = [Revision::new(last.main, last.sub + 1), Revision::start_of(last.main + 1)];
-            if !next.contains(&event.at) {
-                return Err(missing(last));
+            let possible_next =
+                [Revision::new(last.main, last.sub + 1), Revision::start_of(last.main + 1)];
+            if !possible_next.contains(&event.at) {
+                return Err(gap_after(last));
             }
             last = event.at;
-            if !is_created {
-                event.ended =
-                    self.ended_by(&event)?.map(|version| output.split_off_value(&version));
+            if !is_created && let Some(ended) = self.ended_by(&event)? {
+                event.ended = Some(output.split_off_value(&ended));
             }
             output.batch.add(&Mutation::LogEvent(event));
             output.end_row()
         })?;
-        if last.main == revision { Ok(()) } else { Err(missing(last)) }
+        if last.main == revision { Ok(()) } else { Err(gap_after(last)) }
     }
 
     /// Looks up the version that `event` has replaced or deleted. Returns `None` if a compaction
@@ -173,7 +175,7 @@ impl<'r> OldRows<'r> {
     }
 
     /// Visits the rows of a column that no compaction has made unreadable.
-    fn visit(&self, column: Column, visit: Visit<'_>) -> Result<(), Fault> {
+    fn visit_column(&self, column: Column, visit: Visit<'_>) -> Result<(), Fault> {
         let compacted = encode_position(Revision::start_of(self.state.compacted.max(0)));
         let is_by_position = matches!(column, Column::Events | Column::Births);
         let from = if is_by_position { &compacted[..] } else { &[] };
@@ -192,7 +194,7 @@ struct Output<'o> {
     batch: Batch,
     /// The number of old rows converted so far.
     rows: u64,
-    written: Written<'o>,
+    after_batch: AfterBatch<'o>,
 }
 
 impl Output<'_> {
@@ -215,7 +217,7 @@ impl Output<'_> {
         self.batch.sort();
         self.store.engine().write(&self.batch)?;
         self.batch.clear();
-        (self.written)(self.rows)
+        (self.after_batch)(self.rows)
     }
 }
 
@@ -228,7 +230,11 @@ fn decode_version(row: Bytes) -> Option<Version> {
 /// Decodes a row of `events`. Returns the event without its ended version, and whether the event
 /// created its key.
 fn decode_event(position: &[u8], row: &[u8]) -> Option<(LoggedEvent, bool)> {
-    let (&flags, rest) = row.split_first().filter(|(flags, _)| **flags <= CREATED_FLAG)?;
+    let (&flags, rest) = row.split_first()?;
+    // An event cannot both delete and create its key.
+    if !matches!(flags, 0 | DELETE_FLAG | CREATED_FLAG) {
+        return None;
+    }
     let (dead_rows, rest) = rest.split_at_checked(8)?;
     let (dead_bytes, key) = rest.split_at_checked(8)?;
     let event = LoggedEvent {
@@ -250,6 +256,7 @@ fn decode_state(row: &[u8]) -> Option<StateRow> {
     // overflow.
     let is_possible = |number: &i64| (0..1 << 60).contains(number);
     let [live_rows, live_bytes, dead_rows, dead_bytes, forgotten_rows, forgotten_bytes] = totals;
+    // `compacted` is -1 before the first compaction.
     let is_valid = (Revision::FIRST..i64::MAX).contains(&revision)
         && (-1..=revision).contains(&compacted)
         && totals.iter().all(is_possible);

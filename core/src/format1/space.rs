@@ -32,7 +32,8 @@ impl Sizes {
         // So twice the logical size is an upper bound.
         let rows = self.file_bytes.min(2 * self.logical_bytes);
         let uncompressed = self.logical_bytes.min(UNCOMPRESSED_BYTES_MAX);
-        rows + rows / 4 + uncompressed + self.entry_bytes + ALLOCATED_BYTES
+        let margin = rows / 4;
+        rows + margin + uncompressed + self.entry_bytes + ALLOCATED_BYTES
     }
 }
 
@@ -41,6 +42,7 @@ impl Sizes {
 pub(super) struct Space {
     directory: PathBuf,
     pub needed_bytes: u64,
+    /// The free space at the start, including that of the ballast if the ballast was deleted.
     pub free_bytes: u64,
 }
 
@@ -55,21 +57,21 @@ impl Space {
         capacity_bytes: u64,
         ballast: &Ballast,
     ) -> Result<Self, Fault> {
-        let free_bytes = match capacity_bytes {
+        let without_ballast = match capacity_bytes {
             0 => free_bytes(directory),
-            share => free_bytes(directory).min(share.saturating_sub(file_bytes(directory))),
+            limit => free_bytes(directory).min(limit.saturating_sub(file_bytes(directory))),
         };
-        let directory = directory.to_owned();
+        let with_ballast = without_ballast + ballast.bytes();
         let needed_bytes = sizes.needed_bytes();
-        let with_ballast = free_bytes + ballast.bytes();
+        let directory = directory.to_owned();
+        if needed_bytes <= without_ballast {
+            return Ok(Self { directory, needed_bytes, free_bytes: without_ballast });
+        }
         let space = Self { directory, needed_bytes, free_bytes: with_ballast };
         if needed_bytes > with_ballast {
             return Err(
                 space.no_space_fault(&format!("needs {} MiB", needed_bytes.div_ceil(1 << 20)))
             );
-        }
-        if needed_bytes <= free_bytes {
-            return Ok(Self { free_bytes, ..space });
         }
         ballast.release()?;
         Ok(space)

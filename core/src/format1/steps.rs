@@ -38,13 +38,21 @@ const CACHE_BYTES: usize = 8 << 20;
 /// Whether [`migrate`] must run: the data has format 1, or a crash has interrupted a migration
 /// after its commit point. `format` is the format that `IDENTITY` records.
 pub fn is_due(data_dir: &Path, format: u32) -> bool {
-    let new = Stage::of(data_dir, Name::Migration);
-    let marker = new.record(Name::Complete).path().symlink_metadata();
-    let is_marked = marker.is_ok_and(|it| it.is_file() && it.len() == 0);
-    let has_rows = || new.path().join(Name::State).join("CURRENT").is_file();
-    let has_only_marker = || new.path().read_dir().is_ok_and(|entries| entries.count() == 1);
-    let is_interrupted = format == FORMAT && is_marked && (has_rows() || has_only_marker());
-    format == rows::FORMAT || is_interrupted
+    let stage = Stage::of(data_dir, Name::Migration);
+    format == rows::FORMAT || (format == FORMAT && is_left_by_migration(&stage))
+}
+
+/// Whether a migration has written `stage` completely, and has not removed it yet. The directory
+/// then contains the empty file `COMPLETE`, and in addition either the new store or, if that has
+/// been moved into place, nothing else.
+fn is_left_by_migration(stage: &Stage) -> bool {
+    let marker = stage.record(Name::Complete).path().symlink_metadata();
+    if !marker.is_ok_and(|it| it.is_file() && it.len() == 0) {
+        return false;
+    }
+    // Every RocksDB database contains a file `CURRENT`.
+    let has_new_store = stage.path().join(Name::State).join("CURRENT").is_file();
+    has_new_store || stage.path().read_dir().is_ok_and(|entries| entries.count() == 1)
 }
 
 /// Migrates the data, or completes an interrupted migration. Call it only if [`is_due`] returns
@@ -54,18 +62,19 @@ pub fn migrate(
     directory: &Directory,
     status: &MemberStatus,
 ) -> Result<(), Fault> {
-    let new = directory.stage(Name::Migration);
-    let old = identity_of_any_format(directory.path())?.filter(|it| it.format == rows::FORMAT);
-    if let Some(identity) = old {
+    let stage = directory.stage(Name::Migration);
+    let old_identity =
+        identity_of_any_format(directory.path())?.filter(|it| it.format == rows::FORMAT);
+    if let Some(identity) = old_identity {
         let began_ms = monotonic_ms();
-        new.refuse_foreign()?;
+        stage.refuse_foreign()?;
         // The files of an interrupted attempt are discarded, because the earlier release may have
         // changed the old data since then.
-        new.remove()?;
-        if let Err(fault) = write_new(settings, directory, &new, status) {
+        stage.remove()?;
+        if let Err(fault) = write_new(settings, directory, &stage, status) {
             // The partial files are removed, so that the earlier release has space to run. If the
             // removal fails, the next start repeats it.
-            drop(new.remove());
+            drop(stage.remove());
             return Err(fault);
         }
         directory.write_identity(&Identity { format: FORMAT, ..identity })?;
@@ -74,15 +83,15 @@ pub fn migrate(
     }
     // `state/` is replaced last. No release opens the data while the old `state/` is in place, so
     // none can see a mixture of old and new directories.
-    new.swap_in([Name::Log, Name::State])?;
-    new.remove()
+    stage.swap_in([Name::Log, Name::State])?;
+    stage.remove()
 }
 
-/// Writes all new files to `new`. Durable on return.
+/// Writes all new files to `stage`. Durable on return.
 fn write_new(
     settings: &Settings,
     directory: &Directory,
-    new: &Stage,
+    stage: &Stage,
     status: &MemberStatus,
 ) -> Result<(), Fault> {
     let state = databases::state(&directory.state())?;
@@ -110,25 +119,44 @@ fn write_new(
     );
     let mut progress = Progress::begin(status, total);
     let write = || {
-        new.create()?;
+        stage.create()?;
         let base = LogPosition { index: applied.index, term: applied.term };
-        log.copy_to(&mut FileLog::create(&new.path().join(Name::Log), base, ballast)?)?;
-        // Frees the memory of the old log before the rows are converted.
+        let mut new_log = FileLog::create(&stage.path().join(Name::Log), base, ballast)?;
+        log.copy_to(&mut new_log)?;
+        // Both logs are closed, to free their memory before the rows are converted.
+        drop(new_log);
         drop(log);
-        let state_path = new.path().join(Name::State);
-        let engine = Arc::new(RocksEngine::open(&state_path, OpenMode::Create, CACHE_BYTES)?);
-        rows.convert(&Store::new(engine.clone()), &mut |done| {
-            progress.report(done);
-            let files = engine.physical_bytes().saturating_sub(engine.unflushed_bytes());
-            space.check(files + unapplied.bytes)
-        })?;
-        drop(engine);
+        write_store(
+            &stage.path().join(Name::State),
+            &rows,
+            &space,
+            unapplied.bytes,
+            &mut progress,
+        )?;
         // This call creates the file `VOLUME`, which format 1 did not have.
         directory.incarnation()?;
-        new.record(Name::Complete).mark()
+        stage.record(Name::Complete).mark()
     };
     write()
         .map_err(|fault| if fault.is_disk_full() { space.report_full_disk(&fault) } else { fault })
+}
+
+/// Creates the new store at `path`, and converts `rows` into it. The new log already takes
+/// `log_bytes` of `space`.
+fn write_store(
+    path: &Path,
+    rows: &OldRows<'_>,
+    space: &Space,
+    log_bytes: u64,
+    progress: &mut Progress<'_>,
+) -> Result<(), Fault> {
+    let engine = Arc::new(RocksEngine::open(path, OpenMode::Create, CACHE_BYTES)?);
+    let store = Store::new(engine.clone());
+    rows.convert(&store, &mut |converted_rows| {
+        progress.report(converted_rows);
+        let store_bytes = engine.physical_bytes().saturating_sub(engine.unflushed_bytes());
+        space.check(store_bytes + log_bytes)
+    })
 }
 
 const LOG_INTERVAL_MS: i64 = 5000;

@@ -85,7 +85,7 @@ impl ReadPools {
             // The rare wait is boxed, so that it does not make the future of every call larger.
             return Box::pin(self.read_short_on_pool(call, read)).await;
         }
-        self.misses.observe(read).map_err(|error| status::unreadable(&error))
+        self.misses.track(read).map_err(|error| status::unreadable(&error))
     }
 
     /// Reads a few rows on a pool thread.
@@ -101,7 +101,7 @@ impl ReadPools {
         let misses = Arc::clone(&self.misses);
         let read = move || {
             let own_misses = connection.as_ref().map(|connection| &connection.misses);
-            misses.observe_for(own_misses, read)
+            misses.track_for_both(own_misses, read)
         };
         pool.read(call.and_then(|call| call.deadline), read).await
     }
@@ -140,10 +140,10 @@ impl ReadPools {
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         if !self.misses.are_recent() {
-            return Some(self.misses.observe(read));
+            return Some(self.misses.track(read));
         }
         let misses = Arc::clone(&self.misses);
-        on_pool_thread(move || misses.observe(read)).await.ok()
+        on_pool_thread(move || misses.track(read)).await.ok()
     }
 }
 

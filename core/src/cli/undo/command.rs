@@ -21,7 +21,7 @@ use super::arguments::{NAME, Undo};
 use super::listing::Listing;
 use super::plan::Plan;
 use super::report::Report;
-use super::running::{Running, State};
+use super::running::{PageRead, Running, State};
 use super::source::{own_backups, with_chart_advice};
 use super::write::{Puts, write};
 use crate::cli::admin_call;
@@ -69,26 +69,29 @@ impl Undo {
         let mut report = Report::new(&core.scope.prefix, self.selection(), self.limit as usize);
         report.applied = self.apply;
         report.revision = state.revision;
-        let directory = match &self.scratch {
+        let scratch_directory = match &self.scratch {
             None if !self.is_from_copy() => settings.member.data_dir.clone(),
             _ => self.copy_directory()?,
         };
         let plan = if self.is_from_copy() {
             let copy = self.open_copy(settings, state, progress)?;
             report.to_revision = copy.revision;
-            let then = |from| copy.page(core.scope, from);
-            self.compare(core, &then, &directory, &mut report, progress)?
+            let read_earlier = |from| copy.page(core.scope, from);
+            self.compare(core, &read_earlier, &scratch_directory, &mut report, progress)?
         } else {
             let revision = self.to_revision.unwrap_or_default();
             report.to_revision = revision;
-            let then = |from| match core.page(from, revision)? {
-                (Some(page), _) => Ok(page),
-                (None, state) => Err(self.unreadable_revision_error(revision, settings, state)),
+            let read_earlier = |from| match core.read_page(from, revision)? {
+                PageRead::Found(page) => Ok(page),
+                PageRead::Unreadable(state) => {
+                    Err(self.unreadable_revision_error(revision, settings, state))
+                }
             };
-            self.compare(core, &then, &directory, &mut report, progress)?
+            self.compare(core, &read_earlier, &scratch_directory, &mut report, progress)?
         };
         warn(NAME, &report.warnings());
 
+        // Without `--apply` there is no plan, and the report is complete.
         let Some(plan) = plan else { return Ok(report) };
         if self.is_from_copy() && report.only_deletes_everything() {
             return Err(Fault::setting(
@@ -96,14 +99,14 @@ impl Undo {
                  the right one",
             ));
         }
-        // During an alarm, the deletes would succeed, but the puts that replace those keys would
-        // fail.
+        // During an alarm, the deletes would succeed, but the puts would fail. That would leave the
+        // undo half done.
         if state.has_alarm && report.has_puts() {
             return Err(Fault::unavailable(
                 "an alarm refuses puts, so nothing was written; see `etcdctl alarm list`",
             ));
         }
-        self.write_and_confirm(core, plan, &directory, &mut report, progress)?;
+        self.write_and_confirm(core, plan, &scratch_directory, &mut report, progress)?;
         Ok(report)
     }
 
@@ -115,14 +118,15 @@ impl Undo {
         report: &mut Report,
         progress: &dyn Fn(Progress),
     ) -> Result<(), Fault> {
-        let empty = UndoWriteRequest {
+        let request_template = UndoWriteRequest {
             writes: Vec::new(),
             prefix: core.scope.prefix.clone(),
             to_revision: report.to_revision,
             is_from_copy: self.is_from_copy(),
         };
         let mut puts = Puts::new(directory)?;
-        write(core, &mut plan, &empty, &mut puts, report, progress)?;
+        write(core, &mut plan, &request_template, &mut puts, report, progress)?;
+        // The plan's scratch file is freed before the wait.
         drop(plan);
         if report.is_unconfirmed {
             warn(NAME, &[UNCONFIRMED.to_owned()]);
@@ -147,30 +151,25 @@ impl Undo {
     fn compare(
         &self,
         core: &Running<'_>,
-        then: Pages<'_>,
+        read_earlier: Pages<'_>,
         directory: &Path,
         report: &mut Report,
         progress: &dyn Fn(Progress),
     ) -> Result<Option<Plan>, Fault> {
         let mut plan = if self.apply { Some(Plan::new(directory)?) } else { None };
-        let done = Cell::new(0);
-        let counted = |page: Page| {
-            let bytes: usize = page.keys.iter().map(|it| it.key.len() + it.value.len()).sum();
-            done.set(done.get() + bytes as u64);
-            progress(Progress { stage: Stage::Comparing, done: done.get(), total: 0 });
-            page
+        let read_progress = ReadProgress { bytes: Cell::new(0), progress };
+        let earlier_pages = |from| {
+            let page = read_earlier(from)?;
+            read_progress.add(&page);
+            Ok(page)
         };
-        let then = |from| then(from).map(counted);
-        // Revision 0 reads the newest state. The pages need not show the same revision, because
-        // each write later checks that its key has not changed since.
-        let now = |from| match core.page(from, 0)? {
-            (Some(page), _) => Ok(counted(page)),
-            (None, _) => Err(Fault::unavailable(
-                "a compaction has interrupted a read; run the command again",
-            )),
+        let present_pages = |from| {
+            let page = read_present_page(core, from)?;
+            read_progress.add(&page);
+            Ok(page)
         };
 
-        visit_pairs(&core.scope.prefix, &then, &now, |then, now| {
+        visit_pairs(&core.scope.prefix, &earlier_pages, &present_pages, |then, now| {
             if let Some(then) = &then {
                 report.add_object(then, now.as_ref());
             }
@@ -237,12 +236,40 @@ impl Undo {
     }
 }
 
+/// Reads a page of the newest state. The pages need not show the same revision, because each write
+/// later checks that its key has not changed since.
+fn read_present_page(core: &Running<'_>, from: Bytes) -> Result<Page, Fault> {
+    const NEWEST_REVISION: i64 = 0;
+    match core.read_page(from, NEWEST_REVISION)? {
+        PageRead::Found(page) => Ok(page),
+        PageRead::Unreadable(_) => {
+            Err(Fault::unavailable("a compaction has interrupted a read; run the command again"))
+        }
+    }
+}
+
+/// Reports how many bytes the comparison has read from both states.
+struct ReadProgress<'p> {
+    bytes: Cell<u64>,
+    progress: &'p dyn Fn(Progress),
+}
+
+impl ReadProgress<'_> {
+    fn add(&self, page: &Page) {
+        let page_bytes: usize = page.keys.iter().map(|it| it.key.len() + it.value.len()).sum();
+        self.bytes.set(self.bytes.get() + page_bytes as u64);
+        (self.progress)(Progress { stage: Stage::Comparing, done: self.bytes.get(), total: 0 });
+    }
+}
+
 /// Reads the page that begins at a key.
 pub(super) type Pages<'p> = &'p dyn Fn(Bytes) -> Result<Page, Fault>;
 
+/// Iterates over the keys of one state.
 struct Cursor<'p> {
     pages: Pages<'p>,
     keys: VecDeque<Key>,
+    /// The key at which the next page begins, or `None` after the last page.
     next: Option<Bytes>,
 }
 

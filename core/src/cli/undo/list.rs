@@ -43,7 +43,9 @@ impl Undo {
         progress: &dyn Fn(Progress),
     ) -> Result<Listing, Fault> {
         let (source, temporary) = self.source(own_backups)?;
-        let mut bursts = Bursts::new(self.limit as usize, self.include_leased, 0);
+        // The times in a copy are taken as exact.
+        let time_error_ms = 0;
+        let mut bursts = Bursts::new(self.limit as usize, self.include_leased, time_error_ms);
         let covered =
             restore::list_deletions(&source, self.since, scope, &mut bursts, temporary, progress)
                 .map_err(|fault| self.with_advice_to_use_from(fault))?;
@@ -62,14 +64,15 @@ impl Undo {
         let time_error_ms = marks::INTERVAL_MS.unsigned_abs();
         let mut bursts = Bursts::new(self.limit as usize, self.include_leased, time_error_ms);
         let mut page = core.deletions(None)?;
+        // Without a compaction, the history begins at revision 1.
         let mut first = page.compacted_revision.max(1);
         // The last revision is fixed now, because clients may write faster than the command reads.
-        let last = self.to_revision.map_or(page.revision, |last| last.min(page.revision));
-        let mut done = 0;
+        let last = self.to_revision.unwrap_or(page.revision).min(page.revision);
+        let mut read_bytes = 0;
         let mut warnings = Vec::new();
         loop {
-            done += page.read_bytes;
-            progress(Progress { stage: Stage::Scanning, done, total: 0 });
+            read_bytes += page.read_bytes;
+            progress(Progress { stage: Stage::Scanning, done: read_bytes, total: 0 });
             for listed in page.deletions.iter().filter(|listed| listed.revision <= last) {
                 bursts.add(&deletion(listed), listed.mark_ms);
             }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_core::disk::sort::{Merge, Sorter};
 use metastore_core::disk::volume;
+use metastore_core::restore::{Progress, Stage};
 use metastore_domain::undo::Write;
 use metastore_domain::{Fault, Revision};
 use metastore_messages::admin::UndoWrite;
@@ -28,7 +29,7 @@ pub(super) struct Plan {
     merge: Merge,
     /// The sort key of the next write, or `None` if no write remains.
     next: Option<Revision>,
-    bytes: u64,
+    added_bytes: u64,
     taken_bytes: u64,
 }
 
@@ -36,7 +37,7 @@ impl Plan {
     pub(super) fn new(directory: &Path) -> Result<Self, Fault> {
         // A directory that cannot be used is refused before the long comparison.
         let mut sorter = Sorter::default();
-        sorter.create_file(directory).map_err(|error| failed(directory, &error))?;
+        sorter.create_file(directory).map_err(|error| scratch_fault(directory, &error))?;
         Ok(Self { directory: directory.to_owned(), sorter, ..Self::default() })
     }
 
@@ -44,24 +45,24 @@ impl Plan {
     pub(super) fn add(&mut self, order: i64, write: Write) -> Result<(), Fault> {
         let Write { key, value, modified } = write;
         let record = UndoWrite { key, value, mod_revision: modified }.encode_to_vec();
-        self.sorter.push(Revision { main: order, sub: self.bytes.cast_signed() }, &[&record]);
-        self.bytes += record.len() as u64;
+        self.sorter.push(Revision { main: order, sub: self.added_bytes.cast_signed() }, &[&record]);
+        self.added_bytes += record.len() as u64;
         if self.sorter.memory_bytes() < MEMORY_BYTES {
             return Ok(());
         }
         // The file may be on the store's volume, and must not raise the alarm NOSPACE there.
-        if volume::check_space(&self.directory, self.bytes).is_err() {
-            return Err(failed(&self.directory, &io::ErrorKind::StorageFull.into()));
+        if volume::check_space(&self.directory, self.added_bytes).is_err() {
+            return Err(scratch_fault(&self.directory, &io::ErrorKind::StorageFull.into()));
         }
-        self.sorter.spill(&self.directory).map_err(|error| failed(&self.directory, &error))
+        self.sorter.spill(&self.directory).map_err(|error| scratch_fault(&self.directory, &error))
     }
 
     /// This must be called after the last [`Self::add`].
     pub(super) fn finish(&mut self) -> Result<(), Fault> {
-        let failed = |error| failed(&self.directory, &error);
-        let sorted = std::mem::take(&mut self.sorter).finish().map_err(failed)?;
-        self.merge = sorted.merge(MEMORY_BYTES).map_err(failed)?;
-        self.next = self.merge.next_key().map_err(failed)?;
+        let to_fault = |error| scratch_fault(&self.directory, &error);
+        let sorted = std::mem::take(&mut self.sorter).finish().map_err(to_fault)?;
+        self.merge = sorted.merge(MEMORY_BYTES).map_err(to_fault)?;
+        self.next = self.merge.next_key().map_err(to_fault)?;
         Ok(())
     }
 
@@ -70,26 +71,26 @@ impl Plan {
         if self.next.is_none() {
             return Ok(None);
         }
-        let failed = |error| failed(&self.directory, &error);
+        let to_fault = |error| scratch_fault(&self.directory, &error);
         let mut record = Vec::new();
-        self.merge.body().and_then(|body| body.read_to_end(&mut record)).map_err(failed)?;
+        self.merge.body().and_then(|body| body.read_to_end(&mut record)).map_err(to_fault)?;
         self.taken_bytes += record.len() as u64;
-        self.next = self.merge.next_key().map_err(failed)?;
-        UndoWrite::decode(record.as_slice()).map(Some).map_err(|error| failed(error.into()))
+        self.next = self.merge.next_key().map_err(to_fault)?;
+        UndoWrite::decode(record.as_slice()).map(Some).map_err(|error| to_fault(error.into()))
     }
 
     pub(super) fn is_delete_next(&self) -> bool {
         self.next.is_some_and(|key| key.main < 0)
     }
 
-    /// The bytes of the writes that have been taken, and the bytes of all writes.
-    pub(super) fn progress(&self) -> (u64, u64) {
-        (self.taken_bytes, self.bytes)
+    /// The share of the writes that has been taken, in bytes.
+    pub(super) fn progress(&self) -> Progress {
+        Progress { stage: Stage::Writing, done: self.taken_bytes, total: self.added_bytes }
     }
 }
 
 /// Builds the error for a failure of a temporary file in `directory`.
-pub(super) fn failed(directory: &Path, error: &io::Error) -> Fault {
+pub(super) fn scratch_fault(directory: &Path, error: &io::Error) -> Fault {
     Fault::unusable(format!(
         "{}: cannot keep the difference in a file there: {error}; name another directory with \
          --scratch",
@@ -117,12 +118,12 @@ mod tests {
         }
         plan.finish().unwrap();
         assert!(
-            plan.bytes > 3 * MEMORY_BYTES as u64
+            plan.added_bytes > 3 * MEMORY_BYTES as u64
                 && directory.path().read_dir().unwrap().count() == 0
         );
         expected.sort();
         let taken = std::iter::from_fn(|| plan.take().unwrap());
         assert!(taken.map(|it| (it.mod_revision, it.key, it.value)).eq(expected));
-        assert_eq!(plan.progress().0, plan.progress().1);
+        assert_eq!(plan.progress().done, plan.progress().total);
     }
 }

@@ -33,42 +33,50 @@ pub(super) struct State {
     pub has_alarm: bool,
 }
 
+impl State {
+    fn of(response: &pb::UndoReadResponse) -> Self {
+        Self {
+            revision: response.revision,
+            compacted: response.compacted_revision,
+            cluster_id: response.cluster_id,
+            is_standby: response.is_standby,
+            has_alarm: response.has_alarm,
+        }
+    }
+}
+
+/// The result of [`Running::read_page`].
+pub(super) enum PageRead {
+    Found(Page),
+    /// The revision is compacted, or in the future.
+    Unreadable(State),
+}
+
 impl Running<'_> {
     /// Reads the page of keys that begins at the key `from`, as of `revision` (0 means the newest).
-    /// The page is `None` if that revision cannot be read.
-    pub(super) fn page(&self, from: Bytes, revision: i64) -> Result<(Option<Page>, State), Fault> {
-        let Scope { prefix, segment } = self.scope.clone();
-        let request = pb::UndoReadRequest { prefix, from, revision, segment };
-        let read = self.call(async |mut client| client.read(request).await)?;
-        let pb::UndoReadResponse {
-            revision,
-            compacted_revision: compacted,
-            cluster_id,
-            is_standby,
-            has_alarm,
-            ..
-        } = read;
-        let state = State { revision, compacted, cluster_id, is_standby, has_alarm };
-        let key = |pb::UndoKey { key, value, create_revision, mod_revision, has_lease }| Key {
-            key,
-            value,
-            create: create_revision,
-            modified: mod_revision,
-            has_lease,
-        };
+    pub(super) fn read_page(&self, from: Bytes, revision: i64) -> Result<PageRead, Fault> {
+        let response = self.read(from, revision)?;
+        if response.is_unreadable {
+            return Ok(PageRead::Unreadable(State::of(&response)));
+        }
         // `--segment` selects keys by a path segment after the prefix. A core of an earlier release
         // also matches the segment inside the prefix, and so returns too many keys. They are
         // dropped here: in a comparison with a backup they would count as created, and `--delete`
         // would remove them.
-        let keys = read.keys.into_iter().filter(|it| self.scope.contains(&it.key));
-        let page = Page::new(keys.map(key).collect(), read.next);
-        Ok(((!read.is_unreadable).then_some(page), state))
+        let keys = response.keys.into_iter().filter(|it| self.scope.contains(&it.key));
+        Ok(PageRead::Found(Page::new(keys.map(key_from_wire).collect(), response.next)))
     }
 
     pub(super) fn state(&self) -> Result<State, Fault> {
         // For a future revision, core returns no keys but still reports its state.
-        let (_page, state) = self.page(Bytes::new(), i64::MAX)?;
-        Ok(state)
+        let response = self.read(Bytes::new(), i64::MAX)?;
+        Ok(State::of(&response))
+    }
+
+    fn read(&self, from: Bytes, revision: i64) -> Result<pb::UndoReadResponse, Fault> {
+        let Scope { prefix, segment } = self.scope.clone();
+        let request = pb::UndoReadRequest { prefix, from, revision, segment };
+        self.call(async |mut client| client.read(request).await)
     }
 
     /// Lists one page of the deletions in the history, beginning at `from`, or at the start of the
@@ -99,11 +107,16 @@ impl Running<'_> {
 
     fn call<T>(
         &self,
-        call: impl AsyncFnOnce(UndoClient<Channel>) -> Result<Response<T>, Status>,
+        send: impl AsyncFnOnce(UndoClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Fault> {
         // A page contains whole values, however large, so the size of a response is not limited.
         let client = |channel| UndoClient::new(channel).max_decoding_message_size(usize::MAX);
-        admin_call::call_service(self.socket, CALL_TIMEOUT, |channel| call(client(channel)))
+        admin_call::call_service(self.socket, CALL_TIMEOUT, |channel| send(client(channel)))
             .map_err(|error| Fault::unavailable(error.sentence(self.socket)))
     }
+}
+
+fn key_from_wire(key: pb::UndoKey) -> Key {
+    let pb::UndoKey { key, value, create_revision, mod_revision, has_lease } = key;
+    Key { key, value, create: create_revision, modified: mod_revision, has_lease }
 }

@@ -6,14 +6,14 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use metastore_core::disk::unnamed;
-use metastore_core::restore::{Progress, Stage};
+use metastore_core::restore::Progress;
 use metastore_domain::Fault;
 use metastore_domain::undo::{BATCH_KEYS, resource};
 use metastore_messages::admin::{UndoCheckRequest, UndoPut, UndoWrite, UndoWriteRequest};
 use metastore_messages::words::count;
 use prost::Message;
 
-use super::plan::{Plan, failed};
+use super::plan::{Plan, scratch_fault};
 use super::report::Report;
 use super::running::Running;
 
@@ -31,22 +31,25 @@ pub(super) fn write(
     progress: &dyn Fn(Progress),
 ) -> Result<(), Fault> {
     loop {
-        let (done, total) = plan.progress();
+        let progress_before_batch = plan.progress();
         let writes = take_batch(plan)?;
         if writes.is_empty() {
             return Ok(());
         }
-        progress(Progress { stage: Stage::Writing, done, total });
+        progress(progress_before_batch);
         let are_puts = writes.iter().any(|write| write.value.is_some());
         let response = core.write(UndoWriteRequest { writes, ..template.clone() });
         let response = response.map_err(|fault| unfinished_fault(&fault.message(), report))?;
-        response.conflicts.iter().for_each(|key| report.conflicts.add(key));
+        for key in &response.conflicts {
+            report.conflicts.add(key);
+        }
         report.written += response.written;
         report.revision = response.revision;
         if let Some(failure) = response.failure {
-            let describe =
-                if response.has_no_space { out_of_space_fault } else { unfinished_fault };
-            return Err(describe(&failure, report));
+            if response.has_no_space {
+                return Err(out_of_space_fault(&failure, report));
+            }
+            return Err(unfinished_fault(&failure, report));
         }
         // If core does not list every put that it has written, those puts cannot be checked.
         report.is_unconfirmed |= are_puts && response.written > response.puts.len() as u64;
@@ -104,7 +107,7 @@ pub(super) struct Puts {
 
 impl Puts {
     pub(super) fn new(directory: &Path) -> Result<Self, Fault> {
-        let file = unnamed::create(directory).map_err(|error| failed(directory, &error))?;
+        let file = unnamed::create(directory).map_err(|error| scratch_fault(directory, &error))?;
         Ok(Self { file, directory: directory.to_owned(), batches: 0 })
     }
 
@@ -119,14 +122,15 @@ impl Puts {
         let request = UndoCheckRequest { puts }.encode_to_vec();
         let record = [&(request.len() as u32).to_be_bytes()[..], &request].concat();
         self.batches += 1;
-        self.file.write_all(&record).map_err(|error| failed(&self.directory, &error))
+        self.file.write_all(&record).map_err(|error| scratch_fault(&self.directory, &error))
     }
 
     /// Adds the keys that were deleted since their puts to `report`.
     pub(super) fn check(mut self, core: &Running<'_>, report: &mut Report) -> Result<(), Fault> {
-        self.file.rewind().map_err(|error| failed(&self.directory, &error))?;
+        self.file.rewind().map_err(|error| scratch_fault(&self.directory, &error))?;
         for _ in 0..self.batches {
-            let request = self.read_record().map_err(|error| failed(&self.directory, &error))?;
+            let request =
+                self.read_record().map_err(|error| scratch_fault(&self.directory, &error))?;
             for key in core.check(request)?.deleted {
                 let is_expected =
                     report.is_kubernetes && REPLACED_BY_API_SERVER.contains(&resource(&key));

@@ -115,7 +115,7 @@ pub(super) fn store(context: &Context) -> (&Reader, &Arc<ReadPools>) {
 /// is `None` if the key was deleted, even if it has been created again since.
 pub(super) fn read(context: &Context, place: &Place) -> Result<(Option<Version>, i64), Status> {
     let found =
-        context.admission.read_pools.misses.observe(|| context.replica.reader.get(&place.key));
+        context.admission.read_pools.misses.track(|| context.replica.reader.get(&place.key));
     let (version, revision) = found.map_err(|fault| status::fault(&fault))?;
     Ok((version.filter(|version| version.fields().create == place.create), revision))
 }

@@ -160,7 +160,7 @@ impl Inner {
         let misses = &context.admission.read_pools.misses;
         let began = Instant::now();
         let found = self.prepare_pass(|hub, takes_part| {
-            misses.observe(|| hub.catch_up(&context.replica.reader, takes_part))
+            misses.track(|| hub.catch_up(&context.replica.reader, takes_part))
         })?;
         let skipping_time = began.elapsed().mul_f64(found.skipping_share());
         self.pacing.after_pass(skipping_time, self.hub.is_scanning(), Instant::now());

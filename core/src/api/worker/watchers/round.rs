@@ -321,6 +321,6 @@ fn encode_with_values(context: &Context, events: &[&Event], prev_kv: bool, memor
         return encode::chunk(events, prev_kv, memory);
     }
     let misses = &context.admission.read_pools.misses;
-    let whole = misses.observe(|| context.replica.reader.with_previous_values(events));
+    let whole = misses.track(|| context.replica.reader.with_previous_values(events));
     encode::chunk(&whole.iter().collect::<Vec<_>>(), prev_kv, memory)
 }

@@ -36,15 +36,23 @@ pub fn export(
     sources::refuse_inside(source, &part)?;
     check_target(file)?;
     let out = create_locked(&part)?;
-    let written = write_part(source, &out, &part, Scratch { path: &scratch, progress });
-    let renamed = written.and_then(|written| {
-        fs::rename(&part, file).map_err(|error| unwritable(file, &error))?;
-        let parent = file.parent().filter(|it| !it.as_os_str().is_empty());
-        sync(parent.unwrap_or(Path::new("."))).map(|()| written)
-    });
+    let mut outcome = write_part(source, &out, &part, Scratch { path: &scratch, progress });
+    if outcome.is_ok() {
+        outcome = rename_durably(&part, file).and(outcome);
+    }
     // If this fails, the next export removes the directory.
     drop(remove_if_exists(&scratch));
-    renamed.inspect_err(|_fault| drop(fs::remove_file(&part)))
+    if outcome.is_err() {
+        drop(fs::remove_file(&part));
+    }
+    outcome
+}
+
+fn rename_durably(part: &Path, file: &Path) -> Result<(), Fault> {
+    fs::rename(part, file).map_err(|error| unwritable(file, &error))?;
+    // The parent of a bare file name is the empty path, which cannot be opened.
+    let parent = file.parent().filter(|it| !it.as_os_str().is_empty());
+    sync(parent.unwrap_or(Path::new(".")))
 }
 
 /// An export replaces only an empty file, or an earlier snapshot.
@@ -103,10 +111,12 @@ fn create_locked(path: &Path) -> Result<File, Fault> {
     options.write(true).create(true).mode(MODE).custom_flags(libc::O_NOFOLLOW);
     let file = options.open(path).map_err(|error| unwritable(path, &error))?;
     let locked = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive);
+    // Any other error is ignored, and the export then runs without the lock.
     if locked == Err(rustix::io::Errno::WOULDBLOCK) {
         let path = path.display();
         return Err(Fault::in_use(format!("{path}: another export writes it; wait for that one")));
     }
+    // The file is emptied only now, because until here another export might have been writing it.
     let emptied = file.set_permissions(PermissionsExt::from_mode(MODE)).and(file.set_len(0));
     emptied.map(|()| file).map_err(|error| unwritable(path, &error))
 }

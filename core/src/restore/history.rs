@@ -41,16 +41,27 @@ impl PastCopy {
         temporary: Temporary,
         progress: &dyn Fn(Progress),
     ) -> Result<Self, Fault> {
-        let revision = match source.until {
-            Until::Revision(revision) if !sources::is_backups(source, progress)? => revision,
+        match source.until {
+            Until::Revision(revision) if !sources::is_backups(source, progress)? => {
+                Self::from_history(source, revision, temporary, progress)
+            }
             _ => {
                 let copy = copy(source, temporary, progress)?;
-                return Ok(Self { revision: copy.machine.revision, copy });
+                Ok(Self { revision: copy.machine.revision, copy })
             }
-        };
-        let copy =
-            copy(&RestoreSource { until: Until::Newest, ..source.clone() }, temporary, progress)?;
-        let oldest = copy.machine.compacted.max(1);
+        }
+    }
+
+    /// Copies the newest state of `source`, and checks that its history contains `revision`.
+    fn from_history(
+        source: &RestoreSource,
+        revision: i64,
+        temporary: Temporary,
+        progress: &dyn Fn(Progress),
+    ) -> Result<Self, Fault> {
+        let whole_source = RestoreSource { until: Until::Newest, ..source.clone() };
+        let copy = copy(&whole_source, temporary, progress)?;
+        let oldest = oldest_revision(&copy);
         let newest = copy.machine.revision;
         if !(oldest..=newest).contains(&revision) {
             return Err(Fault::setting(format!(
@@ -66,6 +77,11 @@ impl PastCopy {
         let page = undo::keys(&self.copy.store.newest(), scope, from, At::after(self.revision));
         page.map_err(|fault| self.copy.blame_source(fault))
     }
+}
+
+/// The oldest revision that can be read in `copy`. Revisions start at 1.
+fn oldest_revision(copy: &SourceCopy) -> i64 {
+    copy.machine.compacted.max(1)
 }
 
 /// Adds the deletions in the history of `source` to `bursts`, which groups them into series without
@@ -91,7 +107,8 @@ pub fn list_deletions(
         return Err(Fault::setting(format!("{location} records no times; omit --since")));
     }
     let PastCopy { copy, revision } = PastCopy::of(source, temporary, progress)?;
-    let oldest = copy.machine.compacted.max(1);
+    let oldest = oldest_revision(&copy);
+    // Undoing a deletion needs the revision before it, so the scan starts after `oldest`.
     let mut next = Some(Revision::start_of(oldest + 1));
     let mut done = 0;
     while let Some(from) = next.filter(|from| from.main <= revision) {
@@ -148,15 +165,19 @@ impl Observer for LogDeletions<'_> {
     }
 
     fn applied(&mut self, rows: &Rows<'_>, entries: &[Entry]) -> Result<(), Fault> {
-        let mut entries = entries.iter().peekable();
+        let mut remaining = entries;
         let mut next = Some(Revision::start_of(self.read_revision + 1));
         while let Some(from) = next {
             let page = undo::deletions(rows, self.scope, from)?;
             for deletion in &page.deletions {
                 // The time of a deletion is the time of the first entry that reached its revision.
                 // Later entries with that revision changed no key. A time of 0 is unknown.
-                while entries.next_if(|entry| entry.revision < deletion.revision).is_some() {}
-                let entry = entries.peek().filter(|entry| entry.revision == deletion.revision);
+                while let [first, later @ ..] = remaining
+                    && first.revision < deletion.revision
+                {
+                    remaining = later;
+                }
+                let entry = remaining.first().filter(|entry| entry.revision == deletion.revision);
                 let time_ms = entry.map(|entry| entry.unix_ms).filter(|unix_ms| *unix_ms != 0);
                 self.bursts.add(deletion, time_ms);
             }

@@ -46,6 +46,7 @@ pub(super) fn renew(
     machine.standby = standby;
     machine.take_over = None;
     machine.hand_over = None;
+    // `machine` is the state in memory, and `mutations` are the changes to the stored rows.
     let mut mutations = vec![
         Mutation::SetAlarms(Alarms::default()),
         Mutation::SetStandby(standby),
@@ -60,18 +61,11 @@ pub(super) fn renew(
     }
     // The old cluster may have revoked a token after this data was saved, so all tokens are
     // removed. Clients log in again by themselves.
-    let ended = machine.auth.tokens.removals(|_token| true);
-    mutations.extend(ended.into_iter().map(|row| Mutation::Auth(Box::new(row))));
+    let token_removals = machine.auth.tokens.removals(|_token| true);
+    mutations.extend(token_removals.into_iter().map(|row| Mutation::Auth(Box::new(row))));
 
     if bump != 0 {
-        let bumped =
-            machine.revision.checked_add(bump).filter(|it| bump > 0 && *it <= REVISION_MAX);
-        machine.revision = bumped.ok_or_else(|| {
-            Fault::setting(format!("the revision cannot rise by {bump}; choose a smaller bump"))
-        })?;
-        machine.compacted = machine.revision;
-        machine.totals.forget(machine.totals.dead);
-        machine.marks.forget(machine.compacted, &mut mutations);
+        bump_and_compact(&mut machine, bump, &mut mutations)?;
     }
     // The sidecar finds the history to compact through time marks, which map a time to a revision.
     // Without a mark, it would not compact this history before the next write.
@@ -94,6 +88,22 @@ pub(super) fn renew(
         store.engine().flush()?;
     }
     Ok(machine)
+}
+
+/// Adds `bump` to the revision, and marks all history before the new revision as compacted.
+fn bump_and_compact(
+    machine: &mut Machine,
+    bump: i64,
+    mutations: &mut Vec<Mutation>,
+) -> Result<(), Fault> {
+    let bumped = machine.revision.checked_add(bump).filter(|it| bump > 0 && *it <= REVISION_MAX);
+    machine.revision = bumped.ok_or_else(|| {
+        Fault::setting(format!("the revision cannot rise by {bump}; choose a smaller bump"))
+    })?;
+    machine.compacted = machine.revision;
+    machine.totals.forget(machine.totals.dead);
+    machine.marks.forget(machine.compacted, mutations);
+    Ok(())
 }
 
 /// Adds writes to `batch` that replace the member list with `members`, and that also erase the

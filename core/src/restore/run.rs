@@ -47,7 +47,8 @@ pub fn run(
     let had_directory = data_dir.exists();
     let had_lock = lock.exists();
     let directory = Directory::take(data_dir)?;
-    run_in(request, &directory, progress).inspect_err(|_fault| {
+    let restored = run_in(request, &directory, progress);
+    if restored.is_err() {
         // Removes what `Directory::take` has created. Errors are ignored, because leftovers are
         // harmless.
         if !had_lock {
@@ -56,7 +57,8 @@ pub fn run(
         if !had_directory {
             drop(std::fs::remove_dir(data_dir));
         }
-    })
+    }
+    restored
 }
 
 /// Like [`run`], but for a caller that has already locked the directory.
@@ -92,7 +94,9 @@ fn write_rows(
         _ => Purpose::LiveKeys,
     };
     let Loaded { store, origin, mut warnings } = sources::load(&request.source, purpose, scratch)?;
-    let Origin { unix_ms, cluster_id, bump: source_bump, etcd_members, .. } = origin;
+    let Origin { unix_ms, cluster_id: source_cluster_id, bump: source_bump, etcd_members, .. } =
+        origin;
+    // If the source is itself a standby, `renew` promotes the copy.
     let Machine { revision: source_revision, standby: promoted, .. } = store.recover()?.machine;
 
     let now_ms = crate::clock::unix_ms();
@@ -103,19 +107,13 @@ fn write_rows(
             // Only a backup has a time. The backups of earlier restores may lie beside it, and the
             // new revision must exceed their revisions too.
             let is_backup = unix_ms.is_some();
-            let stored = if is_backup {
+            let in_backups = if is_backup {
                 highest_stored_revision(request, scratch, &mut warnings)
             } else {
                 0
             };
-            if now_ms < EPOCH_MS {
-                warnings.push(
-                    "the clock of this host is wrong, so this restore may use the revisions of an \
-                     earlier one; set the clock and restore again, or restart all clients"
-                        .to_owned(),
-                );
-            }
-            first_unused_revision(source_revision.max(stored), now_ms) - source_revision
+            warnings.extend(wrong_clock_warning(now_ms));
+            first_unused_revision(source_revision.max(in_backups), now_ms) - source_revision
         }
     };
     if promoted.is_some() && bump == 0 {
@@ -126,7 +124,7 @@ fn write_rows(
         );
     }
 
-    let standby = match cluster_id {
+    let standby = match source_cluster_id {
         Some(id) if request.follows => Some(Standby { source_bump, ..Standby::of(id) }),
         Some(_) | None => None,
     };
@@ -143,6 +141,12 @@ fn write_rows(
         etcd_members: etcd_members.max(1),
         warnings,
     })
+}
+
+fn wrong_clock_warning(now_ms: i64) -> Option<String> {
+    let warning = "the clock of this host is wrong, so this restore may use the revisions of an \
+                   earlier one; set the clock and restore again, or restart all clients";
+    (now_ms < EPOCH_MS).then(|| warning.to_owned())
 }
 
 /// The highest revision in the backups at the source. If that cannot be read, adds a warning and
@@ -210,13 +214,19 @@ impl<'d> Target<'d> {
     /// Undoes [`Self::begin`] after a failed restore. Errors are ignored, because the caller
     /// reports the fault that ended the restore.
     fn abandon(self) {
-        drop(if self.was_unfinished { self.clear() } else { self.stage.remove() });
+        if self.was_unfinished {
+            // `restoring/` stays, so that core still refuses to start on this directory.
+            drop(self.clear());
+        } else {
+            drop(self.stage.remove());
+        }
     }
 
     /// Makes the closed store in `restoring/state` the data of the member `identity`.
     pub(super) fn finish(self, identity: &Identity, etcd_members: usize) -> Result<(), Fault> {
         let directory = self.directory;
         let path = self.directory.path();
+        // This record marks the data as restored, and contains the size of the etcd cluster.
         Record::of(&self.stage.path().join(Name::State), Name::Restored)
             .write_number(u32::try_from(etcd_members).unwrap_or(u32::MAX))?;
         // Any records of an earlier bootstrap or join in this directory concern another cluster.

@@ -1,6 +1,6 @@
 //! The working directories of a restore, and helpers for reading the files of its source.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{DirBuilder, DirEntry, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,31 +80,11 @@ impl Temporary {
     /// such directories that killed runs of this user have left, because they may contain decrypted
     /// data.
     pub(super) fn new(parent: &Path, prefix: &str) -> Result<Self, Fault> {
-        let lock = |path: &Path| -> std::io::Result<File> {
-            let directory = File::open(path)?;
-            directory.try_lock()?;
-            Ok(directory)
-        };
-        for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
-            let name = entry.file_name();
-            let id = name.to_str().and_then(|name| name.strip_prefix(prefix));
-            let is_own = |metadata: std::fs::Metadata| {
-                metadata.is_dir() && metadata.uid() == rustix::process::geteuid().as_raw()
-            };
-            // A directory is abandoned if it is not empty and nobody holds its lock. An empty
-            // directory may belong to a run that has not locked it yet.
-            if id.is_some_and(|id| u64::from_str_radix(id, 16).is_ok())
-                && entry.metadata().is_ok_and(is_own)
-                && entry.path().read_dir().is_ok_and(|mut it| it.next().is_some())
-                && let Ok(_lock) = lock(&entry.path())
-            {
-                remove_if_exists(&entry.path())?;
-            }
-        }
+        remove_abandoned(parent, prefix)?;
 
         let path = parent.join(format!("{prefix}{:x}", rand::random::<u64>()));
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        let locked = created.and_then(|()| File::open(&path)).map_err(|error| {
+        let handle = created.and_then(|()| File::open(&path)).map_err(|error| {
             Fault::unusable(format!(
                 "{}: cannot create a directory in it: {error}; name another one with --scratch",
                 parent.display()
@@ -112,9 +92,41 @@ impl Temporary {
         })?;
         // A failure is harmless. If the file system cannot lock directories, another run cannot get
         // the lock either, and so does not remove this directory.
-        drop(locked.try_lock());
-        Ok(Self { path, _lock: locked })
+        drop(handle.try_lock());
+        Ok(Self { path, _lock: handle })
     }
+}
+
+/// Removes the temporary directories in `parent` that belong to this user and are not in use.
+/// Entries that cannot be read are skipped.
+fn remove_abandoned(parent: &Path, prefix: &str) -> Result<(), Fault> {
+    let Ok(entries) = std::fs::read_dir(parent) else { return Ok(()) };
+    for entry in entries.flatten() {
+        if !is_own_temporary(&entry, prefix) {
+            continue;
+        }
+        let path = entry.path();
+        // An empty directory may belong to a run that has not locked it yet.
+        let has_files = path.read_dir().is_ok_and(|mut files| files.next().is_some());
+        if !has_files {
+            continue;
+        }
+        // The directory is abandoned if nobody holds its lock. The lock is kept during the removal.
+        let Ok(handle) = File::open(&path) else { continue };
+        if handle.try_lock().is_ok() {
+            remove_if_exists(&path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether `entry` is a directory of this user, with a name that [`Temporary::new`] gives.
+fn is_own_temporary(entry: &DirEntry, prefix: &str) -> bool {
+    let name = entry.file_name();
+    let number = name.to_str().and_then(|name| name.strip_prefix(prefix));
+    let has_temporary_name = number.is_some_and(|hex| u64::from_str_radix(hex, 16).is_ok());
+    let own_uid = rustix::process::geteuid().as_raw();
+    has_temporary_name && entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == own_uid)
 }
 
 impl Drop for Temporary {

@@ -25,7 +25,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 const NAMES_MAX: usize = 64;
 
 /// The cache, by `host:port`. Like the system's resolver, it is shared by the whole process.
-static NAMES: LazyLock<Mutex<HashMap<String, watch::Sender<Name>>>> = LazyLock::new(Mutex::default);
+static NAMES: LazyLock<Mutex<HashMap<String, watch::Sender<Resolution>>>> =
+    LazyLock::new(Mutex::default);
 
 /// Why a connection cannot be made. The text does not name the URL.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -62,7 +63,7 @@ impl From<DialError> for Status {
 
 /// What is known about one `host:port`.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Name {
+pub(crate) struct Resolution {
     /// The result of the last look-up that has succeeded.
     pub addresses: Vec<SocketAddr>,
     /// Why the last look-up has failed.
@@ -71,9 +72,9 @@ pub(crate) struct Name {
 }
 
 /// Finds at least one address for `host:port`.
-pub(crate) async fn resolve(authority: &str) -> Result<Name, DialError> {
+pub(crate) async fn resolve(authority: &str) -> Result<Resolution, DialError> {
     if let Ok(address) = authority.parse() {
-        return Ok(Name { addresses: vec![address], ..Name::default() });
+        return Ok(Resolution { addresses: vec![address], ..Resolution::default() });
     }
     let mut updates = start_look_up(authority)?;
     let is_new = updates.borrow().addresses.is_empty();
@@ -115,20 +116,27 @@ pub async fn have_same_address(one: &str, other: &str) -> bool {
 
 /// Like [`have_same_address`], but uses the cached addresses and does not wait. It starts a look-up
 /// for a name that is not cached, and returns `None` until both names have a result.
-pub fn had_same_address(one: &str, other: &str) -> Option<bool> {
+pub fn have_same_cached_address(one: &str, other: &str) -> Option<bool> {
     let Some((one, other)) = authorities_with_same_port(one, other) else { return Some(false) };
-    let known = |authority: &str| {
-        if let Ok(address) = authority.parse::<SocketAddr>() {
-            return Some(vec![address]);
-        }
-        let cached = NAMES.lock().get(authority).map(watch::Sender::subscribe);
-        let name = cached.or_else(|| start_look_up(authority).ok())?.borrow().clone();
-        let has_result = !name.addresses.is_empty() || name.error.is_some();
-        has_result.then_some(name.addresses)
-    };
     // Both look-ups begin, even if the first has no result yet.
-    let (one, other) = known(one).zip(known(other))?;
+    let (one, other) = cached_addresses(one).zip(cached_addresses(other))?;
     Some(one.iter().any(|address| other.contains(address)))
+}
+
+/// Returns the cached addresses of `host:port`, which are empty if it has never resolved. Returns
+/// `None` until the first look-up has ended, and starts that look-up if necessary.
+fn cached_addresses(authority: &str) -> Option<Vec<SocketAddr>> {
+    if let Ok(address) = authority.parse::<SocketAddr>() {
+        return Some(vec![address]);
+    }
+    let cached = NAMES.lock().get(authority).map(watch::Sender::subscribe);
+    let updates = match cached {
+        Some(updates) => updates,
+        None => start_look_up(authority).ok()?,
+    };
+    let resolution = updates.borrow().clone();
+    let has_result = !resolution.addresses.is_empty() || resolution.error.is_some();
+    has_result.then_some(resolution.addresses)
 }
 
 /// The `host:port` of two TCP URLs that have the same port.
@@ -152,7 +160,7 @@ fn resolution_error(cause: &str) -> DialError {
 }
 
 /// Starts a look-up, unless one is under way. Returns a receiver for its result.
-fn start_look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
+fn start_look_up(authority: &str) -> Result<watch::Receiver<Resolution>, String> {
     let mut names = NAMES.lock();
     if names.len() >= NAMES_MAX && !names.contains_key(authority) {
         names.retain(|_, name| name.borrow().is_pending);
@@ -166,19 +174,18 @@ fn start_look_up(authority: &str) -> Result<watch::Receiver<Name>, String> {
     if !name.borrow().is_pending {
         name.send_modify(|name| name.is_pending = true);
         let authority = authority.to_owned();
-        let result = name.clone();
-        let work = move || {
-            let hosts = || std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-            record_result(
-                &result,
-                absolute(&authority, hosts).to_socket_addrs().map(Iterator::collect),
-            );
-        };
+        let cache_entry = name.clone();
+        let work = move || record_result(&cache_entry, look_up_blocking(&authority));
         if let Err(error) = std::thread::Builder::new().name("lookup".to_owned()).spawn(work) {
             record_result(name, Err(error));
         }
     }
     Ok(name.subscribe())
+}
+
+fn look_up_blocking(authority: &str) -> std::io::Result<Vec<SocketAddr>> {
+    let hosts = || std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+    Ok(with_final_dot(authority, hosts).to_socket_addrs()?.collect())
 }
 
 /// Whether `text` contains the fully qualified name of a Kubernetes pod or Service.
@@ -192,7 +199,7 @@ pub(crate) fn is_of_kubernetes(text: &str) -> bool {
 /// Without the dot, the resolver tries the node's search domains, where a wildcard record may
 /// answer for pods that do not exist. A name with the dot matches no line of `/etc/hosts`, so names
 /// in that file, which `hosts` reads, get no dot.
-fn absolute(authority: &str, hosts: impl FnOnce() -> String) -> String {
+fn with_final_dot(authority: &str, hosts: impl FnOnce() -> String) -> String {
     match authority.rsplit_once(':') {
         Some((host, port))
             if is_of_kubernetes(host)
@@ -205,7 +212,7 @@ fn absolute(authority: &str, hosts: impl FnOnce() -> String) -> String {
     }
 }
 
-fn record_result(name: &watch::Sender<Name>, found: std::io::Result<Vec<SocketAddr>>) {
+fn record_result(name: &watch::Sender<Resolution>, found: std::io::Result<Vec<SocketAddr>>) {
     name.send_modify(|name| {
         name.is_pending = false;
         match found {
@@ -226,9 +233,9 @@ mod tests {
     fn only_a_full_name_of_kubernetes_is_made_absolute() {
         let hosts = || "10.0.0.1\ta-0.a.ns.svc.cluster.local a-0\n".to_owned();
         let full = "a-1.a.ns.svc.cluster.local";
-        assert_eq!(absolute(&format!("{full}:2380"), hosts), format!("{full}.:2380"));
+        assert_eq!(with_final_dot(&format!("{full}:2380"), hosts), format!("{full}.:2380"));
         for kept in ["a-1.a:1", "a-1.a.ns.svc:1", "a.ns.svc.b.:1", "a-0.a.ns.svc.cluster.local:1"] {
-            assert_eq!(absolute(kept, hosts), kept);
+            assert_eq!(with_final_dot(kept, hosts), kept);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixListener as StdListener;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use metastore_domain::Fault;
 use metastore_messages::admin::admin_server::AdminServer;
@@ -28,6 +29,10 @@ use crate::replica::MemberStatus;
 const MODE: u32 = 0o660;
 /// Accepted connections that may wait for the thread. Others wait in the kernel.
 const QUEUE: usize = 16;
+/// A connection is closed if this many calls were cancelled before the server accepted them.
+const PENDING_RESETS_MAX: usize = 1024;
+/// The pause after a failed `accept`, so that a lasting error does not cause a busy loop.
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// A handle to the admin thread. The thread starts before the store is open, so it receives its
 /// [`Worker`], through which it submits proposals, later through a channel.
@@ -61,6 +66,7 @@ pub(super) fn start(settings: &Settings, status: Arc<MemberStatus>) -> Result<Ad
 fn bind(path: &Path) -> Result<StdListener, Fault> {
     let fault_for = |verb: &str, error: &std::io::Error| {
         if error.kind() == std::io::ErrorKind::StorageFull {
+            // Another path is not the remedy here, so the message names what the volume lacks.
             return Fault::in_use(
                 with_scarce_resource(io_fault(path, verb, error), path).message(),
             );
@@ -115,7 +121,7 @@ async fn serve(
     let (sender, accepted) = mpsc::channel(QUEUE);
     tokio::spawn(accept(listener, group, sender));
     let server = tonic::transport::Server::builder()
-        .http2_max_pending_accept_reset_streams(Some(1024))
+        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
         .add_service(BackupsServer::new(BackupsService::new(service.clone())))
         .add_service(UsageServer::new(service.clone()))
         .add_service(TakeOverServer::new(service.clone()))
@@ -150,13 +156,14 @@ async fn accept(listener: UnixListener, group: Option<u32>, sender: mpsc::Sender
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection on the admin socket");
-                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+                tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }
     }
 }
 
-/// Whether the peer is root, the user of this process, or in the group of the socket.
+/// Whether the peer is root or the user of this process, or has the group of the socket as its
+/// effective group. The peer's supplementary groups do not count.
 fn may_use(stream: &UnixStream, group: Option<u32>) -> bool {
     let Ok(peer) = stream.peer_cred() else {
         return false;

@@ -19,7 +19,7 @@ const LEADERLESS_MIN: Duration = Duration::from_secs(1);
 pub(super) struct EventLog {
     /// `None` until the first call of [`Self::log_changes`].
     members: Option<Arc<Vec<Member>>>,
-    leadership: Leadership,
+    leader_tracker: LeaderTracker,
 }
 
 impl EventLog {
@@ -49,7 +49,7 @@ impl EventLog {
 
     fn log_leader_change(&mut self, status: &MemberStatus) {
         let term = status.term();
-        match self.leadership.observe(status.leader(), term, Instant::now) {
+        match self.leader_tracker.record_leader(status.leader(), term, Instant::now) {
             Some(LeaderEvent::Elected(id)) => {
                 let name = status.name_of(id);
                 let member = format!("{id:x}");
@@ -73,23 +73,23 @@ enum LeaderEvent {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Elected {
+struct LeaderInTerm {
     leader: u64,
     term: u64,
 }
 
 #[derive(Debug, Default)]
-struct Leadership {
+struct LeaderTracker {
     /// The leader and the term that were last logged. `None` if no leader was logged yet, or if its
     /// loss was logged.
-    logged: Option<Elected>,
+    logged: Option<LeaderInTerm>,
     leaderless_since: Option<Instant>,
 }
 
-impl Leadership {
+impl LeaderTracker {
     /// Records the current leader, which is 0 if there is none, and returns the event to log. `now`
     /// is called only while there is no leader.
-    fn observe(
+    fn record_leader(
         &mut self,
         leader: u64,
         term: u64,
@@ -97,7 +97,7 @@ impl Leadership {
     ) -> Option<LeaderEvent> {
         if leader != 0 {
             self.leaderless_since = None;
-            let elected = Some(Elected { leader, term });
+            let elected = Some(LeaderInTerm { leader, term });
             let is_new = self.logged != elected;
             self.logged = elected;
             return is_new.then_some(LeaderEvent::Elected(leader));
@@ -150,7 +150,7 @@ mod tests {
     fn each_leader_is_reported_once_and_a_loss_only_if_it_lasts() {
         use LeaderEvent::{Elected, Lost};
         let start = Instant::now();
-        let mut leadership = Leadership::default();
+        let mut leader_tracker = LeaderTracker::default();
         for (at_ms, leader, term, expected) in [
             (0, 0, 1, None),
             (5000, 0, 1, None),
@@ -165,7 +165,7 @@ mod tests {
             (9001, 8, 4, Some(Elected(8))),
         ] {
             let now = || start + Duration::from_millis(at_ms);
-            assert_eq!(leadership.observe(leader, term, now), expected, "at {at_ms} ms");
+            assert_eq!(leader_tracker.record_leader(leader, term, now), expected, "at {at_ms} ms");
         }
     }
 

@@ -18,7 +18,7 @@ use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_TABLES_MAX, OPEN
 const OPEN_FILES_RECOMMENDED: u64 = 8192;
 /// RocksDB's table files may use a sixteenth of the limit of open files, or up to an eighth if the
 /// limit is low.
-const TABLE_FILES_SHARE: u64 = 16;
+const TABLE_FILES_DIVISOR: u64 = 16;
 const TABLE_FILES_MIN: u64 = 128;
 /// Open files of the log and of the store, besides its table files.
 const LOG_FILES: u64 = 64;
@@ -31,15 +31,18 @@ const CLIENTS_MIN: u64 = 64;
 const MORE_FILES: &str =
     "raise it to 65536 (LimitNOFILE= of systemd, ulimits of the container runtime)";
 /// Without a memory limit, core sizes itself as if it had a quarter of the machine.
-const MACHINE_SHARE: u64 = 4;
+const MACHINE_MEMORY_DIVISOR: u64 = 4;
 /// A fifth of the memory that RocksDB leaves, and at least 80 MiB, is set aside for the program,
 /// the Raft log's buffers and the allocators' spare memory.
-const OWN_SHARE: u64 = 5;
-const OWN_BYTES_MIN: u64 = 80 << 20;
+const PROGRAM_MEMORY_DIVISOR: u64 = 5;
+const PROGRAM_BYTES_MIN: u64 = 80 << 20;
 /// The minimum memory budget for clients if there is a memory limit, however low that limit is.
 const CLIENT_BYTES_MIN: u64 = 64 << 20;
 /// The minimum memory budget for clients if there is no memory limit.
 const CLIENT_BYTES_UNLIMITED_MIN: u64 = 320 << 20;
+/// The number of processors for a [`Budget`] of which only the memory sizes are used. Those do not
+/// depend on it.
+const ANY_PROCESSORS: u64 = 1;
 /// Core warns if the median synced write takes longer than this, which is etcd's advice for its
 /// log.
 const SYNC_SLOW: Duration = Duration::from_millis(10);
@@ -57,6 +60,7 @@ impl Limits {
     /// Fails if the configured cache is larger than the machine's memory.
     pub(super) fn raise_and_read(settings: &Settings) -> Result<Self, Fault> {
         check_cache(settings)?;
+        // The process has tried to disable huge pages at its start. This reports a failure.
         if transparent_huge_pages_are_disabled() != Ok(true) {
             tracing::warn!("huge pages stay on, so core may need much more memory");
         }
@@ -65,7 +69,7 @@ impl Limits {
 
     /// The memory by which core sizes itself.
     fn memory(&self, machine_bytes: u64) -> u64 {
-        self.memory_bytes.unwrap_or(machine_bytes / MACHINE_SHARE).min(machine_bytes)
+        self.memory_bytes.unwrap_or(machine_bytes / MACHINE_MEMORY_DIVISOR).min(machine_bytes)
     }
 
     /// What the store may use within these limits, on a machine of this size.
@@ -81,13 +85,13 @@ impl Limits {
     /// Returns the memory that core may use on behalf of clients: what remains after the store and
     /// the program itself.
     fn client_memory(&self, settings: &Settings, machine_bytes: u64) -> u64 {
-        let store = self.budget(settings, machine_bytes, 1);
+        let store = self.budget(settings, machine_bytes, ANY_PROCESSORS);
         let store_bytes = store.cache_bytes_max.saturating_add(store.memtable_bytes_max);
         let left = self.memory(machine_bytes).saturating_sub(store_bytes);
         let least =
             if self.memory_bytes.is_some() { CLIENT_BYTES_MIN } else { CLIENT_BYTES_UNLIMITED_MIN };
-        let own_bytes = OWN_BYTES_MIN.max(left / OWN_SHARE);
-        left.saturating_sub(own_bytes).max(least)
+        let program_bytes = PROGRAM_BYTES_MIN.max(left / PROGRAM_MEMORY_DIVISOR);
+        left.saturating_sub(program_bytes).max(least)
     }
 
     /// A warning for each limit that is too low.
@@ -102,10 +106,10 @@ impl Limits {
         let limit = self.open_files.unwrap_or(u64::MAX);
         // Five more threads wait for the network: the main thread, `http`, `admin`, `standby` and
         // `traces`. One further file is the connection of `traces` to its collector.
-        let own = store_files(limit) + PEER_FILES + THREAD_FILES * (threads as u64 + 5) + 1;
-        let clients = limit.saturating_sub(own);
+        let own_files = store_files(limit) + PEER_FILES + THREAD_FILES * (threads as u64 + 5) + 1;
+        let clients = limit.saturating_sub(own_files);
         if clients < CLIENTS_MIN {
-            let needed = own + CLIENTS_MIN;
+            let needed = own_files + CLIENTS_MIN;
             return Err(Fault::system(format!(
                 "the limit of {limit} open files (RLIMIT_NOFILE) is too low, core needs {needed}; \
                  {MORE_FILES}"
@@ -123,7 +127,8 @@ impl Limits {
     }
 
     fn memory_warning(&self, settings: &Settings) -> Option<Finding> {
-        let cache = self.budget(settings, u64::MAX, 1).cache_bytes_max;
+        // Only the cgroup's limit matters here, so the machine counts as unlimited.
+        let cache = self.budget(settings, u64::MAX, ANY_PROCESSORS).cache_bytes_max;
         let needed = cache.saturating_add(MEMORY_BESIDES);
         let limit = self.memory_bytes.filter(|limit| *limit < needed)?;
         let limit = limit >> 20;
@@ -165,11 +170,14 @@ pub(super) fn store_budget(settings: &Settings) -> Budget {
     budget.with_open_files(table_files(open_files))
 }
 
-/// The most table files that stay open in a process with this limit of open files.
+/// The most table files that stay open in a process with this limit of open files. That is a
+/// sixteenth of the limit, up to [`OPEN_TABLES_MAX`]. If a sixteenth is less than
+/// [`OPEN_TABLES_MIN`], it is an eighth, between [`TABLE_FILES_MIN`] and [`OPEN_TABLES_MIN`].
 fn table_files(limit: u64) -> u16 {
-    let share = limit / TABLE_FILES_SHARE;
-    let least = (2 * share).clamp(TABLE_FILES_MIN, OPEN_TABLES_MIN.into());
-    share.clamp(least, OPEN_TABLES_MAX.into()) as u16
+    let sixteenth = limit / TABLE_FILES_DIVISOR;
+    let eighth = 2 * sixteenth;
+    let least = eighth.clamp(TABLE_FILES_MIN, OPEN_TABLES_MIN.into());
+    sixteenth.clamp(least, OPEN_TABLES_MAX.into()) as u16
 }
 
 fn store_files(limit: u64) -> u64 {

@@ -109,7 +109,7 @@ pub struct Replica {
     pub(super) leader_clock: Option<LeaderClock>,
     pub(super) internal_counters: InternalCounters,
     /// When the replica last checked whether an internal proposal is due, such as a lease expiry.
-    pub(super) own_proposals_at: i64,
+    pub(super) periodic_check_at: i64,
     pub(super) read_index: ReadIndexQueue,
 
     // The other members.
@@ -204,7 +204,7 @@ impl Replica {
             status,
             leases,
             internal_counters: InternalCounters::default(),
-            own_proposals_at: 0,
+            periodic_check_at: 0,
             checkpoints_at: 0,
             alarm_log: AlarmLog::default(),
             is_recovered: false,

@@ -11,7 +11,7 @@ use crate::raft::{Driver, EntryData, NotAppended, Proposal, RaftStatus, Role, pa
 use crate::replica::deadline::{CallTimes, Timeout};
 use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::outputs::{Outcome, Outputs, ProposalOutcome, Unavailable};
-use crate::replica::write::proposals::{Arrival, Own, entry_of};
+use crate::replica::write::proposals::{Arrival, OwnProposal, entry_of};
 use crate::replica::write::proposer::Proposer;
 
 /// A proposal may enter the log for 5 seconds plus 1.5 election timeouts. That is half an election
@@ -151,7 +151,7 @@ impl Replica {
         let own = self.own.take_waiting(&mut may_change_members);
         if !own.is_empty() {
             // Most proposals got the leader's timestamp when they arrived.
-            let entry = |own: &Own| {
+            let entry = |own: &OwnProposal| {
                 if own.is_stamped_in(raft_status.term) {
                     own.data.clone()
                 } else {

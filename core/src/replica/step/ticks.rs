@@ -19,7 +19,7 @@ use crate::replica::write::proposer::Proposer;
 
 /// Every 500 ms a member checks its disk's alarm. The leader also checks for expired leases, and
 /// reports the followers' progress.
-const OWN_PROPOSALS_MS: i64 = 500;
+const PERIODIC_CHECK_MS: i64 = 500;
 /// How often the leader checks, between two checkpoints of a lease, whether the next one is due.
 const POLLS_PER_CHECKPOINT: i64 = 30;
 /// A call to the store counts as stuck after this many election timeouts, plus the time for a
@@ -48,7 +48,7 @@ impl Replica {
         self.publish_late(&raft_status, &followers, outputs);
         self.follow_space(&raft_status, &followers);
 
-        let is_periodic_check_due = self.now_ms >= self.own_proposals_at + OWN_PROPOSALS_MS;
+        let is_periodic_check_due = self.now_ms >= self.periodic_check_at + PERIODIC_CHECK_MS;
         if is_periodic_check_due {
             self.propose_disk_alarms(&raft_status, &followers);
         }
@@ -62,7 +62,7 @@ impl Replica {
             self.check_overdue(&raft_status, outputs);
         }
         if is_periodic_check_due {
-            self.own_proposals_at = self.now_ms;
+            self.periodic_check_at = self.now_ms;
             self.propose_as_leader();
         }
     }
@@ -93,7 +93,10 @@ impl Replica {
         };
         let slow_leader = &mut self.leadership.get_or_insert_default().slow_leader;
         let is_log_stuck = match slow_leader.judge(log, self.now_ms, timeout_ms) {
-            Verdict::Probe => return self.append_no_op(),
+            Verdict::Probe => {
+                self.append_no_op();
+                return;
+            }
             Verdict::Transfer => true,
             Verdict::Stay => false,
         };
@@ -155,13 +158,13 @@ impl Replica {
     /// Publishes the followers' progress, and sends it with this tick's heartbeat, so that an
     /// operator sees it at any member.
     fn publish_progress(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
-        let first = self.driver.first_index();
+        let first_in_log = self.driver.first_index();
         // A follower's position is unknown until its first response.
         let known = followers.iter().filter(|it| it.matched > 0);
         let progress = known.map(|follower| Progress {
             id: follower.id,
             lag: raft_status.commit.saturating_sub(follower.matched),
-            is_behind: follower.matched + 1 < first,
+            is_behind: follower.matched + 1 < first_in_log,
         });
         let progress: Vec<_> = progress.collect();
         self.unsent_progress.clone_from(&progress);
@@ -180,30 +183,37 @@ impl Replica {
         // No lease expires while an alarm refuses all writes, because each revocation would be
         // refused and proposed again. Nor does a lease expire while the source of a standby may
         // still renew it.
-        if self.alarms.refuse_everything().is_err() || self.status.state().suspends_leases() {
+        let refuses_all_writes = self.alarms.refuse_everything().is_err();
+        if refuses_all_writes || self.status.state().suspends_leases() {
             return;
         }
-        let interval_ms = self.config.lease_checkpoint_ms;
-        if self.now_ms >= self.checkpoints_at + interval_ms / POLLS_PER_CHECKPOINT {
-            self.checkpoints_at = self.now_ms;
-            let mut due = self.leases.due_for_checkpoint(self.now_ms, interval_ms);
-            // Leases that are being revoked are left out. A checkpoint names only the id, so after
-            // the revocation it could shorten a new lease that is granted with the same id.
-            let waiting = self.own.waiting_revocations();
-            due.retain(|(id, _)| !waiting.contains(id) && !self.leases.is_being_revoked(*id));
-            if !due.is_empty() {
-                self.propose_internal(Command::LeaseCheckpoint(due));
-            }
-        }
+        self.propose_due_checkpoints();
         self.is_expiry_due = true;
         self.revoke_expired(&Counts::default());
+    }
+
+    fn propose_due_checkpoints(&mut self) {
+        let interval_ms = self.config.lease_checkpoint_ms;
+        if self.now_ms < self.checkpoints_at + interval_ms / POLLS_PER_CHECKPOINT {
+            return;
+        }
+        self.checkpoints_at = self.now_ms;
+        let mut due = self.leases.due_for_checkpoint(self.now_ms, interval_ms);
+        // Leases that are being revoked are left out. A checkpoint names only the id, so after the
+        // revocation it could shorten a new lease that is granted with the same id.
+        let waiting = self.own.waiting_revocations();
+        due.retain(|(id, _)| !waiting.contains(id) && !self.leases.is_being_revoked(*id));
+        if !due.is_empty() {
+            self.propose_internal(Command::LeaseCheckpoint(due));
+        }
     }
 
     /// Proposes the revocation of expired leases, if that is due. This needs the state machine, so
     /// it does nothing while an apply job is running, and is called again when the job ends.
     pub(super) fn revoke_expired(&mut self, counted: &Counts) {
         let Some(applier) = &self.applier else { return };
-        if !std::mem::take(&mut self.is_expiry_due) || !self.leases.is_kept_here() {
+        let was_due = std::mem::take(&mut self.is_expiry_due);
+        if !was_due || !self.leases.is_kept_here() {
             return;
         }
         let leases = &applier.machine.leases;

@@ -53,16 +53,17 @@ impl ReadyTimes {
 
     /// Records that the entries up to `index` were committed at the time `at`.
     pub(crate) fn record_commit(&mut self, index: u64, at: i64) {
-        let first = self.iterations.partition_point(|(_, times)| times.committed != 0);
+        let first_uncommitted = self.iterations.partition_point(|(_, times)| times.committed != 0);
+        let containing_index = self.iterations.partition_point(|(last, _)| *last < index);
         // The iteration with this entry gets the time even if a part of it was committed before.
-        let current = self.iterations.partition_point(|(last, _)| *last < index);
-        for (_, times) in self.iterations.iter_mut().take(current + 1).skip(first.min(current)) {
+        let first = first_uncommitted.min(containing_index);
+        for (_, times) in self.iterations.iter_mut().take(containing_index + 1).skip(first) {
             times.committed = at;
         }
     }
 
     /// Forgets the iterations before the entry `index`, and returns the times of the iteration that
-    /// appended that entry.
+    /// appended that entry. The newest iteration is never forgotten.
     pub(crate) fn advance_to(&mut self, index: u64) -> WriteTimes {
         while self.iterations.len() > 1
             && self.iterations.front().is_some_and(|(last, _)| *last < index)
@@ -93,12 +94,12 @@ pub struct Replicated {
 
 /// A traced entry that some followers have not acknowledged yet.
 #[derive(Debug)]
-struct Entry {
+struct TracedEntry {
     index: u64,
     trace: TraceContext,
     sent_at: i64,
     /// The followers whose time has been reported, because they have the entry or have timed out.
-    members: Vec<u64>,
+    reported: Vec<u64>,
 }
 
 /// A follower has acknowledged all entries up to `index`.
@@ -112,7 +113,7 @@ struct Acknowledged {
 /// The leader's measurements of how long the followers take to sync traced entries.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationTimes {
-    entries: Vec<Entry>,
+    entries: Vec<TracedEntry>,
     /// Recent acknowledgements, oldest first. The leader learns that an entry is traced when it
     /// applies the entry, which on a slow disk is long after the followers have acknowledged it.
     acks: VecDeque<Acknowledged>,
@@ -122,7 +123,7 @@ impl ReplicationTimes {
     /// Starts to measure the replication of a traced entry.
     pub(crate) fn track(&mut self, index: u64, trace: TraceContext, sent_at: i64) {
         if self.entries.len() < ENTRIES_MAX {
-            self.entries.push(Entry { index, trace, sent_at, members: Vec::new() });
+            self.entries.push(TracedEntry { index, trace, sent_at, reported: Vec::new() });
         }
     }
 
@@ -151,27 +152,26 @@ impl ReplicationTimes {
         now: i64,
         intervals: &mut Vec<Replicated>,
     ) {
-        let Self { entries, acks } = self;
-        entries.retain_mut(|entry| {
-            let is_late = now - entry.sent_at > TIMEOUT_US;
+        for entry in &mut self.entries {
+            let has_timed_out = now - entry.sent_at > TIMEOUT_US;
             for follower in followers {
-                let is_reportable = follower.matched >= entry.index || is_late;
-                if is_reportable && !entry.members.contains(&follower.id) {
-                    entry.members.push(follower.id);
-                    let Entry { index, trace, sent_at: from, .. } = *entry;
-                    let until = acknowledged_at(acks, follower.id, index).unwrap_or(now);
-                    // Entries that are applied together share the send time of the newest one, so
-                    // the acknowledgement of an older entry may precede `from`.
-                    intervals.push(Replicated {
-                        trace,
-                        member: follower.id,
-                        from,
-                        to: until.max(from),
-                    });
+                let is_reportable = follower.matched >= entry.index || has_timed_out;
+                if !is_reportable || entry.reported.contains(&follower.id) {
+                    continue;
                 }
+                entry.reported.push(follower.id);
+                let acked_at = acknowledged_at(&self.acks, follower.id, entry.index).unwrap_or(now);
+                // Entries that are applied together share the send time of the newest one, so the
+                // acknowledgement of an older entry may precede `sent_at`.
+                intervals.push(Replicated {
+                    trace: entry.trace,
+                    member: follower.id,
+                    from: entry.sent_at,
+                    to: acked_at.max(entry.sent_at),
+                });
             }
-            entry.members.len() < followers.len()
-        });
+        }
+        self.entries.retain(|entry| entry.reported.len() < followers.len());
     }
 }
 

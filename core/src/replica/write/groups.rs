@@ -17,7 +17,7 @@ use metastore_domain::{
 };
 use metastore_messages::failpoints::Limit;
 
-use super::store_writer::{Parts, StoreWriter};
+use super::store_writer::{SharedWriter, StoreWriter};
 use crate::raft::{Committed, Proposal, ProposalId, TraceContext, payload};
 use crate::replica::status::{MemberStatus, Operation};
 use crate::store::engine::{Pinned, Purpose};
@@ -44,6 +44,7 @@ pub(crate) struct Decoded {
     proposal: Option<Proposal>,
     /// The bytes of memory that the entry occupies.
     bytes: usize,
+    /// The estimated work of the command ([`Command::work`]).
     pub(crate) work: usize,
 }
 
@@ -171,21 +172,22 @@ impl Backlog {
         let mut group = Vec::with_capacity(self.len().min(entries_max));
         let mut bytes = 0;
         let mut work = 0;
+        // A test may lower the limit.
         while group.len() < Limit::JobEntries.or(entries_max)
             && bytes < GROUP_BYTES
             && work < GROUP_WORK
-            && let Some(entry) = self.pop()?
         {
-            if !entry.needs_own_write() {
-                bytes += entry.bytes;
-                work += entry.work;
-                group.push(entry);
-            } else if group.is_empty() {
-                return Ok(vec![entry]);
-            } else {
+            let Some(entry) = self.pop()? else { break };
+            if entry.needs_own_write() {
+                if group.is_empty() {
+                    return Ok(vec![entry]);
+                }
                 self.put_back([entry].into_iter());
                 break;
             }
+            bytes += entry.bytes;
+            work += entry.work;
+            group.push(entry);
         }
         Ok(group)
     }
@@ -245,41 +247,45 @@ pub(crate) fn decide(
     writer: &mut StoreWriter,
     applied: &mut Applied,
     remaining: &mut std::vec::IntoIter<Decoded>,
-    fetched: &Prefetched,
+    prefetched: &Prefetched,
 ) -> Result<Decisions, Fault> {
     assert_group(remaining.as_slice(), *applied);
     let status = Arc::clone(&writer.status);
-    let newest = &Reported { reads: store.engine().newest(), status: &status };
-    fetched.complete(newest)?;
-    let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(fetched);
+    let newest = &ReportedReads { reads: store.engine().newest(), status: &status };
+    prefetched.complete(newest)?;
+    let rows = Rows::counted(newest, store.counts(), newest).with_prefetched(prefetched);
     let needs_own_write = remaining.as_slice().first().is_some_and(Decoded::needs_own_write);
     let sizes = writer.sizes;
-    let parts = Parts(RefCell::new(writer));
+    let shared = SharedWriter { writer: RefCell::new(writer) };
     let mut pending = Overlay::new(&rows).with_values_apart(sizes.apart_bytes);
     if needs_own_write {
-        pending = pending.with_spill(&parts);
+        pending = pending.with_spill(&shared);
     }
 
     let entries = Vec::with_capacity(remaining.len());
     let events = Vec::with_capacity(remaining.len());
     let mut decisions = Decisions { entries, events, ..Decisions::default() };
-    let mut bytes = 0;
+    let mut change_bytes = 0;
     for Decoded { position, proposal, bytes: entry_bytes, .. } in remaining.by_ref() {
         decisions.entry_bytes += entry_bytes;
-        let revision = machine.revision;
+        let revision_before = machine.revision;
         if let Some(Proposal { id, proposed_at, trace, caller, command }) = proposal {
             let is_no_op = command.is_no_op();
             let effects = machine.apply(&mut pending, proposed_at, &caller, command)?;
-            assert_effects(&effects, revision);
+            assert_effects(&effects, revision_before);
             for mutation in &effects.mutations {
-                parts.0.borrow_mut().add(mutation)?;
-                bytes += mutation.weight();
+                shared.writer.borrow_mut().add(mutation)?;
+                change_bytes += mutation.weight();
             }
-            if is_no_op { decisions.no_ops.push(id) } else { decisions.add(id, trace, effects) }
+            if is_no_op {
+                decisions.no_ops.push(id);
+            } else {
+                decisions.add(id, trace, effects);
+            }
         }
         *applied = position;
-        parts.0.borrow_mut().entry_ended(position.index, revision, machine.revision);
-        if bytes > GROUP_PARTS * sizes.bytes {
+        shared.writer.borrow_mut().entry_ended(position.index, revision_before, machine.revision);
+        if change_bytes > GROUP_PARTS * sizes.bytes {
             break;
         }
     }
@@ -291,19 +297,19 @@ const STEPS_PER_CALL: u32 = 64;
 
 /// Passes reads on to `reads`, and records the start of each one in the member's status. Otherwise
 /// a job that reads many rows would look like one disk call that hangs.
-pub(super) struct Reported<'r> {
+pub(super) struct ReportedReads<'r> {
     pub(super) reads: &'r dyn Reads,
     pub(super) status: &'r MemberStatus,
 }
 
-impl Reported<'_> {
+impl ReportedReads<'_> {
     fn begin_call(&self) -> &dyn Reads {
         self.status.enter_apply(Operation::StoreRead);
         self.reads
     }
 }
 
-impl Reads for Reported<'_> {
+impl Reads for ReportedReads<'_> {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         self.begin_call().get(column, key)
     }

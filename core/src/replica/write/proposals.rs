@@ -27,7 +27,7 @@ use crate::replica::deadline::{CallTimes, LeaderClock, Timeout};
 
 /// A proposal of this member.
 #[derive(Debug)]
-pub(crate) struct Own {
+pub(crate) struct OwnProposal {
     /// Identifies the proposal within this process (`proposer.rs`).
     pub(crate) counter: u64,
     pub(crate) data: EntryData,
@@ -47,7 +47,7 @@ pub(crate) struct Arrival {
     pub(crate) stamped_in: Option<u64>,
 }
 
-impl Own {
+impl OwnProposal {
     pub(crate) fn is_stamped_in(&self, term: u64) -> bool {
         self.arrival.stamped_in == Some(term)
     }
@@ -57,12 +57,12 @@ impl Own {
 #[derive(Debug, Default)]
 pub(crate) struct OwnProposals {
     /// Proposals that wait to be appended to the log, or forwarded to the leader.
-    waiting: VecDeque<Own>,
+    waiting: VecDeque<OwnProposal>,
     /// Proposals that were appended or forwarded, oldest first.
-    given: VecDeque<Own>,
+    given: VecDeque<OwnProposal>,
     /// The term of the newest given proposal, and the number of proposals given in that term.
     term: u64,
-    issued: u64,
+    given_in_term: u64,
     /// The leader was asked whether it lacks proposals, and has not responded yet. Only the first
     /// response is honored, because each one may cause all proposals to be sent again.
     expects_resend: bool,
@@ -86,7 +86,7 @@ impl OwnProposals {
     }
 
     pub(crate) fn add(&mut self, counter: u64, data: EntryData, arrival: Arrival) {
-        self.waiting.push_back(Own { counter, data, arrival, term: 0, number: 0 });
+        self.waiting.push_back(OwnProposal { counter, data, arrival, term: 0, number: 0 });
     }
 
     /// Records that the client's call for this proposal has ended.
@@ -109,10 +109,10 @@ impl OwnProposals {
 
     /// Takes the waiting proposals for this member's log. Takes at most one membership change, only
     /// if `may_change` is set, and then clears `may_change`.
-    pub(crate) fn take_waiting(&mut self, may_change: &mut bool) -> VecDeque<Own> {
+    pub(crate) fn take_waiting(&mut self, may_change: &mut bool) -> VecDeque<OwnProposal> {
         let all = std::mem::take(&mut self.waiting);
         let (taken, held) =
-            all.into_iter().partition(|own| admit(own.data.changes_members, may_change));
+            all.into_iter().partition(|own| try_admit(own.data.changes_members, may_change));
         self.waiting = held;
         taken
     }
@@ -124,9 +124,11 @@ impl OwnProposals {
     /// by its own clock which leases have expired, and checks a membership change against its own
     /// list.
     pub(crate) fn forget_outdated(&mut self, term: Option<u64>) -> Vec<u64> {
-        let is_outdated = |own: &Own| match own.arrival.stamped_in {
+        let is_outdated = |own: &OwnProposal| match own.arrival.stamped_in {
+            // This member did not lead when the proposal arrived.
             None => own.data.changes_members,
-            made_in => made_in != term && (own.data.changes_members || is_internal(own.counter)),
+            Some(made_in) if Some(made_in) == term => false,
+            Some(_other_term) => own.data.changes_members || is_internal(own.counter),
         };
         self.remove_waiting(is_outdated)
     }
@@ -137,7 +139,7 @@ impl OwnProposals {
         self.remove_waiting(|own| timeout.has_expired(own.arrival.call))
     }
 
-    fn remove_waiting(&mut self, is_removed: impl Fn(&Own) -> bool) -> Vec<u64> {
+    fn remove_waiting(&mut self, is_removed: impl Fn(&OwnProposal) -> bool) -> Vec<u64> {
         let mut removed = Vec::new();
         self.waiting.retain(|own| {
             let is_removed = is_removed(own);
@@ -150,22 +152,26 @@ impl OwnProposals {
     }
 
     /// Takes proposals back, because the log has no space for them now.
-    pub(crate) fn put_back(&mut self, mut own: VecDeque<Own>) {
-        own.append(&mut self.waiting);
-        self.waiting = own;
+    pub(crate) fn put_back(&mut self, mut proposals: VecDeque<OwnProposal>) {
+        proposals.append(&mut self.waiting);
+        self.waiting = proposals;
     }
 
     /// Marks proposals as given to the leader of `term`. Numbers start at 1 per term, without gaps.
-    pub(crate) fn mark_given(&mut self, own: impl IntoIterator<Item = Own>, term: u64) {
+    pub(crate) fn mark_given(
+        &mut self,
+        proposals: impl IntoIterator<Item = OwnProposal>,
+        term: u64,
+    ) {
         debug_assert!(term >= self.term, "I8: a proposal is given to an earlier leader");
         if self.term != term {
             self.term = term;
-            self.issued = 0;
+            self.given_in_term = 0;
         }
-        for mut own in own {
-            self.issued += 1;
+        for mut own in proposals {
+            self.given_in_term += 1;
             own.term = term;
-            own.number = self.issued;
+            own.number = self.given_in_term;
             self.given.push_back(own);
         }
     }
@@ -180,14 +186,15 @@ impl OwnProposals {
         timeout: Timeout,
     ) -> Vec<Forwarded> {
         self.mark_withdrawn();
-        let next = if self.term == term { self.issued + 1 } else { 1 };
+        let first_new = if self.term == term { self.given_in_term + 1 } else { 1 };
         let lacking = self.resend_from.take().filter(|first| first.term == term);
-        let first = lacking.map_or(next, |first| first.number.min(next));
+        let first_to_send = lacking.map_or(first_new, |first| first.number.min(first_new));
         let waiting = std::mem::take(&mut self.waiting);
         self.mark_given(waiting, term);
 
-        let before = self.given.partition_point(|own| (own.term, own.number) < (term, first));
-        let forwarded = |own: &Own| {
+        let start =
+            self.given.partition_point(|own| (own.term, own.number) < (term, first_to_send));
+        let forwarded = |own: &OwnProposal| {
             let call = own.arrival.call;
             let (data, expires_at) = if timeout.has_expired(call) {
                 (payload::no_op_for(&own.data), None)
@@ -197,7 +204,7 @@ impl OwnProposals {
             let EntryData { changes_members, payload } = data;
             Forwarded { term, number: own.number, changes_members, payload, expires_at }
         };
-        self.given.range(before..).map(forwarded).collect()
+        self.given.range(start..).map(forwarded).collect()
     }
 
     /// The connection to the leader of `term` was lost, so it may lack any proposal.
@@ -212,13 +219,14 @@ impl OwnProposals {
         let is_overdue =
             self.given.front().is_some_and(|own| own.arrival.call.proposed_ms < since_ms);
         self.expects_resend = is_overdue && self.term == term;
-        self.expects_resend.then_some(Sequence { term, number: self.issued })
+        self.expects_resend.then_some(Sequence { term, number: self.given_in_term })
     }
 
     /// Handles the leader's report that it lacks the proposals from `first` on. The next
     /// [`Self::forward`] sends them again.
     pub(crate) fn resend(&mut self, first: Sequence) {
-        if std::mem::take(&mut self.expects_resend) && first.term == self.term {
+        let was_expected = std::mem::take(&mut self.expects_resend);
+        if was_expected && first.term == self.term {
             self.resend_from = Some(first);
         }
     }
@@ -232,7 +240,9 @@ impl OwnProposals {
     /// its call still waits. Returns `true` if the proposal is dropped instead.
     pub(crate) fn handle_no_op(&mut self, counter: u64, timeout: Timeout) -> bool {
         self.mark_withdrawn();
-        self.remove_given(counter).is_some_and(|lost| !self.requeue(lost, timeout))
+        let Some(lost) = self.remove_given(counter) else { return false };
+        let is_requeued = self.requeue(lost, timeout);
+        !is_requeued
     }
 
     /// Handles an applied entry of `term`. The proposals that were given to earlier leaders can no
@@ -243,14 +253,15 @@ impl OwnProposals {
         let mut dropped = Vec::new();
         while let Some(lost) = self.given.pop_front_if(|own| own.term < term) {
             let counter = lost.counter;
-            if !self.requeue(lost, timeout) {
+            let is_requeued = self.requeue(lost, timeout);
+            if !is_requeued {
                 dropped.push(counter);
             }
         }
         dropped
     }
 
-    fn remove_given(&mut self, counter: u64) -> Option<Own> {
+    fn remove_given(&mut self, counter: u64) -> Option<OwnProposal> {
         // Almost always at the front: proposals enter the log in the order in which they were
         // given.
         let position = self.given.iter().position(|own| own.counter == counter)?;
@@ -260,11 +271,11 @@ impl OwnProposals {
     /// Queues a lost proposal again if a client's call still waits for it, and returns whether it
     /// did. Internal proposals are dropped, because the replica makes new ones if they are still
     /// due.
-    fn requeue(&mut self, lost: Own, timeout: Timeout) -> bool {
+    fn requeue(&mut self, lost: OwnProposal, timeout: Timeout) -> bool {
         let has_waiting_call =
             !is_internal(lost.counter) && !timeout.has_expired(lost.arrival.call);
         if has_waiting_call {
-            self.waiting.push_back(Own { term: 0, ..lost });
+            self.waiting.push_back(OwnProposal { term: 0, ..lost });
         }
         has_waiting_call
     }
@@ -327,7 +338,8 @@ impl ForeignProposals {
         if self.term != term {
             return Vec::new();
         }
-        let (taken, held) = all.into_iter().partition(|it| admit(it.changes_members, may_change));
+        let (taken, held) =
+            all.into_iter().partition(|it| try_admit(it.changes_members, may_change));
         self.waiting = held;
         taken
     }
@@ -349,8 +361,11 @@ pub(crate) fn entry_of(proposal: &Forwarded, now_ms: i64) -> EntryData {
 
 /// Returns whether an entry may go into the log now. Admitting a membership change clears
 /// `may_change`, because the next membership change must wait until this one is applied.
-fn admit(changes_members: bool, may_change: &mut bool) -> bool {
-    !changes_members || std::mem::take(may_change)
+fn try_admit(changes_members: bool, may_change: &mut bool) -> bool {
+    if !changes_members {
+        return true;
+    }
+    std::mem::replace(may_change, false)
 }
 
 #[cfg(test)]

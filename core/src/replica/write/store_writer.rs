@@ -38,6 +38,8 @@ impl PartSizes {
     pub const USUAL: Self = Self { keys: 1000, bytes: 4 << 20, apart_bytes: APART_BYTES };
 }
 
+/// Collects the rows of the next write. It records each call to the store in `status`
+/// (`enter_apply` and `leave_apply`), so that a call that hangs can be detected.
 #[derive(Debug)]
 pub(crate) struct StoreWriter {
     store: Store,
@@ -204,6 +206,7 @@ impl StoreWriter {
         self.to_spill.sort();
         self.status.enter_apply(Operation::StoreWrite);
         self.store.engine().write(&self.to_spill)?;
+        // The write has ended, and the state machine continues to read the rows of the change.
         self.status.enter_apply(Operation::StoreRead);
         self.to_spill.clear();
         Ok(())
@@ -211,15 +214,18 @@ impl StoreWriter {
 }
 
 /// Passes the parts of a large change to the writer while the state machine is producing them.
-pub(crate) struct Parts<'s>(pub(crate) RefCell<&'s mut StoreWriter>);
+/// Between the commands, the caller of the state machine uses the same writer.
+pub(crate) struct SharedWriter<'s> {
+    pub(crate) writer: RefCell<&'s mut StoreWriter>,
+}
 
-impl Spill for Parts<'_> {
+impl Spill for SharedWriter<'_> {
     fn keys_per_part(&self) -> usize {
-        self.0.borrow().sizes.keys
+        self.writer.borrow().sizes.keys
     }
 
     fn take(&self, part: Vec<Mutation>) -> Result<(), Fault> {
-        self.0.borrow_mut().add_part(&part)
+        self.writer.borrow_mut().add_part(&part)
     }
 }
 

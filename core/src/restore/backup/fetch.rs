@@ -72,38 +72,54 @@ pub fn fetch(
     progress: &dyn Fn(Progress),
 ) -> Result<Fetched, Fault> {
     let (repository, identities) = source.open()?;
-    let (locks, observer) = match mode {
+    let (writes_lock, observer) = match mode {
         Mode::Locked => (true, None),
         Mode::ReadOnly(observer) => (false, observer),
     };
     progress(Stage::Listing.into());
     retrying(&repository, progress, |retry| {
         let archive = retry.run(|| repository.only_archive()).map_err(fault)?;
-        let fetch =
-            Fetch { archive: &archive, identities: &identities, retry, locks, state, progress };
-        fetch.run(until, Some(command), observer)
+        let fetch = Fetch {
+            archive: &archive,
+            identities: &identities,
+            retry,
+            writes_lock,
+            state,
+            progress,
+        };
+        fetch.run(until, Goal::Restore(command), observer)
     })
 }
 
+/// Why a [`Fetch`] runs, which determines what it does about a damaged object.
+#[derive(Clone, Copy)]
+pub(super) enum Goal<'c> {
+    /// Other objects are used in place of a damaged one. The command is suggested to the operator
+    /// if the requested moment is ambiguous.
+    Restore(&'c Command),
+    /// A damaged object fails the fetch.
+    Verification,
+}
+
+/// A fetch from `archive`, the backups of one cluster, into the new directory `state`.
 pub(super) struct Fetch<'f> {
     pub archive: &'f Archive,
     pub identities: &'f Identities,
     pub retry: &'f Retry<'f>,
-    pub locks: bool,
+    pub writes_lock: bool,
     pub state: &'f Path,
     pub progress: &'f dyn Fn(Progress),
 }
 
 impl Fetch<'_> {
-    /// Restores the moment `until`. If `command` is `None`, this is a verification, which fails at
-    /// a damaged object instead of using other objects in its place.
+    /// Restores the moment `until`, and closes the store.
     pub(super) fn run(
         &self,
         until: Until,
-        command: Option<&Command>,
+        goal: Goal<'_>,
         observer: Option<&mut dyn Observer>,
     ) -> Result<Fetched, Fault> {
-        let Self { archive, identities, retry, locks, state, progress } = *self;
+        let Self { archive, identities, retry, writes_lock, state, progress } = *self;
         let since_ms = observer.as_ref().map_or(Restore::SHORTEST_LOG, |it| it.since_ms());
         let mut target = NewStore {
             state,
@@ -113,20 +129,21 @@ impl Fetch<'_> {
             total_bytes: 0,
             file: None,
             log: None,
-            fault: None,
+            local_fault: None,
         };
 
-        let holder = locks.then(|| Id(rand::random()));
-        let avoids_damage = command.is_some();
-        let command = &|source: &str, revision| match command {
-            Some(command) => command.of(source, revision),
-            None => String::new(),
+        let holder = writes_lock.then(|| Id(rand::random()));
+        let avoids_damage = matches!(goal, Goal::Restore(_));
+        let command = &|source: &str, revision| match goal {
+            Goal::Restore(command) => command.of(source, revision),
+            Goal::Verification => String::new(),
         };
         let restore =
             Restore { archive, identities, until, since_ms, avoids_damage, holder, retry, command };
-        let restored = restore.run(&mut target);
-        let outcome =
-            restored.map_err(|error| target.fault.take().unwrap_or_else(|| fault(error)))?;
+        let outcome = match restore.run(&mut target) {
+            Ok(outcome) => outcome,
+            Err(error) => return Err(target.local_fault.unwrap_or_else(|| fault(error))),
+        };
 
         let log = target.log.ok_or_else(|| Fault::system("the restore has opened no store"))?;
         let LogEnd { index, revision, last_ms } = log.finish()?;
@@ -153,10 +170,10 @@ struct NewStore<'f, 'o> {
     done_bytes: u64,
     total_bytes: u64,
     file: Option<PartialFile>,
-    log: Option<Log<'f>>,
+    log: Option<LogReplay<'f>>,
     /// The original fault if a step has failed locally, rather than because of a damaged backup. It
     /// is reported instead of the converted error, because its kind determines the exit code.
-    fault: Option<Fault>,
+    local_fault: Option<Fault>,
 }
 
 /// The file that is being written.
@@ -170,55 +187,93 @@ impl NewStore<'_, '_> {
         (self.progress)(Progress { stage, done: self.done_bytes, total: self.total_bytes });
     }
 
-    /// Runs a step, and converts its fault into an error of `metastore_backups`.
-    fn run_step<T>(
-        &mut self,
-        step: impl FnOnce(&mut Self) -> Result<T, Fault>,
-    ) -> metastore_backups::Result<T> {
-        step(self).map_err(|fault| {
-            let kind = if is_damage(&fault) { ErrorKind::Damaged } else { ErrorKind::Local };
-            let error = metastore_backups::Error::new(kind, fault.cause());
-            self.fault = if kind == ErrorKind::Local { Some(fault) } else { None };
-            error
-        })
+    /// Converts a fault into an error of `metastore_backups`, and updates `local_fault`.
+    fn record_failure(&mut self, fault: Fault) -> metastore_backups::Error {
+        let kind = if is_damage(&fault) { ErrorKind::Damaged } else { ErrorKind::Local };
+        let error = metastore_backups::Error::new(kind, fault.cause());
+        self.local_fault = if kind == ErrorKind::Local { Some(fault) } else { None };
+        error
+    }
+
+    /// Creates an empty directory for the backup, if this version can read it and it fits.
+    fn prepare_directory(&self, manifest: &Manifest) -> Result<(), Fault> {
+        if manifest.storage_format > FORMAT {
+            return Err(Fault::corrupt(format!(
+                "it has storage format {}, and this version reads {FORMAT}; restore it with \
+                 metastore {}",
+                manifest.storage_format, manifest.version
+            )));
+        }
+        let state = self.state;
+        remove_if_exists(state)?;
+        check_space(state.parent().unwrap_or(state), manifest.bytes())?;
+        fs::create_dir_all(state).map_err(|error| io_fault(state, "create", &error))
+    }
+
+    /// Appends `piece` to the file at `path`, whose final size is `file_bytes`. The first piece
+    /// creates the file, and the last piece syncs and closes it.
+    fn append_piece(&mut self, path: &Path, file_bytes: u64, piece: &[u8]) -> std::io::Result<()> {
+        let mut partial = match self.file.take() {
+            Some(partial) => partial,
+            None => PartialFile { file: File::create(path)?, missing_bytes: file_bytes },
+        };
+        partial.file.write_all(piece)?;
+        partial.missing_bytes = partial.missing_bytes.saturating_sub(piece.len() as u64);
+        if partial.missing_bytes == 0 {
+            return partial.file.sync_all();
+        }
+        self.file = Some(partial);
+        Ok(())
+    }
+
+    /// Opens and verifies the downloaded store, and prepares the replay of the log on it.
+    fn open_downloaded(&mut self, manifest: &Manifest) -> Result<(), Fault> {
+        sync(self.state)?;
+        // The manifest is not verified yet, so its number of keys is capped: each key takes at
+        // least one byte of the backup's files.
+        let keys = manifest.keys.unsigned_abs().min(manifest.bytes());
+        let filter_bytes = CACHE_BYTES_PER_KEY * keys;
+        let budget = if self.observer.is_some() {
+            Budget::fixed(OBSERVER_MEMORY_BYTES + filter_bytes)
+                .with_memtables(OBSERVER_MEMORY_BYTES)
+        } else {
+            Budget::fixed(CACHE_BYTES + filter_bytes)
+        };
+        let engine = RocksEngine::open_within(self.state, OpenMode::Existing, budget)?;
+        let store = Store::new(Arc::new(engine));
+        verify_against_manifest(&store, manifest)?;
+        self.log = Some(LogReplay::open(store, self.state)?);
+        Ok(())
+    }
+
+    /// Applies entries up to `last_revision`, and shows them to the observer. Returns the revision
+    /// that they lead to, or 0 if no store is open.
+    fn replay_entries(&mut self, entries: &[Entry], last_revision: i64) -> Result<i64, Fault> {
+        let Some(log) = &mut self.log else { return Ok(0) };
+        let revision = log.apply(entries, last_revision)?;
+        if let Some(observer) = &mut self.observer {
+            observer.applied(&log.rows(), entries)?;
+        }
+        Ok(revision)
     }
 }
 
+/// A restore calls these methods in the order in which they appear. It begins again with another
+/// backup if it finds damage.
 impl Target for NewStore<'_, '_> {
     fn begin(&mut self, manifest: &Manifest) -> metastore_backups::Result<()> {
         self.done_bytes = 0;
         self.total_bytes = manifest.bytes();
         self.file = None;
         self.log = None;
-        self.run_step(|Self { state, .. }| {
-            if manifest.storage_format > FORMAT {
-                return Err(Fault::corrupt(format!(
-                    "it has storage format {}, and this version reads {FORMAT}; restore it with \
-                     metastore {}",
-                    manifest.storage_format, manifest.version
-                )));
-            }
-            remove_if_exists(state)?;
-            check_space(state.parent().unwrap_or(state), manifest.bytes())?;
-            fs::create_dir_all(&state).map_err(|error| io_fault(state, "create", &error))
-        })
+        self.prepare_directory(manifest).map_err(|fault| self.record_failure(fault))
     }
 
     fn write(&mut self, stored: &StoredFile, piece: &[u8]) -> metastore_backups::Result<()> {
         let path = self.state.join(&stored.name);
-        let append = |open: &mut Option<PartialFile>| {
-            let PartialFile { mut file, missing_bytes } = match open.take() {
-                Some(partial) => partial,
-                None => PartialFile { file: File::create(&path)?, missing_bytes: stored.bytes },
-            };
-            file.write_all(piece)?;
-            match missing_bytes.saturating_sub(piece.len() as u64) {
-                0 => file.sync_all()?,
-                missing_bytes => *open = Some(PartialFile { file, missing_bytes }),
-            }
-            Ok(())
-        };
-        self.run_step(|it| append(&mut it.file).map_err(|error| io_fault(&path, "write", &error)))?;
+        if let Err(error) = self.append_piece(&path, stored.bytes, piece) {
+            return Err(self.record_failure(io_fault(&path, "write", &error)));
+        }
         self.done_bytes += piece.len() as u64;
         self.report(Stage::Downloading);
         Ok(())
@@ -227,40 +282,19 @@ impl Target for NewStore<'_, '_> {
     fn open(&mut self, manifest: &Manifest) -> metastore_backups::Result<()> {
         self.done_bytes = 0;
         self.report(Stage::Checking);
+        // The check was reported with the size of the backup. The next stage applies the log,
+        // whose size is not known here.
         self.total_bytes = 0;
         if let Some(observer) = &mut self.observer {
             observer.begin(&manifest.name);
         }
-        self.run_step(|Self { state, log, observer, .. }| {
-            sync(state)?;
-            // The manifest is not verified yet, so its number of keys is capped: each key takes at
-            // least one byte of the backup's files.
-            let keys = manifest.keys.unsigned_abs().min(manifest.bytes());
-            let filters = CACHE_BYTES_PER_KEY * keys;
-            let budget = match observer {
-                Some(_) => Budget::fixed(OBSERVER_MEMORY_BYTES + filters)
-                    .with_memtables(OBSERVER_MEMORY_BYTES),
-                None => Budget::fixed(CACHE_BYTES + filters),
-            };
-            let store =
-                Store::new(Arc::new(RocksEngine::open_within(state, OpenMode::Existing, budget)?));
-            verify_against_manifest(&store, manifest)?;
-            *log = Some(Log::open(store, state)?);
-            Ok(())
-        })
+        self.open_downloaded(manifest).map_err(|fault| self.record_failure(fault))
     }
 
     fn apply(&mut self, entries: &[Entry], last_revision: i64) -> metastore_backups::Result<i64> {
         self.done_bytes += entries.iter().map(Entry::bytes).sum::<u64>();
         self.report(Stage::Applying);
-        self.run_step(|Self { log, observer, .. }| {
-            let Some(log) = log else { return Ok(0) };
-            let revision = log.apply(entries, last_revision)?;
-            if let Some(observer) = observer {
-                observer.applied(&log.rows(), entries)?;
-            }
-            Ok(revision)
-        })
+        self.replay_entries(entries, last_revision).map_err(|fault| self.record_failure(fault))
     }
 }
 
@@ -315,33 +349,41 @@ pub trait Observer {
 }
 
 /// Replays the stored log on the store of a backup, which is in the directory `state`.
-pub(super) struct Log<'s> {
+pub(super) struct LogReplay<'s> {
     store: Store,
     state: &'s Path,
     replay: Replay,
+    /// The last time that the applied entries record.
     last_ms: Option<i64>,
     /// The bytes of the entries that were applied since space was last reclaimed.
-    unreclaimed: u64,
+    unreclaimed_bytes: u64,
 }
 
-impl<'s> Log<'s> {
+impl<'s> LogReplay<'s> {
     pub(super) fn open(store: Store, state: &'s Path) -> Result<Self, Fault> {
-        Ok(Self { replay: Replay::open(&store)?, store, state, last_ms: None, unreclaimed: 0 })
+        Ok(Self {
+            replay: Replay::open(&store)?,
+            store,
+            state,
+            last_ms: None,
+            unreclaimed_bytes: 0,
+        })
     }
 
     /// Applies entries up to `last_revision`. Returns the revision that they lead to.
     fn apply(&mut self, entries: &[Entry], last_revision: i64) -> Result<i64, Fault> {
         // Space is freed before the entries are applied, so that an observer can read their
         // history afterwards.
-        if self.unreclaimed > RECLAIM_BYTES {
+        if self.unreclaimed_bytes > RECLAIM_BYTES {
             self.store.engine().flush()?;
             self.store.reclaim(self.replay.machine().compacted, Thoroughness::Thrifty)?;
-            self.unreclaimed = 0;
+            self.unreclaimed_bytes = 0;
         }
         let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
         check_space(self.state, DISK_BYTES_PER_BYTE * bytes)?;
-        self.last_ms = apply_segment(entries, last_revision, &mut self.replay)?.or(self.last_ms);
-        self.unreclaimed += bytes;
+        let segment_last_ms = apply_segment(entries, last_revision, &mut self.replay)?;
+        self.last_ms = segment_last_ms.or(self.last_ms);
+        self.unreclaimed_bytes += bytes;
         Ok(self.replay.machine().revision)
     }
 
@@ -393,6 +435,7 @@ fn apply_segment(
                 "entry {index} leads to revision {reached}, but the cluster had {revision} then"
             )));
         }
+        // A time of 0 is unknown too.
         last_ms = part.iter().map(|it| it.unix_ms).rfind(|it| *it != 0).or(last_ms);
         entries = rest;
     }

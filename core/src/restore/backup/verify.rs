@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use metastore_backups::{Archive, Damage, Identities, Retry, Span, Until};
+use metastore_backups::{Archive, Damage, Identities, Retry, Until};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::file_modes;
 use metastore_messages::words::counted;
 
-use super::fetch::{Fetch, Fetched, is_damage};
+use super::fetch::{Fetch, Fetched, Goal, is_damage};
 use super::source::{BackupSource, fault, retrying};
 use crate::disk::directories::remove_if_exists;
 use crate::restore::progress::Progress;
@@ -63,7 +63,8 @@ pub fn verify(
     repository.check_root().map_err(fault)?;
     retrying(&repository, progress, |retry| {
         let archives = retry.run(|| repository.used_archives()).map_err(fault)?;
-        verify_all(&archives, &identities, retry, &Temporary::new(scratch, "metastore-verify-")?)
+        let temporary = Temporary::new(scratch, "metastore-verify-")?;
+        verify_all(&archives, &identities, retry, &temporary)
     })
 }
 
@@ -95,12 +96,8 @@ fn verify_all(
     // An archive that cannot be decrypted causes only a warning if it began before a verified
     // archive ended: an older or a concurrent cluster may use another key. An archive that began
     // later may belong to the successor of the verified clusters, so it is a failure.
-    let spans =
-        |archive: &Archive| retry.run(|| archive.catalog()).map(|it| it.spans()).map_err(fault);
     for (archive, fault) in encrypted {
-        let began_ms = spans(archive)?.iter().map(|it| it.first_ms).min().unwrap_or_default();
-        let proven_spans = proven.iter().map(|it| spans(it)).collect::<Result<Vec<_>, _>>()?;
-        if proven_spans.iter().flatten().any(|span: &Span| span.last_ms >= began_ms) {
+        if began_before_any_ended(archive, &proven, retry)? {
             verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
         } else {
             faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
@@ -115,6 +112,22 @@ fn verify_all(
     Err(Fault::new(kind, details.collect::<Vec<_>>().join("; ")))
 }
 
+/// Whether the backups in `archive` began no later than those in one of the `others` ended.
+fn began_before_any_ended(
+    archive: &Archive,
+    others: &[&Archive],
+    retry: &Retry<'_>,
+) -> Result<bool, Fault> {
+    let catalog = retry.run(|| archive.catalog()).map_err(fault)?;
+    let began_ms = catalog.spans().iter().map(|span| span.first_ms).min().unwrap_or_default();
+    let mut has_any_ended_later = false;
+    for other in others {
+        let catalog = retry.run(|| other.catalog()).map_err(fault)?;
+        has_any_ended_later |= catalog.spans().iter().any(|span| span.last_ms >= began_ms);
+    }
+    Ok(has_any_ended_later)
+}
+
 /// Restores one archive into `state`, removes the result, and records the outcome in the object
 /// store.
 fn verify_one(
@@ -123,13 +136,16 @@ fn verify_one(
     retry: &Retry<'_>,
     state: &Path,
 ) -> Result<Proof, Fault> {
+    // The restored files contain all keys. A previous call may have opened the umask below.
     file_modes::restrict_umask();
-    let fetch = Fetch { archive, identities, retry, locks: true, state, progress: &|_progress| {} };
-    let fetched = fetch.run(Until::Newest, None, None);
+    let fetch =
+        Fetch { archive, identities, retry, writes_lock: true, state, progress: &|_progress| {} };
+    let fetched = fetch.run(Until::Newest, Goal::Verification, None);
+    // The directory is removed even after a failed fetch, whose error is then reported first.
     let removed = remove_if_exists(state);
-    if archive.location().directory().is_some_and(|it| file_modes::is_private_to_another_user(&it))
-    {
-        // The sidecar must be able to read the result.
+    let local_directory = archive.location().directory();
+    if local_directory.is_some_and(|it| file_modes::is_private_to_another_user(&it)) {
+        // The sidecar must be able to read the proof, or the record of damage.
         file_modes::open_umask();
     }
     if archive.is_one_timeline() {
@@ -141,8 +157,9 @@ fn verify_one(
         return Ok(Proof { fetched, verified_ms });
     }
 
-    let fetched = fetched.map_err(|it| record_damage(archive, it))?;
+    let fetched = fetched.map_err(|failure| record_damage(archive, failure))?;
     removed?;
+    // The time of the proof comes from the clock of the object store.
     archive.read_clock();
     let verified_ms = archive.clocks().now().earliest_ms();
     let Fetched { backup, index, revision, .. } = fetched;

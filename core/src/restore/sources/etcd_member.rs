@@ -65,7 +65,7 @@ pub(super) fn load(
 
     let applied = contents.applied_index;
     let tail = read_log(files.log, applied)?;
-    let last = last_entry(member, &tail)?;
+    let last = highest_acknowledged_index(member, &tail)?;
     let incomplete_database = || {
         Fault::corrupt(format!(
             "{}: etcd's log has entries up to {last}, and its db ends with entry {applied}, so \
@@ -74,7 +74,7 @@ pub(super) fn load(
             member.display()
         ))
     };
-    let entries = unapplied(&tail, applied, last).ok_or_else(incomplete_database)?;
+    let entries = entries_to_reconcile(&tail, applied, last).ok_or_else(incomplete_database)?;
     let store = snapshot::write(&bolt, &contents, purpose, scratch)?;
     let lacks_writes = reconcile(entries, &store, contents.compacted, Revocations::Apply)?;
     if lacks_writes {
@@ -110,6 +110,7 @@ fn count_members(files: Files<'_>, contents: &Contents, tail: &Tail) -> usize {
     {
         ids.retain(|id| known.contains(id));
     }
+    // `tail` is the part of the log after the database. Its `ids` are those of this member.
     ids.extend(tail.added.difference(&tail.removed));
     if let Some(own) = tail.ids {
         ids.insert(own.member);
@@ -142,9 +143,12 @@ fn load_for_inspection(
     let store = snapshot::write(bolt, contents, Purpose::Inspection, scratch)?;
     let applied = contents.applied_index;
     let tail = read_log(files.log, applied).ok();
-    let entries = tail
-        .as_ref()
-        .and_then(|tail| unapplied(tail, applied, last_entry(files.member, tail).ok()?));
+    let mut entries = None;
+    if let Some(tail) = &tail
+        && let Ok(last) = highest_acknowledged_index(files.member, tail)
+    {
+        entries = entries_to_reconcile(tail, applied, last);
+    }
     let lacks_writes = match entries {
         Some(entries) => reconcile(entries, &store, contents.compacted, Revocations::Report)?,
         None => true,
@@ -163,15 +167,17 @@ fn load_for_inspection(
 
 /// Returns the highest index that etcd may have acknowledged. etcd acknowledges a write before its
 /// log records the commit, so entries beyond the recorded commit index count too.
-fn last_entry(member: &Path, tail: &Tail) -> Result<u64, Fault> {
-    Ok(tail.commit.max(tail.last).max(newest_snapshot(&member.join("snap"))?))
+fn highest_acknowledged_index(member: &Path, tail: &Tail) -> Result<u64, Fault> {
+    let snapshot_index = newest_snapshot_index(&member.join("snap"))?;
+    Ok(tail.commit.max(tail.last).max(snapshot_index))
 }
 
 /// Returns the entries after `applied`, up to `last`. Returns `None` if one of them is missing or
 /// is certain to change data, because the database is then incomplete.
-fn unapplied(tail: &Tail, applied: u64, last: u64) -> Option<&[Entry]> {
-    let entries = tail.entries.get(..usize::try_from(last.saturating_sub(applied)).ok()?)?;
-    (!entries.iter().any(always_changes)).then_some(entries)
+fn entries_to_reconcile(tail: &Tail, applied: u64, last: u64) -> Option<&[Entry]> {
+    let count = usize::try_from(last.saturating_sub(applied)).ok()?;
+    let entries = tail.entries.get(..count)?;
+    if entries.iter().any(always_changes) { None } else { Some(entries) }
 }
 
 /// Reads the entries after the index `applied` from the write-ahead log in `directory`.
@@ -189,7 +195,8 @@ fn read_log(directory: &Path, applied: u64) -> Result<Tail, Fault> {
     let mut tail = Tail::after(applied);
     for (at, (path, _)) in files.iter().enumerate().skip(first) {
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-        tail.read(&mut BufReader::new(file), at + 1 == files.len()).map_err(|what| {
+        let is_last_file = at + 1 == files.len();
+        tail.read(&mut BufReader::new(file), is_last_file).map_err(|what| {
             Fault::corrupt(format!(
                 "{}: {what}; use the directory of another member, or a snapshot",
                 path.display()
@@ -201,7 +208,7 @@ fn read_log(directory: &Path, applied: u64) -> Result<Tail, Fault> {
 
 /// Returns the index of the newest snapshot that the member has made or received. The entries up to
 /// that index are committed.
-fn newest_snapshot(directory: &Path) -> Result<u64, Fault> {
+fn newest_snapshot_index(directory: &Path) -> Result<u64, Fault> {
     let files =
         [indexed_files(directory, ".snap")?, indexed_files(directory, ".snap.db")?].concat();
     Ok(files.into_iter().map(|(_, index)| index).max().unwrap_or(0))

@@ -80,10 +80,10 @@ pub(super) fn reconcile(
     if entries.is_empty() {
         return Ok(false);
     }
-    // `stored` writes to the store. `machine` is a copy for a dry run, whose changes are discarded.
+    // `stored` writes to the store. `dry_run` is a copy of its state, whose rows are discarded.
     let mut stored = Replay::open(store)?;
-    let mut machine = Machine { compacted, ..stored.machine().clone() };
-    let had_auth = machine.auth.tables.is_enabled();
+    let mut dry_run = Machine { compacted, ..stored.machine().clone() };
+    let had_auth = dry_run.auth.tables.is_enabled();
     let mut has_auth = had_auth;
     let mut revoked = BTreeSet::new();
     for entry in entries {
@@ -105,13 +105,10 @@ pub(super) fn reconcile(
             }
         };
         let rows = store.newest();
-        machine.apply(
-            &mut Overlay::new(&rows).with_spill(&Discard),
-            0,
-            &Caller::Member,
-            command,
-        )?;
-        if machine.revision != stored.machine().revision {
+        let mut overlay = Overlay::new(&rows).with_spill(&Discard);
+        let proposed_at = 0;
+        dry_run.apply(&mut overlay, proposed_at, &Caller::Member, command)?;
+        if dry_run.revision != stored.machine().revision {
             // The command would change keys. That is acceptable only for a revocation, which is
             // applied at once, because later entries must not find the deleted keys.
             let Some(id) = lease_to_revoke else { return Ok(true) };
@@ -120,13 +117,15 @@ pub(super) fn reconcile(
     }
     // Leases without keys are revoked only now, because a later entry may have granted the same id
     // again.
-    let remaining = lease_ids(&machine);
+    let expected_leases = lease_ids(&dry_run);
     for id in lease_ids(stored.machine()).intersection(&revoked) {
-        if !remaining.contains(id) {
+        if !expected_leases.contains(id) {
             revoke(&mut stored, *id)?;
         }
     }
-    Ok(remaining != lease_ids(stored.machine()) || has_auth != had_auth)
+    let lacks_lease_changes = expected_leases != lease_ids(stored.machine());
+    let lacks_auth_change = has_auth != had_auth;
+    Ok(lacks_lease_changes || lacks_auth_change)
 }
 
 fn lease_ids(machine: &Machine) -> BTreeSet<i64> {
@@ -179,7 +178,7 @@ struct Header {
 
 /// An InternalRaftRequest of which only the header is decoded.
 #[derive(Message)]
-struct Attributed {
+struct RequestWithHeader {
     #[prost(message, optional, tag = "100")]
     header: Option<Header>,
 }
@@ -197,33 +196,40 @@ fn decode(mut request: Bytes) -> Option<Effect> {
         }
         let len = usize::try_from(number).ok().filter(|len| *len <= request.len())?;
         let body = request.split_to(len);
-        return Some(Effect::Command(match field {
-            V2 => break,
-            PUT => match PutRequest::decode(body).ok()? {
-                // A plain put cannot fail. Other puts depend on a lease or on an existing key.
-                put if put.lease == 0 && !put.ignore_value && !put.ignore_lease => {
-                    return Some(Effect::Change);
-                }
-                put => Command::Put(convert::put(put)),
-            },
-            DELETE => Command::DeleteRange(convert::delete(Message::decode(body).ok()?)),
-            TXN => Command::Txn(convert::txn(Message::decode(body).ok()?)),
+        let effect = match field {
+            V2 => Effect::Nothing,
+            PUT => put_effect(PutRequest::decode(body).ok()?),
+            DELETE => {
+                let delete = Message::decode(body).ok()?;
+                Effect::Command(Command::DeleteRange(convert::delete(delete)))
+            }
+            TXN => {
+                let txn = Message::decode(body).ok()?;
+                Effect::Command(Command::Txn(convert::txn(txn)))
+            }
             LEASE_GRANT => {
                 let LeaseGrantRequest { id, ttl } = Message::decode(body).ok()?;
-                Command::LeaseGrant { id, ttl: ttl.max(1) }
+                // Only the ids of leases are compared, so any positive TTL will do.
+                Effect::Command(Command::LeaseGrant { id, ttl: ttl.max(1) })
             }
             LEASE_REVOKE => {
                 let id = LeaseRevokeRequest::decode(body).ok()?.id;
-                let header = Attributed::decode(whole).ok()?.header;
+                let header = RequestWithHeader::decode(whole).ok()?.header;
                 let is_by_root = header.is_some_and(|header| header.user == "root");
-                return Some(Effect::Revocation { id, is_by_root });
+                Effect::Revocation { id, is_by_root }
             }
-            AUTH_ENABLE | AUTH_DISABLE => {
-                return Some(Effect::Auth { is_enabled: field == AUTH_ENABLE });
-            }
-            field if USERS_AND_ROLES.contains(&field) => return Some(Effect::Change),
+            AUTH_ENABLE => Effect::Auth { is_enabled: true },
+            AUTH_DISABLE => Effect::Auth { is_enabled: false },
+            field if USERS_AND_ROLES.contains(&field) => Effect::Change,
             _ => continue,
-        }));
+        };
+        return Some(effect);
     }
     Some(Effect::Nothing)
+}
+
+fn put_effect(put: PutRequest) -> Effect {
+    // A plain put cannot fail. Other puts depend on a lease or on an existing key.
+    let is_plain = put.lease == 0 && !put.ignore_value && !put.ignore_lease;
+    if is_plain { Effect::Change } else { Effect::Command(Command::Put(convert::put(put))) }
 }

@@ -19,6 +19,9 @@ use crate::restore::scratch::{Scratch, unreadable};
 use crate::store::directory::Name;
 use crate::store::snapshot::has_unfinished_change;
 
+/// An error lists at most this many data directories.
+const NAMED_DIRECTORIES_MAX: usize = 4;
+
 enum Kind {
     File(PathBuf),
     /// A snapshot file in a bucket.
@@ -58,10 +61,12 @@ fn detect_kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Ki
         let is_object = backup::is_object(&source.location, progress)?;
         return Ok(if is_object { Kind::Object } else { Kind::Backups });
     };
+    // A location may name one timeline (one history) of backups, which is not a path on the disk.
     if !path.exists() && backup::is_timeline(&source.location) {
         return Ok(Kind::Backups);
     }
     let metadata = path.metadata().map_err(|error| unreadable(&path, &error))?;
+    // Core keeps a regular file `member` in its directory, where etcd would have its data.
     if is_guard(&path) {
         return Err(Fault::setting(format!(
             "{}: this is core's file `member`, which contains no data; name a snapshot, a backup \
@@ -126,15 +131,17 @@ fn find_etcd_below(path: &Path) -> Result<Option<PathBuf>, Fault> {
     let mut found: Vec<_> = entries().filter(|it| it.join("member").is_dir()).collect();
     found.sort();
     if found.len() > 1 {
-        let names: Vec<_> = found.iter().take(4).map(|it| it.display().to_string()).collect();
+        let names: Vec<_> =
+            found.iter().take(NAMED_DIRECTORIES_MAX).map(|it| it.display().to_string()).collect();
         return Err(Fault::setting(format!(
             "{} contains several data directories of etcd; name the one that etcd has used last: {}",
             path.display(),
             names.join(", ")
         )));
     }
-    found.iter().try_for_each(|it| refuse_two_stores(it))?;
-    Ok(found.pop().map(|it| it.join("member")))
+    let Some(data_dir) = found.pop() else { return Ok(None) };
+    refuse_two_stores(&data_dir)?;
+    Ok(Some(data_dir.join("member")))
 }
 
 /// Loads `source` into a new store in `scratch`.
@@ -166,6 +173,12 @@ fn load_kind(
             "{location} is not the data directory of etcd; omit --wal-dir"
         )));
     }
+    if until != Until::Newest && !matches!(kind, Kind::Backups) {
+        return Err(Fault::setting(format!(
+            "{location} contains only one state, and only backups can go back to {until}; omit \
+             the time or the revision, or find a revision for `undo` with `undo --list`"
+        )));
+    }
     match kind {
         Kind::Backups => {
             let source = BackupSource { location, identity_file };
@@ -178,10 +191,6 @@ fn load_kind(
             let origin = Origin { cluster_id, unix_ms, ..OriginKind::Backup.into() };
             Ok(Loaded { store: scratch.open_store()?, origin, warnings: fetched.warnings })
         }
-        _ if until != Until::Newest => Err(Fault::setting(format!(
-            "{location} contains only one state, and only backups can go back to {until}; omit \
-                 the time or the revision, or find a revision for `undo` with `undo --list`"
-        ))),
         Kind::File(path) => snapshot::load(&path, reading, scratch),
         Kind::Object => {
             let path = scratch.path.join(Name::Downloaded);
@@ -190,9 +199,9 @@ fn load_kind(
         }
         Kind::Running(urls) => {
             let path = scratch.path.join(Name::Downloaded);
-            let to_follow = purpose == Purpose::Standby;
+            let is_for_standby = purpose == Purpose::Standby;
             let running::Downloaded { cluster_id, bump } =
-                running::download(&urls, &access, to_follow, &path, scratch)?;
+                running::download(&urls, &access, is_for_standby, &path, scratch)?;
             let mut loaded = load_downloaded(&path, reading, scratch)?;
             loaded.origin.cluster_id = Some(cluster_id);
             loaded.origin.bump = bump.or(loaded.origin.bump);

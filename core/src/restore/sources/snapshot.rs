@@ -39,6 +39,7 @@ pub(super) fn load(
     let file = unpack_if_compressed(open_stopped(path, "etcd")?, name, scratch)?;
     let len = file.metadata().map_err(|error| unreadable(path, &error))?.len();
     let bolt = Bolt::open(&file, len, name)?;
+    // The hash is verified on a second thread, while this thread checks the pages.
     let (contents, hashed) = std::thread::scope(|threads| {
         let hash = || if reading.skip_hash_check { Ok(()) } else { check_hash(&file, len, name) };
         let hashing = std::thread::Builder::new().spawn_scoped(threads, hash);
@@ -101,6 +102,7 @@ fn unpack_if_compressed(file: File, name: &str, scratch: Scratch<'_>) -> Result<
     // An error is ignored here, because a short or unreadable file is refused later as a snapshot.
     drop(file.read_at(&mut magic, 0));
     match magic {
+        // The signatures of gzip and of zip.
         [0x1f, 0x8b, ..] => unpack(MultiGzDecoder::new(file), name, scratch),
         [b'P', b'K', 3, 4] => unzip(file, name, scratch),
         _ => Ok(file),
@@ -111,13 +113,14 @@ fn unzip(file: File, name: &str, scratch: Scratch<'_>) -> Result<File, Fault> {
     let mut archive = ZipArchive::new(file).map_err(|error| damaged(name, &error))?;
     let count = archive.len();
     let is_file = |at: &usize| archive.by_index_raw(*at).is_ok_and(|it| it.is_file());
+    // Two files are enough to tell that there is more than one.
     let files: Vec<_> = (0..count).filter(is_file).take(2).collect();
-    let [only] = files[..] else {
+    let [only_file] = files[..] else {
         return Err(Fault::setting(format!(
             "{name}: it does not contain exactly one file; unpack it, and name the snapshot"
         )));
     };
-    let entry = archive.by_index(only).map_err(|error| damaged(name, &error))?;
+    let entry = archive.by_index(only_file).map_err(|error| damaged(name, &error))?;
     unpack(entry, name, scratch)
 }
 
@@ -134,13 +137,16 @@ fn unpack(mut decoder: impl Read, name: &str, scratch: Scratch<'_>) -> Result<Fi
     std::fs::remove_file(&path).map_err(unwritable)?;
     let mut part = Vec::new();
     let mut unpacked = 0;
+    // The size of the database, as its first pages state it.
     let mut stated = 0;
     loop {
         part.clear();
         let read = (&mut decoder).take(PART_BYTES).read_to_end(&mut part);
-        let at = unpacked + part.len() as u64;
-        let len =
-            read.map_err(|error| damaged(name, &format!("after {at} bytes, {error}")))? as u64;
+        let len = part.len() as u64;
+        if let Err(error) = read {
+            let at = unpacked + len;
+            return Err(damaged(name, &format!("after {at} bytes, {error}")));
+        }
         if unpacked == 0 {
             // The first part contains the pages that state the size. The length of the file is
             // unknown unless this part is also the last.

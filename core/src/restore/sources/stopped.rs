@@ -36,6 +36,7 @@ pub(super) fn is_at(path: &Path) -> bool {
 /// warning if entries were applied that are not known to be committed.
 pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let lock = path.join(Name::Lock);
+    // The lock keeps core from starting until this function returns.
     let locked = lock.exists().then(|| open_stopped(&lock, "core")).transpose();
     let _lock = locked.map_err(|fault| match fault.kind {
         FaultKind::InUse => Fault { kind: FaultKind::CoreIsRunning, ..fault },
@@ -43,14 +44,15 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     })?;
     let Identity { cluster_id, member_id, .. } = read_identity(path)?;
 
-    let log = scratch.path.join(Name::Log);
-    copy(&path.join(Name::State), &scratch.state(), scratch)?;
-    copy(&path.join(Name::Log), &log, scratch)?;
+    let log_copy = scratch.path.join(Name::Log);
+    copy_directory(&path.join(Name::State), &scratch.state(), scratch)?;
+    copy_directory(&path.join(Name::Log), &log_copy, scratch)?;
+    // The copy does not keep the record that its data came from the snapshot of another member.
     origin::remove(&scratch.state());
     let store = scratch.open_store()?;
     store.engine().verify()?;
-    let mut log = FileLog::open(&log, Arc::new(Ballast::new(scratch.path, 0)))?;
-    let uncertain = replay(&store, &mut log, member_id)?;
+    let mut log = FileLog::open(&log_copy, Arc::new(Ballast::new(scratch.path, 0)))?;
+    let uncertain = replay_log(&store, &mut log, member_id)?;
 
     let mut warnings = Vec::new();
     if uncertain > 0 {
@@ -92,7 +94,7 @@ fn read_identity(path: &Path) -> Result<Identity, Fault> {
 
 /// Copies the files of a directory, except spare log segments. RocksDB's tables never change, so
 /// they are hard-linked where the file system allows that.
-fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
+fn copy_directory(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
     fs::create_dir(to).map_err(|error| io_fault(to, "create", &error))?;
     let mut files = Vec::new();
     for entry in fs::read_dir(from).map_err(|error| unreadable(from, &error))? {
@@ -100,8 +102,14 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
         let path = entry.path();
         let copy = to.join(entry.file_name());
         let kind = path.extension().unwrap_or_default();
-        if kind == "spare" || (kind == "sst" && fs::hard_link(&path, &copy).is_ok()) {
+        if kind == "spare" {
             continue;
+        }
+        if kind == "sst" {
+            let linked = fs::hard_link(&path, &copy);
+            if linked.is_ok() {
+                continue;
+            }
         }
         let bytes = entry.metadata().map_err(|error| unreadable(&path, &error))?.len();
         files.push((path, copy, bytes));
@@ -126,7 +134,7 @@ fn copy(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
 /// Applies all entries that the store lacks, even beyond the recorded commit index, because a write
 /// is acknowledged before the log records its commit. Returns the number of applied entries that
 /// may be uncommitted, and that another leader may therefore have replaced.
-fn replay(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
+fn replay_log(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Fault> {
     let LogStart { hard_state, terms } = log.load()?;
     let mut replay = Replay::open(store)?;
     let last = terms.last().index;

@@ -18,12 +18,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(60);
 /// The pause after a check is at least this many times as long as the check.
 const PAUSE_FACTOR: u32 = 9;
+/// The first check comes after this fraction of the interval, which is an hour for a daily check,
+/// so that a member that restarts every night is checked too.
+const FIRST_CHECK_DIVISOR: u32 = 24;
 
 /// Never returns. If `every` is 0, only requested checks run.
 pub(crate) async fn run(context: Arc<Context>, every: Duration) {
     let status = &context.replica.status;
-    // The first check comes early, so that a member that restarts every night is checked too.
-    let mut interval = every / 24;
+    let mut interval = every / FIRST_CHECK_DIVISOR;
     let mut pause = Duration::ZERO;
     let mut ended = Instant::now();
     loop {

@@ -55,19 +55,22 @@ pub(crate) async fn ask_listed(
 ) -> (Listed, Responses) {
     let agreed = first_members.as_agreed(incarnation);
     let as_listed_now = |name: &String| first_members.members.iter().find(|it| it.name == *name);
-    let own = agreed.members.iter().position(|it| it.name == agreed.name).unwrap_or_default();
+    let own_position =
+        agreed.members.iter().position(|it| it.name == agreed.name).unwrap_or_default();
     let mut others = Vec::new();
     for (at, member) in agreed.members.iter().enumerate() {
-        if at != own {
+        if at != own_position {
             others.push(as_listed_now(&member.name).unwrap_or(member));
         }
     }
-    let responses = Responses { environment: environment(&agreed), ..ask_all(&others, me).await };
+    let mut responses = ask_all(&others, me).await;
+    responses.environment = environment(&agreed);
     let members = agreed.members.iter().enumerate().map(|(at, member)| {
-        let newest = if at == own { Some(me) } else { responses.by_name.get(&member.name) };
-        (member.name.clone(), newest.map(candidate))
+        let introduction =
+            if at == own_position { Some(me) } else { responses.by_name.get(&member.name) };
+        (member.name.clone(), introduction.map(candidate))
     });
-    (Listed { own, members: members.collect() }, responses)
+    (Listed { own: own_position, members: members.collect() }, responses)
 }
 
 impl Responses {
@@ -109,14 +112,20 @@ impl Responses {
     /// tokens can differ although the operator has set none.
     fn other_default_token(&self) -> Option<String> {
         let own = &self.environment;
-        DEFAULT_TOKENS.iter().filter(|(token, _)| *token != own.token).find_map(|(token, when)| {
-            let theirs = hash(&Environment { token: (*token).to_owned(), ..own.clone() });
-            let (name, _) = self.by_name.iter().find(|(_, it)| it.environment == theirs)?;
-            Some(format!(
-                "{name} has another METASTORE_INITIAL_CLUSTER_TOKEN: it uses {token}, the default of a \
-                 member that is started {when}; set the same token on every member"
-            ))
-        })
+        for (token, when) in DEFAULT_TOKENS {
+            if token == own.token {
+                continue;
+            }
+            let hash_with_token = hash(&Environment { token: token.to_owned(), ..own.clone() });
+            let user = self.by_name.iter().find(|(_, it)| it.environment == hash_with_token);
+            if let Some((name, _)) = user {
+                return Some(format!(
+                    "{name} has another METASTORE_INITIAL_CLUSTER_TOKEN: it uses {token}, the default of a \
+                     member that is started {when}; set the same token on every member"
+                ));
+            }
+        }
+        None
     }
 }
 
@@ -162,7 +171,8 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
         let Some(Ok((response, name, url))) = next else { break };
         match response {
             Ok(response) => {
-                if response.cluster_id != 0 {
+                let has_data = response.cluster_id != 0;
+                if has_data {
                     until.get_or_insert_with(|| Instant::now() + REST_TIMEOUT);
                     responses.with_data.push(url);
                 }

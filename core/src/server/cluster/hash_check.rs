@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_domain::cluster::member::Member;
 use metastore_messages::peer::{HashRequest, HashResponse};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -34,6 +35,11 @@ const PAUSE_FACTOR: i64 = 9;
 /// [`SLOWER_MAX`] times as long as its own hash took.
 const HASH_WITHIN: Duration = Duration::from_secs(60);
 const SLOWER_MAX: u32 = 10;
+/// A member is first compared after this fraction of the interval, which is an hour for a daily
+/// comparison.
+const FIRST_COMPARISON_DIVISOR: i64 = 24;
+/// The pause after incomplete comparisons doubles at most this often, so that it cannot overflow.
+const DOUBLINGS_MAX: u32 = 20;
 
 /// When each other member is to be compared with this one, on the monotonic clock. A new leader has
 /// a schedule of its own, so a change of the leader may bring a comparison early, and never skips
@@ -69,7 +75,7 @@ impl Schedule {
     /// Updates the list of the other members. A new member's first comparison comes early, so that
     /// members that restart every night are compared too.
     fn set_members(&mut self, members: impl Iterator<Item = u64>, now_ms: i64) {
-        let first_at = now_ms.saturating_add(self.every_ms / 24);
+        let first_at = now_ms.saturating_add(self.every_ms / FIRST_COMPARISON_DIVISOR);
         let due_at = |id: u64| (id, self.due_at.get(&id).copied().unwrap_or(first_at));
         self.due_at = members.map(due_at).collect();
     }
@@ -103,7 +109,7 @@ impl Schedule {
         // all their data again.
         let is_complete = self.due_at.values().all(|due_at| *due_at > now_ms);
         self.incomplete_rounds = if is_complete { 0 } else { self.incomplete_rounds + 1 };
-        let retry_ms = self.retry_ms << self.incomplete_rounds.saturating_sub(1).min(20);
+        let retry_ms = self.retry_ms << self.incomplete_rounds.saturating_sub(1).min(DOUBLINGS_MAX);
         let pause_ms = retry_ms.min(self.every_ms).max(PAUSE_FACTOR * (now_ms - began_ms));
         self.pause_until = now_ms + pause_ms;
     }
@@ -120,39 +126,51 @@ pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
         let now_ms = clock::monotonic_ms();
         schedule
             .set_members(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
-        let origin = |id| context.peers.get(id).map_or(0, |peer| peer.origin());
-        let mut unconfirmed: BTreeSet<_> =
-            members.iter().map(|member| member.id).filter(|id| origin(*id) != 0).collect();
-        if context.replica.status.state().origin != 0 {
-            unconfirmed.insert(own);
-        }
-        schedule.set_unconfirmed(unconfirmed, now_ms);
+        schedule.set_unconfirmed(unconfirmed_members(context, &members), now_ms);
 
         let leads = context.replica.status.role() == Role::Leader;
-        if !leads || !schedule.is_due(now_ms, |id| context.is_connected(id)) {
-            continue;
+        if leads && schedule.is_due(now_ms, |id| context.is_connected(id)) {
+            let equal = compare(&worker, members.len()).await;
+            schedule.record_comparison(&equal, now_ms, clock::monotonic_ms());
         }
-        let mut equal = Vec::new();
-        match collect_hashes(&worker).await {
-            Ok(votes) => {
-                let own_sum = votes.get(&own).map(|vote| vote.sum);
-                let agreeing = votes.iter().filter(|(_, vote)| Some(vote.sum) == own_sum);
-                equal.extend(agreeing.map(|(id, _)| *id));
-                if is_confirmed(&votes, members.len()) {
-                    confirm(context, &votes).await;
-                }
-                tracing::info!(
-                    members = votes.len(),
-                    "this member has compared its data with the other members'"
-                );
-                let _stopping = context.replica.inbox.put(Input::Hashes(votes));
-            }
-            Err(status) => {
-                tracing::warn!(error = status.message(), "cannot compare the data of the members");
-            }
-        }
-        schedule.record_comparison(&equal, now_ms, clock::monotonic_ms());
     }
+}
+
+/// The ids of the members that still have an origin, which may include this member.
+fn unconfirmed_members(context: &Context, members: &[Member]) -> BTreeSet<u64> {
+    let has_origin = |id: &u64| context.peers.get(*id).is_some_and(|peer| peer.origin() != 0);
+    let mut unconfirmed: BTreeSet<_> =
+        members.iter().map(|member| member.id).filter(has_origin).collect();
+    if context.replica.status.state().origin != 0 {
+        unconfirmed.insert(context.identity.member_id);
+    }
+    unconfirmed
+}
+
+/// Runs one comparison, and passes the votes to the replica. Returns the ids of the members that
+/// have the same data as this member, or none if the comparison has failed.
+async fn compare(worker: &Arc<Worker>, member_count: usize) -> Vec<u64> {
+    let context = &worker.context;
+    let votes = match collect_hashes(worker).await {
+        Ok(votes) => votes,
+        Err(status) => {
+            tracing::warn!(error = status.message(), "cannot compare the data of the members");
+            return Vec::new();
+        }
+    };
+    let own_sum = votes.get(&context.identity.member_id).map(|vote| vote.sum);
+    let agreeing = votes.iter().filter(|(_, vote)| Some(vote.sum) == own_sum);
+    let equal = agreeing.map(|(id, _)| *id).collect();
+    if is_confirmed(&votes, member_count) {
+        confirm(context, &votes).await;
+    }
+    tracing::info!(
+        members = votes.len(),
+        "this member has compared its data with the other members'"
+    );
+    // This fails only while the member is stopping.
+    let _stopping = context.replica.inbox.put(Input::Hashes(votes));
+    equal
 }
 
 /// Tells the unconfirmed members that their data is confirmed. A member that misses this message is
@@ -179,6 +197,7 @@ async fn collect_hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Sta
     // The name of each member that has sent no hash, and the reason.
     let mut silent = BTreeMap::new();
     for member in context.replica.status.members().iter() {
+        // There is no client for this member itself.
         let Some(mut client) = context.peers.client(member.id) else { continue };
         let id = member.id;
         let request = HashRequest { revision, confirmed_origin: 0 };

@@ -114,7 +114,7 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
     };
     let source =
         SnapshotSource::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
-    let peeked = source.get(settings, request, on_begin, std::future::pending()).await?;
+    let peeked = source.fetch_snapshot(settings, request, on_begin, std::future::pending()).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
     Ok(open::adopt(opening, peeked, &identity)?)
 }

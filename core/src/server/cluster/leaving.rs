@@ -97,8 +97,10 @@ pub(crate) async fn transfer_leadership(context: &Context) {
 async fn transfer_after_large_change(context: &Context) -> Result<(), RequestError> {
     let status = &context.replica.status;
     // Raft gives a transfer up after an election timeout, and ignores another request until then.
+    // A retry therefore waits for `pause`. The progress of a delete is polled five times as often.
     let pause = context.settings().raft.election_timeout / 2;
-    let began = clock::monotonic_ms();
+    let poll_interval = pause / 5;
+    let began_ms = clock::monotonic_ms();
     let until = Instant::now() + TRANSFER_TIMEOUT;
     // Whether a large delete has made progress since one `pause` before the given time.
     let was_deleting_since = |ms: i64| {
@@ -106,13 +108,13 @@ async fn transfer_after_large_change(context: &Context) -> Result<(), RequestErr
     };
     loop {
         while was_deleting_since(clock::monotonic_ms()) && Instant::now() < until {
-            sleep(pause / 5).await;
+            sleep(poll_interval).await;
         }
         if status.role() != Role::Leader {
             return Ok(());
         }
         match transfers::transfer_to_best(context).await {
-            Err(_) if was_deleting_since(began) && Instant::now() < until => sleep(pause).await,
+            Err(_) if was_deleting_since(began_ms) && Instant::now() < until => sleep(pause).await,
             transferred => return transferred,
         }
     }

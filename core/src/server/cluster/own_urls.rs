@@ -46,17 +46,17 @@ pub(super) async fn record_former(
     if let Err(fault) = directory.record(Name::Addresses).remove() {
         tracing::warn!("cannot remove an obsolete file: {fault}");
     }
-    let last = directory.incarnation()?;
-    let urls = relocation::after_replay(&worker.context, &last).await;
+    let last_start = directory.incarnation()?;
+    let urls = relocation::after_replay(&worker.context, &last_start).await;
     worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
     let may_be_copy = !urls.is_empty();
-    if urls != last.former_urls {
+    if urls != last_start.former_urls {
         update_record(Arc::clone(directory), |it| it.former_urls = urls).await;
     }
     if may_be_copy {
         tokio::spawn(forget_former(Arc::clone(&worker.context), Arc::clone(directory)));
     }
-    Ok(last)
+    Ok(last_start)
 }
 
 /// Clears the former URLs once a connection at one of them works, which proves that this directory
@@ -78,19 +78,20 @@ async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
 pub(super) async fn publish_if_changed(
     worker: &Arc<Worker>,
     directory: &Arc<Directory>,
-    last: &Incarnation,
+    last_start: &Incarnation,
 ) {
     let configured = worker.context.settings().member.advertise_peer_urls.clone();
-    let has_new_urls = last.advertised != configured || last.is_moving;
-    let has_recorded_urls = !last.advertised.is_empty();
-    let begins_move = has_new_urls && has_recorded_urls && !last.is_moving;
+    let has_new_urls = last_start.advertised != configured || last_start.is_moving;
+    let has_recorded_urls = !last_start.advertised.is_empty();
+    let begins_move = has_new_urls && has_recorded_urls && !last_start.is_moving;
     if begins_move {
-        // The new URLs may be a mistake that the operator reverts. The flag then makes the next
+        // The new URLs may be a mistake that the operator reverts. `is_moving` then makes the next
         // start publish its URLs, although they equal the recorded ones.
         update_record(Arc::clone(directory), |it| it.is_moving = true).await;
     }
     worker.context.peers.has_new_urls.store(has_new_urls, Ordering::Relaxed);
     if !has_recorded_urls {
+        // No earlier start has recorded its URLs, so no change can be detected.
         update_record(Arc::clone(directory), |it| it.advertised = configured).await;
     } else if has_new_urls {
         tokio::spawn(publish(Arc::clone(worker), Arc::clone(directory), configured));
@@ -111,16 +112,17 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
     let context = &worker.context;
     let id = context.identity.member_id;
     let listed = || relocation::own_entry(context).unwrap_or_default().peer_urls;
-    let is_listed = |urls: &[String]| BTreeSet::from_iter(&listed()) == BTreeSet::from_iter(urls);
-    let mut has_warned = false;
-    let mut attempts = 0;
-    while !is_listed(&urls) {
-        let peer_urls = confirmed_urls(context, &urls, &listed()).await;
-        let lacks_some = peer_urls.len() < urls.len();
+    let equals_listed =
+        |urls: &[String]| BTreeSet::from_iter(&listed()) == BTreeSet::from_iter(urls);
+    let mut has_warned_of_taken_url = false;
+    let mut incomplete_attempts = 0;
+    while !equals_listed(&urls) {
+        let confirmed = confirmed_urls(context, &urls, &listed()).await;
+        let lacks_some = confirmed.len() < urls.len();
         if lacks_some {
-            attempts += 1;
+            incomplete_attempts += 1;
         }
-        if lacks_some && attempts == ATTEMPTS_BEFORE_WARNING {
+        if lacks_some && incomplete_attempts == ATTEMPTS_BEFORE_WARNING {
             tracing::warn!(
                 urls = urls.join(","),
                 "a new peer URL does not lead to this member, so it is not published; correct it, or run \
@@ -128,13 +130,13 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
             );
         }
         let mut is_taken = false;
-        if !peer_urls.is_empty() && !is_listed(&peer_urls) {
-            let command = Command::ChangeMember(MemberChange::Update { id, peer_urls });
+        if !confirmed.is_empty() && !equals_listed(&confirmed) {
+            let command = Command::ChangeMember(MemberChange::Update { id, peer_urls: confirmed });
             let outcome = worker.propose(command, AS_MEMBER).await;
             is_taken = matches!(outcome, Err(RequestError::Rejected(Rejection::PeerUrlExists)));
         }
-        if is_taken && !has_warned {
-            has_warned = true;
+        if is_taken && !has_warned_of_taken_url {
+            has_warned_of_taken_url = true;
             tracing::warn!(
                 urls = urls.join(","),
                 "this member has moved, and the list has another member at its URL: run etcdctl member update"

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use metastore_domain::cluster::membership::MemberChange;
 use metastore_domain::{Command, Fault};
+use metastore_settings::Settings;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -41,7 +42,7 @@ pub(crate) async fn prepare_to_serve(
     if is_recovered.wait_for(|it| *it).await.is_ok() {
         (worker.context.hooks.replayed)(status.visible_revision());
     }
-    let last = own_urls::record_former(worker, directory).await?;
+    let last_start = own_urls::record_former(worker, directory).await?;
     let id = worker.context.identity.member_id;
     if status.state().removed.contains(&id) {
         // The process ends in `leaving::when_removed`.
@@ -50,21 +51,38 @@ pub(crate) async fn prepare_to_serve(
         status.set_waiting(waits);
         std::future::pending::<()>().await;
     }
-    let name = settings.member.name.clone();
-    let client_urls = settings.member.advertise_client_urls.clone();
-    let is_published = status
-        .members()
-        .iter()
-        .any(|member| member.id == id && member.name == name && member.client_urls == client_urls);
-    let command =
-        if is_published { None } else { Some(Command::PublishMember { id, name, client_urls }) };
+    let publication = publication_if_new(&worker.context, &settings);
     if status.members().len() > 1 {
-        own_urls::publish_if_changed(worker, directory, &last).await;
-        let published = tokio::spawn(publish_when_led(Arc::clone(worker), command));
+        own_urls::publish_if_changed(worker, directory, &last_start).await;
+        let published = tokio::spawn(publish_when_led(Arc::clone(worker), publication));
         wait_for_leader(worker, published).await;
         return Ok(());
     }
     tokio::spawn(own_urls::record_when_grown(Arc::clone(worker), Arc::clone(directory)));
+    prepare_single_member(worker, &settings, publication).await
+}
+
+/// The command that publishes this member's name and client URLs, unless the member list already
+/// contains them.
+fn publication_if_new(context: &Context, settings: &Settings) -> Option<Command> {
+    let id = context.identity.member_id;
+    let name = settings.member.name.clone();
+    let client_urls = settings.member.advertise_client_urls.clone();
+    let members = context.replica.status.members();
+    let is_published = members
+        .iter()
+        .any(|member| member.id == id && member.name == name && member.client_urls == client_urls);
+    if is_published { None } else { Some(Command::PublishMember { id, name, client_urls }) }
+}
+
+/// Lets the only member of a cluster serve data, and updates its entry in the member list.
+async fn prepare_single_member(
+    worker: &Worker,
+    settings: &Settings,
+    publication: Option<Command>,
+) -> Result<(), Fault> {
+    let status = &worker.context.replica.status;
+    let id = worker.context.identity.member_id;
     // The replay of a single member has applied every acknowledged write.
     status.update(|state| state.has_caught_up = true);
     // Pods that join later call this member at its listed URL, which an older chart may have set.
@@ -75,7 +93,7 @@ pub(crate) async fn prepare_to_serve(
             tracing::warn!(error = refused.to_string(), "cannot publish the peer URL of this pod");
         }
     }
-    let Some(command) = command else { return Ok(()) };
+    let Some(command) = publication else { return Ok(()) };
     let published = worker.propose(command, AS_MEMBER).await;
     published.map(drop).map_err(|error| {
         Fault::unusable(format!(
@@ -103,14 +121,14 @@ async fn wait_for_leader(worker: &Arc<Worker>, published: JoinHandle<()>) {
 /// member then also waits until it has become a voter.
 async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
     worker.context.until(|state| state.leader != 0).await;
-    while let Some(command) = command.clone()
-        && let Err(error) = worker.propose(command, AS_MEMBER).await
-    {
-        tracing::debug!(
-            error = error.to_string(),
-            "the member's client URLs are not published yet"
-        );
-        sleep(PUBLISH_RETRY).await;
+    if let Some(command) = command {
+        while let Err(error) = worker.propose(command.clone(), AS_MEMBER).await {
+            tracing::debug!(
+                error = error.to_string(),
+                "the member's client URLs are not published yet"
+            );
+            sleep(PUBLISH_RETRY).await;
+        }
     }
     worker.context.until(|state| !(state.is_joining && state.has_other_voters)).await;
 }

@@ -95,7 +95,7 @@ async fn fetch_once(context: &Context, incoming: &Incoming) -> Result<(), FetchE
     let urls: Vec<_> = peers.iter().flat_map(|peer| peer.checked_urls()).collect();
     let request = resync::request_while_serving(context, incoming)?;
     let request = FilesRequest { from_any_member: true, ..request };
-    resync::get_newer(&settings, &urls, request, status.applied_index()).await?;
+    resync::fetch_from_any_url(&settings, &urls, request, status.applied_index()).await?;
     Ok(incoming.mark(Name::Complete)?)
 }
 
@@ -131,15 +131,21 @@ pub(crate) fn prepare_restart(fault: Fault, opening: &Opening) -> Result<(), Fau
         return Err(fault);
     }
     let Ok(Some(identity)) = directory.identity() else { return Err(fault) };
-    let others = match status.members() {
-        members if members.is_empty() => inspect(opening, identity.member_id).urls,
-        members => urls_of_others(&members, identity.member_id),
+    let members = status.members();
+    // The list is empty if the fault came before the store was open.
+    let others = if members.is_empty() {
+        inspect(opening, identity.member_id).urls
+    } else {
+        urls_of_others(&members, identity.member_id)
     };
+    if others.is_empty() {
+        return Err(fault);
+    }
     // The damage may be in a snapshot that waits to be installed, so that snapshot is no longer
     // marked as complete.
-    let mark =
-        || incoming.stage.discard(&[Name::Complete]).and_then(|()| incoming.mark_damaged(&others));
-    if others.is_empty() || mark().is_err() {
+    let marked =
+        incoming.stage.discard(&[Name::Complete]).and_then(|()| incoming.mark_damaged(&others));
+    if marked.is_err() {
         return Err(fault);
     }
     tracing::error!(
@@ -154,7 +160,7 @@ pub(crate) fn prepare_restart(fault: Fault, opening: &Opening) -> Result<(), Fau
 pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
     let identity = opening.identity()?;
     let incoming = opening.incoming();
-    let Inspected { urls, opens } = inspect(opening, identity.member_id);
+    let Inspected { urls, store_opens } = inspect(opening, identity.member_id);
     // Any snapshot that reaches the start of this member's log suffices, because the log contains
     // the later entries. Requiring a newer one could block for ever, because the other members may
     // be unable to commit without this member.
@@ -164,10 +170,11 @@ pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
     );
     let until = Instant::now() + START_TIMEOUT;
     let mut logged = String::new();
-    while !urls.is_empty() && (!opens || Instant::now() < until) {
+    // A store that does not open leaves no alternative, so the attempts then continue for ever.
+    while !urls.is_empty() && (!store_opens || Instant::now() < until) {
         let request = resync::request_at_start(&identity, &incoming);
         let request = FilesRequest { from_any_member: true, ..request };
-        match resync::get_at_start(opening, &urls, request, applied_min).await {
+        match resync::fetch_at_start(opening, &urls, request, applied_min).await {
             Ok(()) => return incoming.mark(Name::Complete),
             Err(error) => log_and_pause(&error, &mut logged).await,
         }
@@ -180,7 +187,7 @@ struct Inspected {
     /// The peer URLs of the other members, if there are any.
     urls: Vec<String>,
     /// The damage does not keep the store from opening.
-    opens: bool,
+    store_opens: bool,
 }
 
 fn inspect(opening: &Opening, own_id: u64) -> Inspected {
@@ -199,6 +206,6 @@ fn inspect(opening: &Opening, own_id: u64) -> Inspected {
     }
     Inspected {
         urls: snapshot_sources(settings, own_id, members, urls),
-        opens: !peeked.is_err_and(|fault| fault.is_damaged_store()),
+        store_opens: !peeked.is_err_and(|fault| fault.is_damaged_store()),
     }
 }

@@ -97,7 +97,7 @@ impl SnapshotSource {
     }
 
     /// Runs [`fetch_verified`] with this member, and gives up if `sender_lost` completes first.
-    pub(super) async fn get(
+    pub(super) async fn fetch_snapshot(
         &self,
         settings: &Settings,
         request: FilesRequest,
@@ -144,7 +144,7 @@ async fn fetch_verified(
             let bytes = incoming.received_bytes();
             let took_ms = began.elapsed().as_millis();
             tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
-            peek(incoming, settings).await
+            peek_at_snapshot(incoming, settings).await
         }
         Err(fault) if fault.is_damaged_store() => {
             let url = sender.url;
@@ -173,9 +173,9 @@ async fn verify_and_record(incoming: &Incoming, data_origin: u64) -> Result<(), 
     origin::write(&incoming.state(), data_origin)
 }
 
-/// Runs [`open::peek`] on the snapshot. Removes damaged files, so that the next attempt does not
-/// keep them.
-async fn peek(
+/// Opens the snapshot, and returns its applied entry and its members. Removes damaged files, so
+/// that the next attempt does not keep them.
+async fn peek_at_snapshot(
     incoming: &Incoming,
     settings: &Settings,
 ) -> Result<(Applied, Vec<Member>), FetchError> {
@@ -216,8 +216,10 @@ pub(super) async fn when_behind(context: &Arc<Context>) {
         );
         // This is checked before each attempt, because a new leader may still have the entries.
         while context.replica.status.state().is_behind {
-            let Err(error) = get_while_serving(context, &incoming).await else { return };
-            pause_after(&error).await;
+            match fetch_while_serving(context, &incoming).await {
+                Ok(()) => return,
+                Err(error) => pause_after(&error).await,
+            }
         }
     }
 }
@@ -256,7 +258,7 @@ async fn pause_after(error: &FetchError) {
 }
 
 /// Makes one attempt, and marks the snapshot as complete if it succeeds.
-async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(), FetchError> {
+async fn fetch_while_serving(context: &Context, incoming: &Incoming) -> Result<(), FetchError> {
     let Some(leader) = context.peers.get(context.replica.status.leader()) else {
         return Err(FetchError::transfer("there is no leader"));
     };
@@ -265,7 +267,7 @@ async fn get_while_serving(context: &Context, incoming: &Incoming) -> Result<(),
     let source =
         SnapshotSource::choose(&settings, &context.peers.former_urls(), &leader.checked_urls());
     let sender = member_at(context, source.urls()).unwrap_or(leader.id);
-    source.get(&settings, request, || {}, when_sender_lost(context, sender)).await?;
+    source.fetch_snapshot(&settings, request, || {}, when_sender_lost(context, sender)).await?;
     Ok(incoming.mark(Name::Complete)?)
 }
 
@@ -284,8 +286,8 @@ pub(super) fn request_while_serving(
 ) -> Result<FilesRequest, Fault> {
     incoming.stage.create()?;
     let free = incoming.available_bytes();
-    let kept = free_bytes_to_keep(&context.replica.status);
-    Ok(request(context.identity.cluster_id, context.identity.member_id, free, kept))
+    let kept_bytes = free_bytes_to_keep(&context.replica.status);
+    Ok(request(context.identity.cluster_id, context.identity.member_id, free, kept_bytes))
 }
 
 /// Returns when the sender is gone, and another member leads. The new leader may need this member
@@ -352,7 +354,7 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
     status.set_waiting(
         "this member's data differs from the majority's; fetching a snapshot from the leader",
     );
-    while let Err(error) = get_at_start(opening, &urls, request(), applied_min).await {
+    while let Err(error) = fetch_at_start(opening, &urls, request(), applied_min).await {
         pause_after(&error).await;
     }
     status.set_waiting("");
@@ -375,10 +377,10 @@ pub(super) fn listed_urls(settings: &Settings) -> Vec<String> {
     others.flat_map(|member| member.peer_urls.clone()).collect()
 }
 
-/// Runs [`get_newer`] before the data is open. If the peer URLs come from the directory rather than
-/// from the settings, the directory may be a copy. The attempt then fails unless another member
-/// calls this one first (`relocation.rs`).
-pub(super) async fn get_at_start(
+/// Runs [`fetch_from_any_url`] before the data is open. If the peer URLs come from the directory
+/// rather than from the settings, the directory may be a copy. The attempt then fails unless
+/// another member calls this one first (`relocation.rs`).
+pub(super) async fn fetch_at_start(
     opening: &Opening,
     urls: &[String],
     request: FilesRequest,
@@ -389,13 +391,13 @@ pub(super) async fn get_at_start(
     if settings.has_stored_peer_urls() && !is_called(calls, own_urls, urls).await {
         return Err(FetchError::transfer(UNCONFIRMED));
     }
-    get_newer(settings, urls, request, applied_min).await
+    fetch_from_any_url(settings, urls, request, applied_min).await
 }
 
 /// Fetches a snapshot from the first member whose data includes the entry `applied_min`. An older
 /// snapshot is useless, because this member's log may no longer have the entries that follow it.
 /// The error lists the reason of each URL.
-pub(super) async fn get_newer(
+pub(super) async fn fetch_from_any_url(
     settings: &Settings,
     urls: &[String],
     request: FilesRequest,

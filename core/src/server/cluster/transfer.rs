@@ -50,7 +50,7 @@ pub(crate) struct FetchError {
     pub lacks_space: bool,
     /// A sender has refused to resume, so a retry is pointless. Other errors may come from a broken
     /// connection.
-    is_final: bool,
+    refuses_resumption: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -66,13 +66,13 @@ enum Cause {
 impl FetchError {
     /// The transfer has failed or has not begun, for this reason.
     pub(super) fn transfer(why: impl Into<String>) -> Self {
-        Self { cause: Cause::Transfer(why.into()), lacks_space: false, is_final: false }
+        Self { cause: Cause::Transfer(why.into()), lacks_space: false, refuses_resumption: false }
     }
 }
 
 impl From<Fault> for FetchError {
     fn from(fault: Fault) -> Self {
-        Self { cause: Cause::Local(fault), lacks_space: false, is_final: false }
+        Self { cause: Cause::Local(fault), lacks_space: false, refuses_resumption: false }
     }
 }
 
@@ -92,7 +92,7 @@ enum StreamEnd {
 }
 
 /// The files that have arrived so far.
-struct Files<'d> {
+struct IncomingFiles<'d> {
     directory: &'d Path,
     /// The position from which the transfer resumes: its id, the current file, and the bytes
     /// received of that file. The id is 0 until the first part has arrived.
@@ -105,7 +105,7 @@ struct Files<'d> {
 }
 
 /// The name of a file until it is complete and durable.
-fn unfinished(name: &str) -> String {
+fn unfinished_name(name: &str) -> String {
     format!("{name}.part")
 }
 
@@ -117,11 +117,12 @@ pub(super) async fn fetch(
     directory: &Path,
     on_begin: impl FnOnce(),
 ) -> Result<Sender, FetchError> {
+    // If the directory exists, the sender lists its tables, so that those that are here are kept.
     let request = FilesRequest { wants_tables: directory.exists(), ..request };
-    let (mut url, mut parts) = ask(urls, &request).await?;
+    let (mut url, mut parts) = open_stream(urls, &request).await?;
     on_begin();
     let received = Received::default();
-    let mut files = Files { directory, received, origin: 0, file: None, syncing: None };
+    let mut files = IncomingFiles { directory, received, origin: 0, file: None, syncing: None };
     std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
 
     // The sender keeps its files for `FILES_KEPT`, so the transfer is given up after that long
@@ -144,7 +145,7 @@ pub(super) async fn fetch(
             until = Instant::now() + FILES_KEPT;
         }
         let rest = FilesRequest { has: Some(files.received.clone()), ..request.clone() };
-        (url, parts) = ask_again(urls, &rest, until).await?;
+        (url, parts) = reopen_stream(urls, &rest, until).await?;
     }
 
     let synced = File::open(directory).and_then(|it| it.sync_all());
@@ -166,42 +167,48 @@ async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, S
 
 /// Requests the files at each URL in turn, because a URL may lead to a different member by now.
 /// Returns the first URL that accepts, with its stream. The error lists the reason for each URL.
-async fn ask(
+async fn open_stream(
     urls: &[String],
     request: &FilesRequest,
 ) -> Result<(String, Streaming<FilePart>), FetchError> {
-    let mut is_final = false;
+    let mut refuses_resumption = false;
     let mut lacks_space = false;
     let mut reasons = Vec::new();
     let mut tried = HashSet::new();
-    for url in urls.iter().filter(|url| tried.insert(*url)) {
+    for url in urls {
+        let is_first_try = tried.insert(url);
+        if !is_first_try {
+            continue;
+        }
         match call(url, request.clone()).await {
             Ok(parts) => return Ok((url.clone(), parts)),
             Err(status) => {
-                is_final |= matches!(status.code(), Code::NotFound | Code::PermissionDenied);
+                refuses_resumption |=
+                    matches!(status.code(), Code::NotFound | Code::PermissionDenied);
                 lacks_space |= peer_errors::reason(&status) == Reason::VolumeTooSmall;
                 reasons.push(format!("{} (at {url})", status.message()));
             }
         }
     }
-    Err(FetchError { cause: Cause::Transfer(reasons.join("; ")), lacks_space, is_final })
+    Err(FetchError { cause: Cause::Transfer(reasons.join("; ")), lacks_space, refuses_resumption })
 }
 
-/// Repeats [`ask`] until it succeeds, the sender refuses to resume, or the time `until` has passed.
-async fn ask_again(
+/// Repeats [`open_stream`] until it succeeds, the sender refuses to resume, or the time `until` has
+/// passed.
+async fn reopen_stream(
     urls: &[String],
     request: &FilesRequest,
     until: Instant,
 ) -> Result<(String, Streaming<FilePart>), FetchError> {
     loop {
-        match ask(urls, request).await {
-            Err(error) if !error.is_final && Instant::now() < until => sleep(RETRY).await,
+        match open_stream(urls, request).await {
+            Err(error) if !error.refuses_resumption && Instant::now() < until => sleep(RETRY).await,
             result => return result,
         }
     }
 }
 
-impl Files<'_> {
+impl IncomingFiles<'_> {
     /// Writes the parts that arrive, until the stream ends.
     async fn receive(
         &mut self,
@@ -255,7 +262,7 @@ impl Files<'_> {
         let url = url.to_owned();
         let kept = spawn_blocking(move || {
             let kept = tables::keep(&directory, listed);
-            // If this fails, a next attempt asks the leader.
+            // If the sender cannot be recorded, a later transfer asks the leader instead.
             drop(Record::of(&directory, Name::Sender).write(url));
             kept
         });
@@ -293,7 +300,7 @@ impl Files<'_> {
             let why = format!("the leader has sent a file with the name {name:?}");
             return Err(FetchError::transfer(why));
         }
-        let file = File::create(self.directory.join(unfinished(&name)));
+        let file = File::create(self.directory.join(unfinished_name(&name)));
         self.file = Some(Arc::new(file.map_err(|error| self.fault("write", &error))?));
         self.received.name = name;
         self.received.bytes = 0;
@@ -315,7 +322,7 @@ impl Files<'_> {
         let Some((name, syncing)) = self.syncing.take() else { return Ok(()) };
         syncing.await?.map_err(|error| self.fault("sync", &error))?;
         Failpoint::SnapshotFileReceived.reach();
-        let from = self.directory.join(unfinished(&name));
+        let from = self.directory.join(unfinished_name(&name));
         let to = self.directory.join(&name);
         std::fs::rename(from, to).map_err(|error| self.fault("rename", &error))
     }

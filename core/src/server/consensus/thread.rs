@@ -14,7 +14,7 @@ use super::prefetch::PrefetchThread;
 use crate::api::Context;
 use crate::api::Telemetry;
 use crate::clock;
-use crate::replica::{Inbox, Outputs, Replica};
+use crate::replica::{Inbox, Input, MemberStatus, Outputs, Replica};
 use crate::server::events::EventLog;
 use crate::server::maintenance::upkeep::Upkeep;
 use crate::server::net::mailboxes::Mailboxes;
@@ -55,18 +55,11 @@ impl Consensus {
     /// waits for inputs only when the replica has no more work.
     fn run(mut self, mut apply: ApplyThread, prefetch: &PrefetchThread) -> Result<(), Fault> {
         let mut inputs = Vec::new();
-        let mut events = EventLog::default();
+        let mut event_log = EventLog::default();
         let mut next_tick = Instant::now();
-        let mut has_more = false;
+        let mut has_more_work = false;
         loop {
-            let until_tick = next_tick.saturating_duration_since(Instant::now());
-            // The order of these two calls matters. If the next sync becomes due between them,
-            // `takes_proposals` is true, so waiting proposals are not left in the inbox.
-            let due_in = self.replica.due_in();
-            let takes_proposals = self.replica.takes_proposals();
-            let due_in = if has_more { Some(Duration::ZERO) } else { due_in };
-            let timeout = due_in.map_or(until_tick, |due_in| due_in.min(until_tick));
-            self.inbox.take(&mut inputs, timeout, takes_proposals);
+            self.wait_for_inputs(&mut inputs, next_tick, has_more_work);
             let is_stopping = self.inbox.is_closed();
 
             let finished = apply.take_finished(is_stopping)?;
@@ -95,25 +88,42 @@ impl Consensus {
 
             // If a job has finished, this iteration reports it to Raft, which may create work for
             // the next iteration.
-            has_more = self.iterate(&mut apply, prefetch, &mut outputs)? || has_applied;
+            let has_worked = self.iterate(&mut apply, prefetch, &mut outputs)?;
+            has_more_work = has_worked || has_applied;
             // A single member commits whatever it has synced. It responds to that whole group
             // before it takes new proposals, so that more proposals accumulate and share the next
             // sync.
-            while has_more && self.replica.is_alone() {
+            while has_more_work && self.replica.is_alone() {
                 self.replica.set_now(clock::monotonic_ms());
-                has_more = self.iterate(&mut apply, prefetch, &mut outputs)?;
+                has_more_work = self.iterate(&mut apply, prefetch, &mut outputs)?;
             }
             self.deliver(&mut outputs);
 
             if self.replica.is_recovered() {
-                events.log_changes(&self.context);
+                event_log.log_changes(&self.context);
             }
             // A running job has the state machine.
             let has_running_job = self.replica.machine().is_none();
-            if is_stopping && !has_more && !has_running_job {
+            if is_stopping && !has_more_work && !has_running_job {
                 return Ok(());
             }
         }
+    }
+
+    /// Moves the queued inputs into `inputs`. If there are none, waits for one until the next tick
+    /// or until the replica has work that is due. Does not wait if `has_more_work` is set.
+    fn wait_for_inputs(&self, inputs: &mut Vec<Input>, next_tick: Instant, has_more_work: bool) {
+        let until_tick = next_tick.saturating_duration_since(Instant::now());
+        // The order of these two calls matters. If the next sync becomes due between them,
+        // `takes_proposals` is true, so waiting proposals are not left in the inbox.
+        let due_in = self.replica.due_in();
+        let takes_proposals = self.replica.takes_proposals();
+        let timeout = if has_more_work {
+            Duration::ZERO
+        } else {
+            due_in.map_or(until_tick, |due_in| due_in.min(until_tick))
+        };
+        self.inbox.take(inputs, timeout, takes_proposals);
     }
 
     /// Appends new entries, applies committed entries, and syncs the log. Returns whether the
@@ -134,14 +144,16 @@ impl Consensus {
             }
             let Some(job) = self.replica.next_job()? else { break };
             if self.replica.may_run_inline(&job) {
-                self.replica.finish_job(apply::run(job, &self.context)?, outputs)?;
+                let finished = apply::run(job, &self.context)?;
+                self.replica.finish_job(finished, outputs)?;
                 self.deliver(outputs);
                 has_worked = true;
             } else {
                 apply.submit(job)?;
             }
         }
-        Ok(self.replica.finish(outputs)? || has_worked)
+        has_worked |= self.replica.finish(outputs)?;
+        Ok(has_worked)
     }
 
     /// Empties `outputs`: records metrics and traces, sends packets to other members, and passes
@@ -149,21 +161,7 @@ impl Consensus {
     fn deliver(&mut self, outputs: &mut Outputs) {
         let Context { replica, telemetry, peers, .. } = &*self.context;
         let status = &replica.status;
-        let Telemetry { metrics, traces, .. } = telemetry;
-        if std::mem::take(&mut outputs.synced) {
-            metrics.log_sync.observe(status.last_sync_us() as f64 / 1e6);
-        }
-        if std::mem::take(&mut outputs.wrote) {
-            metrics.store_write.observe(status.last_write_us() as f64 / 1e6);
-        }
-        for (context, times) in outputs.traced.drain(..) {
-            traces.written(context, times);
-        }
-        for replicated in outputs.replicated.drain(..) {
-            let members = status.members();
-            let member = members.iter().find(|member| member.id == replicated.member);
-            traces.replicated(replicated, member.map_or("", |member| &member.name));
-        }
+        record_telemetry(telemetry, status, outputs);
 
         // After a compaction there is space to reclaim, and after a large (spilled) delete a flush
         // may be due.
@@ -184,5 +182,24 @@ impl Consensus {
                 self.recovered.send_replace(true);
             }
         }
+    }
+}
+
+/// Takes the measurements out of `outputs`, and records them as metrics and traces.
+fn record_telemetry(telemetry: &Telemetry, status: &MemberStatus, outputs: &mut Outputs) {
+    let Telemetry { metrics, traces, .. } = telemetry;
+    if std::mem::take(&mut outputs.synced) {
+        metrics.log_sync.observe(status.last_sync_us() as f64 / 1e6);
+    }
+    if std::mem::take(&mut outputs.wrote) {
+        metrics.store_write.observe(status.last_write_us() as f64 / 1e6);
+    }
+    for (context, times) in outputs.traced.drain(..) {
+        traces.written(context, times);
+    }
+    for replicated in outputs.replicated.drain(..) {
+        let members = status.members();
+        let member = members.iter().find(|member| member.id == replicated.member);
+        traces.replicated(replicated, member.map_or("", |member| &member.name));
     }
 }

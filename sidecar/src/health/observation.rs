@@ -4,6 +4,7 @@
 use metastore_messages::admin::{ObserveResponse, Role};
 use tokio::time::Instant;
 
+use super::response::TimedResponse;
 use super::trend::{Thresholds, Trend};
 use crate::admin::client::CoreError;
 
@@ -24,13 +25,6 @@ pub struct Observation {
     pub thresholds: Thresholds,
 }
 
-/// A response of core, and when it arrived.
-#[derive(Clone, Debug)]
-pub struct TimedResponse {
-    pub response: ObserveResponse,
-    pub at: Instant,
-}
-
 /// Consecutive calls that core did not answer.
 #[derive(Clone, Debug)]
 pub struct Silence {
@@ -47,9 +41,8 @@ impl Observation {
     /// Records a response of core.
     pub fn record_response(&mut self, response: ObserveResponse, at: Instant) {
         let before = self.latest.take();
-        let previous = before.as_ref().map(|latest| (&latest.response, latest.at));
-        self.trend.fold(&response, previous, at, self.thresholds);
-        self.previous = before.map(|latest| latest.response);
+        self.trend.record(&response, before.as_ref(), at, self.thresholds);
+        self.previous = before.map(|before| before.response);
         self.latest = Some(TimedResponse { response, at });
         self.silence = None;
         self.refusal = None;
@@ -57,18 +50,22 @@ impl Observation {
 
     /// Records a failed call. An error status from core ends `silence`, because it shows that core
     /// is running. Any other failure starts or extends `silence`.
-    pub fn record_failure(&mut self, sent: Instant, gave_up: Instant, cause: CoreError) {
+    pub fn record_failure(&mut self, sent_at: Instant, gave_up_at: Instant, cause: CoreError) {
         if matches!(cause, CoreError::Refused { .. }) {
             self.silence = None;
             self.refusal = Some(cause);
             return;
         }
         self.refusal = None;
-        let first = Silence { since: sent, until: gave_up, calls: 0, cause: cause.clone() };
-        let silence = self.silence.get_or_insert(first);
-        silence.until = gave_up;
-        silence.calls = silence.calls.saturating_add(1);
-        silence.cause = cause;
+        self.silence = Some(match &self.silence {
+            None => Silence { since: sent_at, until: gave_up_at, calls: 1, cause },
+            Some(ongoing) => Silence {
+                since: ongoing.since,
+                until: gave_up_at,
+                calls: ongoing.calls.saturating_add(1),
+                cause,
+            },
+        });
     }
 
     /// Core's newest response, however old it is.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
-use super::observation::{Observation, Silence};
+use super::observation::Observation;
 use super::response::{phase, phase_in_words};
 use super::trend::Thresholds;
 use crate::admin::client::{CoreClient, CoreError};
@@ -41,14 +41,14 @@ impl<C: CoreClient> Observer<C> {
     /// Runs until dropped. One call at a time.
     pub async fn run(self) {
         loop {
-            let sent = Instant::now();
-            self.observe_once(sent).await;
+            let sent_at = Instant::now();
+            self.poll_and_publish(sent_at).await;
             select! {
-                () = sleep_until(sent + self.pause()) => {}
+                () = sleep_until(sent_at + self.pause()) => {}
                 // A closed connection brings the next call forward. The short pause prevents a busy
                 // loop if core closes every connection at once.
                 () = self.core.disconnected() => {
-                    sleep_until(sent + SHORT_PAUSE.min(self.interval)).await;
+                    sleep_until(sent_at + SHORT_PAUSE.min(self.interval)).await;
                 }
             }
         }
@@ -57,10 +57,10 @@ impl<C: CoreClient> Observer<C> {
     /// The pause before the next call. A replay gets the usual interval, so that its progress shows
     /// between two responses.
     fn pause(&self) -> Duration {
-        let known = self.publish.borrow();
-        let phase = known.response().map(phase);
+        let observation = self.publish.borrow();
+        let phase = observation.response().map(phase);
         let is_short =
-            known.is_core_absent() || matches!(phase, Some(Phase::Starting | Phase::Opening));
+            observation.is_core_absent() || matches!(phase, Some(Phase::Starting | Phase::Opening));
         if is_short { SHORT_PAUSE.min(self.interval) } else { self.interval }
     }
 
@@ -73,7 +73,7 @@ impl<C: CoreClient> Observer<C> {
         }
     }
 
-    async fn observe_once(&self, sent: Instant) {
+    async fn poll_and_publish(&self, sent_at: Instant) {
         let result = self.core.observe(self.request()).await;
         let at = Instant::now();
         let thresholds = Thresholds::from(&self.tunable.borrow().health);
@@ -84,17 +84,17 @@ impl<C: CoreClient> Observer<C> {
                 observation.record_response(response, at);
             }
             Err(error) => {
-                log_failure(news_of_failure(observation, &error, at), &error);
-                observation.record_failure(sent, at, error);
+                log_failure(choose_failure_log(observation, &error, at), &error);
+                observation.record_failure(sent_at, at, error);
             }
         });
     }
 }
 
 /// Logs changes only.
-fn log_response(known: &Observation, response: &ObserveResponse) {
+fn log_response(observation: &Observation, response: &ObserveResponse) {
     let process = response.process.clone().unwrap_or_default();
-    let before = known.response().and_then(|response| response.process.as_ref());
+    let before = observation.response().and_then(|response| response.process.as_ref());
     match before {
         None => info!(version = process.version, "core answers the sidecar"),
         Some(before) if has_restarted(before, &process) => {
@@ -103,55 +103,57 @@ fn log_response(known: &Observation, response: &ObserveResponse) {
         Some(before) if before.phase != process.phase => {
             info!("core is {}", harmless(&phase_in_words(response)));
         }
-        Some(_) if known.silence.is_some() || known.refusal.is_some() => {
+        Some(_) if observation.silence.is_some() || observation.refusal.is_some() => {
             info!("core answers the sidecar again");
         }
         Some(_) => {}
     }
 }
 
-/// The boot id is 0 while core starts, before it has one.
+/// A starting core reports the boot id 0 until it has one, so a change from 0 is no restart.
 fn has_restarted(before: &Process, now: &Process) -> bool {
     before.boot_id != 0 && before.boot_id != now.boot_id
 }
 
 /// What to log about a failed call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum News {
-    None,
+enum FailureLog {
+    Nothing,
     /// Core has stopped answering, or has not begun to. That is normal while it starts or stops.
-    Waits,
+    Waiting,
     /// Core has not answered for this number of seconds.
     Silent(u64),
     Refused,
 }
 
-fn log_failure(news: News, error: &CoreError) {
-    match news {
-        News::None => {}
-        News::Waits => info!(reason = %error, "waiting for core"),
-        News::Silent(silent_s) => {
+fn log_failure(log: FailureLog, error: &CoreError) {
+    match log {
+        FailureLog::Nothing => {}
+        FailureLog::Waiting => info!(reason = %error, "waiting for core"),
+        FailureLog::Silent(silent_s) => {
             warn!(silent_s, %error, "core has not answered for a long time");
         }
-        News::Refused => warn!(%error, "the sidecar cannot observe core"),
+        FailureLog::Refused => warn!(%error, "the sidecar cannot observe core"),
     }
 }
 
 /// A failure is logged when it begins and when its kind changes, and again as a warning when core
 /// has been silent for 10 s. A refusal is a warning at once.
-fn news_of_failure(known: &Observation, error: &CoreError, at: Instant) -> News {
-    let is_same = |before: &CoreError| discriminant(before) == discriminant(error);
+fn choose_failure_log(observation: &Observation, error: &CoreError, at: Instant) -> FailureLog {
+    let is_same_kind = |before: &CoreError| discriminant(before) == discriminant(error);
     if let CoreError::Refused { .. } = error {
-        let is_known = known.refusal.as_ref().is_some_and(is_same);
-        return if is_known { News::None } else { News::Refused };
+        let is_known = observation.refusal.as_ref().is_some_and(is_same_kind);
+        return if is_known { FailureLog::Nothing } else { FailureLog::Refused };
     }
-    let lasted = |silence: &Silence, until| until - silence.since >= SILENCE_LONG;
-    match &known.silence {
-        Some(silence) if lasted(silence, at) && !lasted(silence, silence.until) => {
-            News::Silent((at - silence.since).as_secs())
-        }
-        Some(silence) if is_same(&silence.cause) => News::None,
-        Some(_) | None => News::Waits,
+    let Some(silence) = &observation.silence else { return FailureLog::Waiting };
+    let silent_for = at - silence.since;
+    let was_long_before = silence.until - silence.since >= SILENCE_LONG;
+    if silent_for >= SILENCE_LONG && !was_long_before {
+        FailureLog::Silent(silent_for.as_secs())
+    } else if is_same_kind(&silence.cause) {
+        FailureLog::Nothing
+    } else {
+        FailureLog::Waiting
     }
 }
 
@@ -195,27 +197,28 @@ mod tests {
         let start = Instant::now();
         let task = tokio::spawn(observer(core, publish).run());
 
-        let twice = |known: &Observation| known.silence.as_ref().is_some_and(|s| s.calls == 2);
-        let known = observed.wait_for(twice).await.unwrap().clone();
-        assert_eq!(known.latest.unwrap().at, start);
-        assert_eq!(known.silence.unwrap().since, start + SECOND);
+        let twice =
+            |observation: &Observation| observation.silence.as_ref().is_some_and(|s| s.calls == 2);
+        let observation = observed.wait_for(twice).await.unwrap().clone();
+        assert_eq!(observation.latest.unwrap().at, start);
+        assert_eq!(observation.silence.unwrap().since, start + SECOND);
         task.abort();
     }
 
-    /// The times of the first calls, since the start.
+    /// The times of the first calls, since the start. `after_call` gets the index of each call.
     async fn call_times(
         core: &Arc<FakeCore>,
-        number: usize,
-        mut between: impl FnMut(usize),
+        calls: usize,
+        mut after_call: impl FnMut(usize),
     ) -> Vec<Duration> {
         let (publish, mut observed) = watch::channel(Observation::default());
         let start = Instant::now();
         let task = tokio::spawn(observer(Arc::clone(core), publish).run());
         let mut times = Vec::new();
-        for number in 0..number {
+        for number in 0..calls {
             observed.changed().await.unwrap();
             times.push(start.elapsed());
-            between(number);
+            after_call(number);
         }
         task.abort();
         times
@@ -231,24 +234,24 @@ mod tests {
         };
         let mut observation = Observation::default();
         for (second, error, expected) in [
-            (0, CoreError::Absent, News::Waits),
-            (1, CoreError::Absent, News::None),
-            (2, CoreError::Silent(SECOND), News::Waits),
-            (3, broken("reset"), News::Waits),
-            (9, broken("broken pipe"), News::None),
-            (10, broken("reset"), News::Silent(10)),
-            (11, broken("reset"), News::None),
-            (12, refused("no such method"), News::Refused),
-            (13, refused("no such method, again"), News::None),
-            (14, CoreError::Absent, News::Waits),
+            (0, CoreError::Absent, FailureLog::Waiting),
+            (1, CoreError::Absent, FailureLog::Nothing),
+            (2, CoreError::Silent(SECOND), FailureLog::Waiting),
+            (3, broken("reset"), FailureLog::Waiting),
+            (9, broken("broken pipe"), FailureLog::Nothing),
+            (10, broken("reset"), FailureLog::Silent(10)),
+            (11, broken("reset"), FailureLog::Nothing),
+            (12, refused("no such method"), FailureLog::Refused),
+            (13, refused("no such method, again"), FailureLog::Nothing),
+            (14, CoreError::Absent, FailureLog::Waiting),
         ] {
             let at = start + second * SECOND;
-            assert_eq!(news_of_failure(&observation, &error, at), expected, "second {second}");
+            assert_eq!(choose_failure_log(&observation, &error, at), expected, "second {second}");
             observation.record_failure(at, at, error);
         }
         observation.record_response(serving(), start);
-        let news = news_of_failure(&observation, &CoreError::Absent, start);
-        assert_eq!(news, News::Waits, "core answered in between");
+        let log = choose_failure_log(&observation, &CoreError::Absent, start);
+        assert_eq!(log, FailureLog::Waiting, "core answered in between");
     }
 
     #[test]

@@ -4,11 +4,19 @@ use metastore_messages::admin::{
     AlarmKind, ClusterMember, Consensus, ObserveResponse, Phase, Process, Role,
 };
 use metastore_messages::words::{bytes, count, id};
+use tokio::time::Instant;
 
 use crate::earlier_releases;
 
 /// A member is unreachable after this much silence. Running members have contact every 2 s.
 const SILENCE_LONG_MS: u64 = 10_000;
+
+/// A response of core, and when it arrived.
+#[derive(Clone, Debug)]
+pub struct TimedResponse {
+    pub response: ObserveResponse,
+    pub at: Instant,
+}
 
 pub fn phase(response: &ObserveResponse) -> Phase {
     response.process.as_ref().map_or(Phase::Unspecified, Process::phase)
@@ -92,10 +100,10 @@ pub fn role_and_leader(response: &ObserveResponse) -> Option<String> {
     let role = role_in_words(consensus.role())?;
     let leader = consensus.members.iter().find(|member| member.id == consensus.leader_id);
     let follows = matches!(consensus.role(), Role::Follower | Role::Learner);
-    Some(match leader.filter(|leader| follows && !leader.name.is_empty()) {
-        Some(leader) => format!("{role} of {}", leader.name),
-        None if consensus.leader_id == 0 => format!("{role}, no leader"),
-        None => role.to_owned(),
+    Some(match leader {
+        Some(leader) if follows && !leader.name.is_empty() => format!("{role} of {}", leader.name),
+        _ if consensus.leader_id == 0 => format!("{role}, no leader"),
+        _ => role.to_owned(),
     })
 }
 
@@ -103,7 +111,7 @@ pub struct MemoryUse {
     /// Core's memory with its limit, as in `212 MiB of 512 MiB`.
     pub text: String,
     /// Whether 90 % of the limit are used.
-    pub is_short: bool,
+    pub is_near_limit: bool,
 }
 
 /// `None` if core does not report its memory.
@@ -112,16 +120,17 @@ pub fn memory(response: &ObserveResponse) -> Option<MemoryUse> {
     let used = memory.resident_bytes;
     let limit = memory.limit_bytes;
     Some(match limit {
-        0 => MemoryUse { text: bytes(used), is_short: false },
+        // Core has no memory limit.
+        0 => MemoryUse { text: bytes(used), is_near_limit: false },
         _ => MemoryUse {
             text: format!("{} of {}", bytes(used), bytes(limit)),
-            is_short: is_short(used, limit),
+            is_near_limit: is_near_limit(used, limit),
         },
     })
 }
 
 /// Whether nine tenths of the memory are used.
-pub fn is_short(used: u64, limit: u64) -> bool {
+pub fn is_near_limit(used: u64, limit: u64) -> bool {
     used >= limit / 10 * 9
 }
 

@@ -6,7 +6,9 @@ use metastore_messages::admin::{ObserveResponse, Phase};
 use metastore_settings::HealthSettings;
 use tokio::time::Instant;
 
-use super::response::{declares_operation, is_same_process, lag, lag_behind_leader, phase};
+use super::response::{
+    TimedResponse, declares_operation, is_same_process, lag, lag_behind_leader, phase,
+};
 
 /// A member counts as caught up if it has at most this many committed entries left to apply. etcd
 /// refuses proposals beyond the same number.
@@ -49,33 +51,43 @@ pub struct Trend {
 }
 
 impl Trend {
-    /// Adds a response that arrived at the time `at`. `before` is the previous response, with its
-    /// time of arrival.
-    pub(super) fn fold(
+    /// Adds a response that arrived at the time `at`. `before` is the previous response.
+    pub(super) fn record(
         &mut self,
         response: &ObserveResponse,
-        before: Option<(&ObserveResponse, Instant)>,
+        before: Option<&TimedResponse>,
         at: Instant,
         thresholds: Thresholds,
     ) {
-        let before = before.filter(|(before, _)| is_same_process(before, response));
+        let before = before.filter(|before| is_same_process(&before.response, response));
         if before.is_none() {
+            // This is the first response of a new process.
             *self = Self::default();
         }
+
+        // These facts are unknown unless core is serving.
         let serves = phase(response) == Phase::Serving;
         let consensus = if serves { response.consensus.as_ref() } else { None };
         let liveness = if serves { response.liveness.as_ref() } else { None };
-        self.leader.fold(consensus.map(|consensus| consensus.leader_id != 0), thresholds);
-        self.local_read.fold(liveness.map(|liveness| liveness.local_read_ok), thresholds);
-        let is_unread = liveness.is_some_and(|liveness| !liveness.local_read_ok);
-        Streak::fold(&mut self.unread, is_unread.then_some(at), at);
-        let stalled_since = match before {
-            Some((before, before_at)) if serves && is_stalled(before, response) => Some(before_at),
-            _ => None,
+        let has_leader = consensus.map(|consensus| consensus.leader_id != 0);
+        let can_read = liveness.map(|liveness| liveness.local_read_ok);
+
+        self.leader.record(has_leader, thresholds);
+        self.local_read.record(can_read, thresholds);
+        self.unread = match can_read {
+            Some(false) => Some(Streak::start_or_extend(self.unread, at, at)),
+            Some(true) | None => None,
         };
-        Streak::fold(&mut self.unapplied, stalled_since, at);
-        let has_leader = consensus.is_some_and(|consensus| consensus.leader_id != 0);
-        self.has_caught_up |= has_leader && lag_behind_leader(response) <= LAG_MAX;
+        self.unapplied = match before {
+            // A stall shows between two responses, so it counts from the earlier one.
+            Some(before) if serves && is_stalled(&before.response, response) => {
+                Some(Streak::start_or_extend(self.unapplied, before.at, at))
+            }
+            Some(_) | None => None,
+        };
+        if has_leader == Some(true) && lag_behind_leader(response) <= LAG_MAX {
+            self.has_caught_up = true;
+        }
     }
 }
 
@@ -99,7 +111,7 @@ impl Debounced {
 
     /// Adds one response. `None` means that the response lacks the fact, and resets the value to
     /// unknown.
-    fn fold(&mut self, fact: Option<bool>, thresholds: Thresholds) {
+    fn record(&mut self, fact: Option<bool>, thresholds: Thresholds) {
         let (Some(holds), Some(fact)) = (self.holds, fact) else {
             // An unknown value becomes known with the first response in which the fact is true.
             let holds = if fact == Some(true) { Some(true) } else { None };
@@ -123,17 +135,15 @@ pub struct Streak {
 }
 
 impl Streak {
-    /// Updates `streak` for a response that arrived at `at`. If the condition is true in that
-    /// response, `began` is the time from which a new streak would count. If `began` is `None`, the
-    /// condition is false and the streak ends.
-    fn fold(streak: &mut Option<Self>, began: Option<Instant>, at: Instant) {
-        *streak = match (*streak, began) {
-            (_, None) => None,
-            (None, Some(since)) => Some(Self { since, until: at, responses: 1 }),
-            (Some(old), Some(_)) => {
-                Some(Self { until: at, responses: old.responses.saturating_add(1), ..old })
+    /// Extends the `ongoing` streak by a response that arrived at `until`. If there is no streak,
+    /// starts one that counts from `since`.
+    fn start_or_extend(ongoing: Option<Self>, since: Instant, until: Instant) -> Self {
+        match ongoing {
+            None => Self { since, until, responses: 1 },
+            Some(ongoing) => {
+                Self { since: ongoing.since, until, responses: ongoing.responses.saturating_add(1) }
             }
-        };
+        }
     }
 }
 
@@ -164,7 +174,7 @@ mod tests {
             let mut fact = Debounced::default();
             let mut seen = String::new();
             for letter in responses.chars() {
-                fact.fold((letter != '?').then_some(letter == 'y'), thresholds);
+                fact.record((letter != '?').then_some(letter == 'y'), thresholds);
                 seen.push(if fact.holds() { 'y' } else { 'n' });
             }
             assert_eq!(seen, expected, "{responses}");
@@ -175,7 +185,7 @@ mod tests {
     fn with_thresholds_of_one_each_response_counts() {
         let mut fact = Debounced::default();
         for is_true in [true, false, true, false] {
-            fact.fold(Some(is_true), Thresholds::default());
+            fact.record(Some(is_true), Thresholds::default());
             assert_eq!(fact.holds(), is_true);
         }
     }

@@ -74,14 +74,8 @@ impl Api {
     /// Uses `url` if it is given, and otherwise the address that kubelet puts in the environment.
     /// Returns `None` if there is neither, which means that the process does not run in Kubernetes.
     pub(crate) fn find(url: Option<String>, service_account: PathBuf) -> Option<Self> {
-        let in_cluster = || {
-            let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
-            let port =
-                std::env::var("KUBERNETES_SERVICE_PORT").unwrap_or_else(|_| "443".to_owned());
-            let host = if host.contains(':') { format!("[{host}]") } else { host };
-            Some(format!("https://{host}:{port}"))
-        };
-        Some(Self { url: url.or_else(in_cluster)?, service_account })
+        let url = url.or_else(url_from_environment)?;
+        Some(Self { url, service_account })
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(
@@ -89,9 +83,9 @@ impl Api {
         group: &str,
         resource: &str,
     ) -> Result<T, ApiError> {
-        let body =
-            self.send(Method::GET, group, resource, String::new()).await?.read_to_end().await?;
-        serde_json::from_slice(&body).map_err(failed)
+        let body = self.send(Method::GET, group, resource, String::new()).await?;
+        let json = body.read_to_end().await?;
+        serde_json::from_slice(&json).map_err(failed)
     }
 
     /// Sends a request for `resource` in the pod's namespace.
@@ -140,7 +134,8 @@ impl Api {
         }
         let name = ServerName::try_from(host(server).to_owned()).map_err(failed)?;
         let tls = connector(&self.service_account.join("ca.crt"))?;
-        exchange(tls.connect(name, stream).await.map_err(failed)?, request).await
+        let tls_stream = tls.connect(name, stream).await.map_err(failed)?;
+        exchange(tls_stream, request).await
     }
 
     /// Reads a file of the service account. The files are in memory (a projected volume), so the
@@ -154,6 +149,7 @@ impl Api {
 
 impl Body {
     async fn read_to_end(self) -> Result<Bytes, ApiError> {
+        // The connection must stay open until the body has been read.
         let Self { frames, _connection } = self;
         let collected = timeout(TIMEOUT, Limited::new(frames, OBJECT_BYTES_MAX).collect()).await;
         let collected = collected.map_err(|_late| timed_out())?;
@@ -161,6 +157,15 @@ impl Body {
     }
 }
 
+fn url_from_environment() -> Option<String> {
+    let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
+    let port = std::env::var("KUBERNETES_SERVICE_PORT").unwrap_or_else(|_| "443".to_owned());
+    let is_ipv6 = host.contains(':');
+    let host = if is_ipv6 { format!("[{host}]") } else { host };
+    Some(format!("https://{host}:{port}"))
+}
+
+/// The server's host, without the brackets of an IPv6 address.
 fn host(server: &Uri) -> &str {
     server.host().unwrap_or_default().trim_matches(['[', ']'])
 }
@@ -177,6 +182,7 @@ async fn exchange(
     request: Request<Full<Bytes>>,
 ) -> Result<Response<Body>, ApiError> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    // A `JoinSet` aborts its task when it is dropped, which closes the connection.
     let mut task = JoinSet::new();
     task.spawn(connection);
     let response = sender.send_request(request).await.map_err(failed)?;

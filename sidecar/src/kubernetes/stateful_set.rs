@@ -127,7 +127,8 @@ pub(crate) async fn follow(
             ended = timeout(WATCH_TIMEOUT, watch_once(api, name, publish)) => ended,
             () = refresh.notified() => continue,
         };
-        if let Err(error) = ended.unwrap_or_else(|_late| Err(timed_out())) {
+        let result = ended.unwrap_or_else(|_late| Err(timed_out()));
+        if let Err(error) = result {
             publish.send_modify(|known| known.error = Some(error));
         }
         // Pause even if the watch ended without an error, because a proxy may end every watch
@@ -147,21 +148,26 @@ async fn watch_once(
         "statefulsets?fieldSelector=metadata.name%3D{name}&watch=true&timeoutSeconds={WATCH_SECONDS}"
     );
     let mut body = api.send(Method::GET, APPS_GROUP, &resource, String::new()).await?;
-    let mut pending = Vec::new();
+    // Each event is one line, which may span several frames.
+    let mut unparsed = Vec::new();
     let mut is_found = false;
     while let Some(frame) = body.frames.frame().await {
-        pending.extend_from_slice(frame.map_err(failed)?.data_ref().map_or(&[], |data| data));
-        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<_> = pending.drain(..=end).collect();
+        let frame = frame.map_err(failed)?;
+        if let Some(data) = frame.data_ref() {
+            unparsed.extend_from_slice(data);
+        }
+        while let Some(end) = unparsed.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<_> = unparsed.drain(..=end).collect();
             if let Some(known) = parse(&line, since)? {
                 is_found = true;
                 publish.send_replace(known);
             }
         }
-        if pending.len() > OBJECT_BYTES_MAX {
+        if unparsed.len() > OBJECT_BYTES_MAX {
             return Err(ApiError::Failed("an event is too long".to_owned()));
         }
     }
+    // A watch of a StatefulSet that does not exist succeeds, but sends no state.
     if is_found { Ok(()) } else { Err(ApiError::Failed(format!("it has no StatefulSet {name}"))) }
 }
 

@@ -34,12 +34,14 @@ impl Metrics {
     pub fn new(others: impl IntoIterator<Item = Box<dyn Collector>>) -> Self {
         let registry = Registry::new();
         let info = gauge_vec("build_info", "The version of the sidecar, as a label.", "version");
-        register(&registry, &info).with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1.0);
+        let info = register(&registry, &info);
+        info.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1.0);
         let probe_counts = ProbeCounts::default();
         for family in others.into_iter().chain(probe_counts.families()) {
             registry.register(family).expect(UNIQUE);
         }
         let up = Opts::new("metastore_core_up", "Whether core answered the sidecar recently.");
+        let up = IntGauge::with_opts(up).expect(VALID);
         let probes = gauge_vec("probe_success", "Whether a probe would succeed now.", "probe");
         let age =
             gauge("observation_age_seconds", "Age of core's newest response; -1 before the first.");
@@ -55,13 +57,11 @@ impl Metrics {
             "log_lines_dropped_total",
             "Log lines that were dropped because standard error failed or was not read in time.",
         );
+        let dropped = IntCounter::with_opts(dropped).expect(VALID);
         Self {
             probe_counts,
-            dropped_lines: Mutex::new(register(
-                &registry,
-                &IntCounter::with_opts(dropped).expect(VALID),
-            )),
-            core_up: register(&registry, &IntGauge::with_opts(up).expect(VALID)),
+            dropped_lines: Mutex::new(register(&registry, &dropped)),
+            core_up: register(&registry, &up),
             observation_age: register(&registry, &age),
             probes: register(&registry, &probes),
             checks: register(&registry, &checks),
@@ -80,10 +80,20 @@ impl Metrics {
         dropped.inc_by(dropped_lines::total().saturating_sub(dropped.get()));
         self.core_up.set(verdict.is_observed().into());
         self.observation_age.set(verdict.age.map_or(-1.0, |age| age.as_secs_f64()));
+        self.set_findings(problems);
+        self.set_probes_and_checks(verdict);
+        TextEncoder::new().encode_to_string(&self.registry.gather()).expect(VALID)
+    }
+
+    fn set_findings(&self, problems: &[[String; 2]]) {
+        // Reset, so that a problem that has ended disappears.
         self.findings.reset();
         for labels in problems {
             self.findings.with_label_values(labels).set(1.0);
         }
+    }
+
+    fn set_probes_and_checks(&self, verdict: &Verdict) {
         // Reset, so that a check that has become unknown does not keep its last value.
         self.checks.reset();
         for probe in Probe::ALL {
@@ -98,10 +108,10 @@ impl Metrics {
                 self.checks.with_label_values(&[probe.name(), check.name]).set(value);
             }
         }
-        TextEncoder::new().encode_to_string(&self.registry.gather()).expect(VALID)
     }
 }
 
+/// Registers the family, and returns a handle that shares its values.
 fn register<F: Collector + Clone + 'static>(registry: &Registry, family: &F) -> F {
     registry.register(Box::new(family.clone())).expect(UNIQUE);
     family.clone()

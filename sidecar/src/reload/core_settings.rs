@@ -34,11 +34,12 @@ pub type ForCore = Arc<[Setting]>;
 pub fn of_core(content: &str) -> ForCore {
     // Run the usual settings parser on a fake environment, whose only variable names a fake file
     // with this content.
-    let only_the_file = [("METASTORE_ENV_FILE".into(), "the file".into())];
+    const FAKE_PATH: &str = "the file";
+    let environment = [("METASTORE_ENV_FILE".into(), FAKE_PATH.into())];
     // Any other file, such as a YAML configuration, reads as empty, because core reads that file
     // itself.
-    let file = |path: &Path| Ok(if path == "the file" { content } else { "" }.to_owned());
-    let review = metastore_settings::review(only_the_file, file);
+    let read_file = |path: &Path| Ok(if path == FAKE_PATH { content } else { "" }.to_owned());
+    let review = metastore_settings::review(environment, read_file);
     let all = review.settings.effective.iter();
     let given = all.filter(|it| it.source == ValueSource::File && !it.variable.is_secret());
     let of_core = given.filter(|it| it.variable.process.concerns(Process::Core));
@@ -72,15 +73,15 @@ impl<C: CoreClient> CoreSettings<C> {
             let delivery = self.next_delivery(delivered.as_ref()).await;
             match self.core.configure(delivery.settings.to_vec()).await {
                 Ok(response) => {
-                    self.publish_result(
-                        response.mistakes.is_empty(),
-                        &findings(&delivery.settings, &response),
-                    );
+                    let is_effective = response.mistakes.is_empty();
+                    self.publish_result(is_effective, &warnings_of(&delivery.settings, &response));
                     delivered = Some(delivery);
                 }
                 Err(CoreError::Refused { code: Code::Unimplemented, .. }) => {
                     let names = names(&delivery.settings);
-                    self.publish_result(names.is_empty(), &older_core_warnings(&names));
+                    // An older core cannot reload settings, which matters only if there are any.
+                    let is_effective = names.is_empty();
+                    self.publish_result(is_effective, &older_core_warnings(&names));
                     delivered = Some(delivery);
                 }
                 Err(error) => {
@@ -95,8 +96,8 @@ impl<C: CoreClient> CoreSettings<C> {
     /// send.
     async fn next_delivery(&mut self, delivered: Option<&Delivery>) -> Delivery {
         loop {
-            if let Some(delivery) =
-                self.current_delivery().filter(|delivery| Some(delivery) != delivered)
+            if let Some(delivery) = self.current_delivery()
+                && Some(&delivery) != delivered
             {
                 return delivery;
             }
@@ -119,15 +120,15 @@ impl<C: CoreClient> CoreSettings<C> {
         (!observation.is_core_absent()).then_some(Delivery { boot_id, settings })
     }
 
-    fn publish_result(&self, is_effective: bool, findings: &[String]) {
-        self.metrics.0.set(is_effective.into());
+    fn publish_result(&self, is_effective: bool, warnings: &[String]) {
+        self.metrics.applied.set(is_effective.into());
         if is_effective {
             info!("core has applied its settings from METASTORE_ENV_FILE");
         }
-        for finding in findings {
-            warn!("{finding}");
+        for warning in warnings {
+            warn!("{warning}");
         }
-        self.publish.send_replace(findings.into());
+        self.publish.send_replace(warnings.into());
     }
 
     /// Warns that a call of `Configure` failed, unless core is absent or starting: core refuses the
@@ -136,9 +137,9 @@ impl<C: CoreClient> CoreSettings<C> {
         if let CoreError::Absent | CoreError::Refused { code: Code::Unavailable, .. } = error {
             return;
         }
-        let finding = format!("core has not applied its settings yet: {error}");
-        if self.publish.borrow().first() != Some(&finding) {
-            self.publish_result(false, &[finding]);
+        let warning = format!("core has not applied its settings yet: {error}");
+        if self.publish.borrow().first() != Some(&warning) {
+            self.publish_result(false, &[warning]);
         }
     }
 }
@@ -158,12 +159,13 @@ fn older_core_warnings(names: &[&str]) -> Vec<String> {
 
 /// Converts core's response to warnings: errors, settings that require a restart, settings that
 /// core's environment overrides, and core's own warnings.
-fn findings(settings: &[Setting], response: &ConfigureResponse) -> Vec<String> {
+fn warnings_of(settings: &[Setting], response: &ConfigureResponse) -> Vec<String> {
     let errors = response.mistakes.iter();
     let errors = errors.map(|it| format!("core keeps its old settings: {}", harmless(it)));
     let later = response.at_next_start.iter().map(|name| {
         format!("{} has changed: the new value takes effect at core's next start", harmless(name))
     });
+    // If core has accepted the file but uses another value, its own environment sets that value.
     let is_overridden = |given: &&Setting| {
         let effective = response.in_force.iter().find(|it| it.name == given.name);
         response.mistakes.is_empty() && effective.is_some_and(|it| it.text != given.text)
@@ -177,7 +179,9 @@ fn findings(settings: &[Setting], response: &ConfigureResponse) -> Vec<String> {
 
 /// Whether core has the settings. Clones share the value.
 #[derive(Clone)]
-pub struct CoreSettingsMetrics(IntGauge);
+pub struct CoreSettingsMetrics {
+    applied: IntGauge,
+}
 
 impl Default for CoreSettingsMetrics {
     fn default() -> Self {
@@ -187,14 +191,14 @@ impl Default for CoreSettingsMetrics {
         );
         let applied = IntGauge::with_opts(applied).expect(VALID);
         applied.set(1);
-        Self(applied)
+        Self { applied }
     }
 }
 
 impl CoreSettingsMetrics {
     /// The collector, for the caller to register once.
     pub fn families(&self) -> [Box<dyn Collector>; 1] {
-        [Box::new(self.0.clone())]
+        [Box::new(self.applied.clone())]
     }
 }
 

@@ -95,9 +95,9 @@ async fn a_core_that_is_not_ready_is_asked_again() {
     bench.observe_boot(7);
     let yet = "core has not applied its settings yet: no response within 10s";
     assert_eq!(bench.next_findings().await, [yet]);
-    assert_eq!(bench.metrics.0.get(), 0);
+    assert_eq!(bench.metrics.applied.get(), 0);
     assert_eq!(bench.next_findings().await, [""; 0]);
-    assert_eq!(bench.metrics.0.get(), 1);
+    assert_eq!(bench.metrics.applied.get(), 1);
     assert_eq!(bench.calls.len(), 4);
 }
 
@@ -111,7 +111,7 @@ async fn an_older_core_is_named() {
     assert!(
         sentence.starts_with("core is older") && sentence.contains(": METASTORE_RATE_LIMITS; ")
     );
-    assert_eq!(bench.metrics.0.get(), 0);
+    assert_eq!(bench.metrics.applied.get(), 0);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_setting_that_is_not_effective_has_its_reason() {
         ..ConfigureResponse::default()
     };
     assert_eq!(
-        findings(&settings, &applied),
+        warnings_of(&settings, &applied),
         [
             "METASTORE_NAME has changed: the new value takes effect at core's next start",
             "METASTORE_LOG_LEVEL of METASTORE_ENV_FILE has no effect: core's own environment sets it",
@@ -135,5 +135,5 @@ fn a_setting_that_is_not_effective_has_its_reason() {
     let errors = vec!["METASTORE_RATE_LIMITS=\"\u{1b}\": wrong".to_owned()];
     let refused = ConfigureResponse { mistakes: errors, in_force, ..ConfigureResponse::default() };
     let expected = "core keeps its old settings: METASTORE_RATE_LIMITS=\"\\u{1b}\": wrong";
-    assert_eq!(findings(&settings, &refused), [expected]);
+    assert_eq!(warnings_of(&settings, &refused), [expected]);
 }

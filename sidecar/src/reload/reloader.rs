@@ -27,8 +27,13 @@ use crate::validate::report::concerns_the_sidecar;
 /// ConfigMap.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The text of the file, or the reason why the file is not acceptable as text.
-type Content = Result<String, String>;
+/// What a read of the file has found.
+#[derive(Debug, PartialEq, Eq)]
+enum Content {
+    Text(String),
+    /// The file is not acceptable as text, for this reason.
+    Invalid(String),
+}
 
 /// Reads the environment and its file.
 pub type ReadEnvironment = fn() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
@@ -86,21 +91,23 @@ impl<H: Hangup> Reloader<H> {
     /// Runs until dropped.
     pub async fn run(mut self) {
         let file = self.current.env_file.clone();
-        let mut seen = read_content(file.as_deref()).await;
+        let mut last_content = read_content(file.as_deref()).await;
         // The file may have changed since the sidecar read its settings at startup. If so, forget
         // the content, so that the first poll triggers a reload.
-        if seen.is_some() && !self.is_current().await {
-            seen = None;
+        if last_content.is_some() && !self.is_current().await {
+            last_content = None;
         }
-        self.publish_for_core(seen.as_ref());
+        self.publish_for_core(last_content.as_ref());
         loop {
             let cause = tokio::select! {
                 () = self.hangup.next() => {
-                    seen = read_content(file.as_deref()).await.or(seen);
+                    if let Some(content) = read_content(file.as_deref()).await {
+                        last_content = Some(content);
+                    }
                     "SIGHUP"
                 }
-                changed = wait_for_change(file.as_deref(), &seen) => {
-                    seen = changed;
+                content = wait_for_change(file.as_deref(), last_content.as_ref()) => {
+                    last_content = Some(content);
                     "a change of METASTORE_ENV_FILE"
                 }
             };
@@ -108,9 +115,12 @@ impl<H: Hangup> Reloader<H> {
             // hang.
             match tokio::task::spawn_blocking(self.read).await {
                 Ok(Ok((fresh, warnings))) => {
-                    let is_blank = matches!(&seen, Some(Ok(text)) if text.trim().is_empty());
+                    let is_blank = match &last_content {
+                        Some(Content::Text(text)) => text.trim().is_empty(),
+                        Some(Content::Invalid(_)) | None => false,
+                    };
                     self.apply(cause, &fresh, warnings, is_blank);
-                    self.publish_for_core(seen.as_ref());
+                    self.publish_for_core(last_content.as_ref());
                 }
                 Ok(Err(errors)) => self.refuse(cause, &errors),
                 Err(error) => error!(cause, %error, "the sidecar cannot reload its settings"),
@@ -130,12 +140,14 @@ impl<H: Hangup> Reloader<H> {
     /// A variable that has disappeared from the file is logged as a warning. If the whole file
     /// `is_blank`, which is probably a mistake, the status page shows these warnings too.
     fn apply(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
-        let Change { settings, mut now, mut later, lost } = self.current.change_to(fresh);
+        let Change { settings, now: mut applied, later: mut needs_restart, lost } =
+            self.current.change_to(fresh);
         self.warnings.of_settings = warnings;
-        self.warnings.of_machine.retain(|it| !now.contains(&it.variable.as_str()));
-        now.retain(|name| is_of_the_sidecar(name));
-        later.retain(|name| is_of_the_sidecar(name));
-        info!(cause, ?now, at_next_start = ?later, "settings were reloaded");
+        // A change of any variable ends its warning, so core's variables are left out only below.
+        self.warnings.of_machine.retain(|it| !applied.contains(&it.variable.as_str()));
+        applied.retain(|name| is_of_the_sidecar(name));
+        needs_restart.retain(|name| is_of_the_sidecar(name));
+        info!(cause, now = ?applied, at_next_start = ?needs_restart, "settings were reloaded");
         (self.log_level)(settings.log.level);
         for warning in &lost {
             warn!("{warning}");
@@ -143,10 +155,10 @@ impl<H: Hangup> Reloader<H> {
         self.tune.send_replace(Tunable::from(&settings));
         self.current = settings;
         self.metrics.count_applied();
-        let later = later.iter().map(|name| {
+        let restart_warnings = needs_restart.iter().map(|name| {
             format!("{name} has changed: the new value takes effect at the next start")
         });
-        let mut shown: Vec<_> = later.collect();
+        let mut shown: Vec<_> = restart_warnings.collect();
         if is_blank {
             shown.extend(lost.iter().map(Warning::to_string));
         }
@@ -155,7 +167,7 @@ impl<H: Hangup> Reloader<H> {
 
     /// Publishes core's variables from the file, if the file could be read.
     fn publish_for_core(&self, file: Option<&Content>) {
-        if let Some(Ok(content)) = file {
+        if let Some(Content::Text(content)) = file {
             self.for_core.send_replace(Some(of_core(content)));
         }
     }
@@ -184,26 +196,28 @@ fn is_of_the_sidecar(name: &str) -> bool {
 async fn read_content(file: Option<&Path>) -> Option<Content> {
     let file = file?.to_owned();
     // A network file system may hang: then only this task waits.
-    match tokio::task::spawn_blocking(move || read_file(&file)).await.ok()? {
-        Ok(text) => Some(Ok(text)),
+    let result = tokio::task::spawn_blocking(move || read_file(&file)).await.ok()?;
+    match result {
+        Ok(text) => Some(Content::Text(text)),
         Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::InvalidInput) => {
-            Some(Err(error.to_string()))
+            Some(Content::Invalid(error.to_string()))
         }
         Err(_) => None,
     }
 }
 
-/// Polls the file until its content differs from `seen`, and returns the new content. Never returns
-/// if no file is configured.
-async fn wait_for_change(file: Option<&Path>, seen: &Option<Content>) -> Option<Content> {
+/// Polls the file until its content differs from `last_content`, and returns the new content. Never
+/// returns if no file is configured.
+async fn wait_for_change(file: Option<&Path>, last_content: Option<&Content>) -> Content {
     if file.is_none() {
         return std::future::pending().await;
     }
     loop {
         sleep(POLL_INTERVAL).await;
-        let found = read_content(file).await;
-        if found.is_some() && found != *seen {
-            return found;
+        if let Some(content) = read_content(file).await
+            && Some(&content) != last_content
+        {
+            return content;
         }
     }
 }
@@ -219,6 +233,7 @@ impl Default for ReloadMetrics {
     fn default() -> Self {
         let reloads = opts("config_reloads_total", "Reloads of the sidecar's settings, by result.");
         let reloads = IntCounterVec::new(reloads, &["result"]).expect(VALID);
+        // Create both series, so that they are exported as 0 before the first reload.
         for result in ["taken", "refused"] {
             reloads.with_label_values(&[result]);
         }
@@ -423,13 +438,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("settings");
         fs::write(&file, "A=1").unwrap();
-        let seen = read_content(Some(&file)).await;
-        assert_eq!(seen, Some(Ok("A=1".to_owned())));
+        let last_content = read_content(Some(&file)).await;
+        assert_eq!(last_content, Some(Content::Text("A=1".to_owned())));
         // The file is missing for a moment when Kubernetes replaces it.
         fs::remove_file(&file).unwrap();
         assert_eq!(read_content(Some(&file)).await, None);
         fs::write(&file, "A=2").unwrap();
-        let found = wait_for_change(Some(&file), &seen).await;
-        assert_eq!(found, Some(Ok("A=2".to_owned())));
+        let found = wait_for_change(Some(&file), last_content.as_ref()).await;
+        assert_eq!(found, Content::Text("A=2".to_owned()));
     }
 }

@@ -32,6 +32,8 @@ use crate::health::verdict::{self, Verdict};
 use crate::tunable::Tunable;
 use crate::wall_clock::{ms, rfc3339, unix_ms};
 
+const MEBIBYTE: u64 = 1 << 20;
+
 /// The input from which a report is built.
 pub struct Facts<'a> {
     pub observation: &'a Observation,
@@ -45,6 +47,7 @@ pub struct Facts<'a> {
     /// When the sidecar started.
     pub started: Instant,
     pub now: Instant,
+    /// The wall-clock time at `now`.
     pub time: SystemTime,
 }
 
@@ -125,8 +128,8 @@ fn standby(standby: &pb::Standby) -> Standby {
     Standby {
         source_cluster_id: words::id(standby.source_cluster_id),
         source_revision: standby.source_revision,
-        lag_revisions: unsigned(standby.lag_revisions),
-        lag_ms: unsigned(standby.lag_ms),
+        lag_revisions: at_least_zero(standby.lag_revisions),
+        lag_ms: at_least_zero(standby.lag_ms),
         stopped: Some(standby.stopped.clone()).filter(|it| !it.is_empty()),
         failing: standby.failures.iter().map(|it| it.task.clone()).collect(),
         hashes_agree: standby.hashes_agree,
@@ -140,7 +143,8 @@ fn tls_port(port: &pb::TlsPort) -> TlsPort {
     // The last second of the year 9999, which is the latest time that RFC 3339 can express.
     const LATEST_SECONDS: u64 = 253_402_300_799;
     let expiry = |expiry: &pb::TlsExpiry| {
-        let since_1970 = Duration::from_secs(unsigned(expiry.unix_seconds).min(LATEST_SECONDS));
+        let since_1970 =
+            Duration::from_secs(at_least_zero(expiry.unix_seconds).min(LATEST_SECONDS));
         Expiry {
             file: expiry.file.clone(),
             at: rfc3339(SystemTime::UNIX_EPOCH + since_1970),
@@ -155,7 +159,7 @@ fn tls_port(port: &pb::TlsPort) -> TlsPort {
 }
 
 /// Converts a negative number to 0.
-fn unsigned(number: i64) -> u64 {
+fn at_least_zero(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
 
@@ -243,13 +247,14 @@ fn history(history: &pb::History) -> History {
     // A time mark records which revision was the newest at a given time. The age of the oldest mark
     // that is not compacted is a lower bound for the time that the history covers.
     let oldest = history.marks.iter().find(|mark| mark.revision >= history.compacted_revision);
-    let kept = oldest.and_then(|mark| history.now_ms.checked_sub(mark.unix_ms));
-    let kept = kept.and_then(|kept| u64::try_from(kept).ok());
+    let age_ms = oldest.and_then(|mark| history.now_ms.checked_sub(mark.unix_ms));
+    let age_ms = age_ms.and_then(|age_ms| u64::try_from(age_ms).ok());
+    let is_time_known = history.now_ms > 0;
     History {
         revision: history.revision,
         compacted_revision: history.compacted_revision,
         keys: history.keys,
-        kept_ms: if history.now_ms > 0 { kept } else { None },
+        kept_ms: if is_time_known { age_ms } else { None },
     }
 }
 
@@ -282,26 +287,30 @@ fn run(run: &state::Run, time: SystemTime) -> Run {
 
 fn disk(facts: &Facts<'_>) -> Disk {
     let state = facts.disk;
-    let warn = facts.tunable.disk.warn_free;
+    let warn_free = facts.tunable.disk.warn_free;
     let response = facts.observation.response();
-    let core = response.and_then(|response| response.disk);
-    let kept = core.map(|disk| disk.keep_free_bytes).filter(|bytes| *bytes > 0);
-    let with_thresholds =
-        |space::Space { total, free }, warn, low| Space { total, free, warn, low };
+    let core_disk = response.and_then(|response| response.disk);
+    let keep_free_bytes = core_disk.map(|disk| disk.keep_free_bytes).filter(|bytes| *bytes > 0);
+    let in_bytes = |space::Space { total, free }| Space {
+        total,
+        free,
+        warn: Some(warn_free.bytes_of(total)),
+        low: keep_free_bytes,
+    };
+    let in_inodes =
+        |space::Space { total, free }| Space { total, free, warn: warn_free.of(total), low: None };
     let core_directory = response.map(|it| it.data_dir.clone()).filter(|it| !it.is_empty());
     let action = if state.level == Level::Low { "raised" } else { "cleared" };
     let age = |at| facts.now.duration_since(at);
     Disk {
         directory: core_directory.unwrap_or_else(|| facts.tunable.data_dir.display().to_string()),
-        space: state
-            .space
-            .map(|space| with_thresholds(space, Some(warn.bytes_of(space.total)), kept)),
-        inodes: state.inodes.map(|inodes| with_thresholds(inodes, warn.of(inodes.total), None)),
+        space: state.space.map(in_bytes),
+        inodes: state.inodes.map(in_inodes),
         level: state.level.as_str().to_owned(),
         age_ms: state.measured_at.map(age).map(ms),
-        kept,
+        kept: keep_free_bytes,
         full_in_ms: state.full_in.map(ms),
-        guard: kept.is_some(),
+        guard: keep_free_bytes.is_some(),
         last_action: state
             .alarm_changed_at
             .map(|at| format!("{action} the alarm {} ago", words::duration(age(at)))),
@@ -310,8 +319,8 @@ fn disk(facts: &Facts<'_>) -> Disk {
 
 fn database(disk: &pb::Disk) -> Database {
     Database {
-        logical_bytes: unsigned(disk.logical_bytes),
-        physical_bytes: unsigned(disk.physical_bytes),
+        logical_bytes: at_least_zero(disk.logical_bytes),
+        physical_bytes: at_least_zero(disk.physical_bytes),
         quota_bytes: u64::try_from(disk.quota_bytes).ok().filter(|quota| *quota > 0),
         writable: disk.writable,
         ballast_bytes: disk.ballast_bytes,
@@ -359,17 +368,23 @@ fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
             cause: cause.to_owned(),
             member_id: words::id(alarm.member_id),
             member_name: response.consensus.as_ref().and_then(|it| name_of(it, alarm.member_id)),
-            commands: commands(facts, response, alarm),
+            commands: clearing_commands(facts, response, alarm),
         }
     };
     response.alarms.iter().map(alarm).collect()
 }
 
 /// The shell commands with which an operator can clear a NOSPACE alarm. Other alarms have none.
-fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAlarm) -> Vec<String> {
+fn clearing_commands(
+    facts: &Facts<'_>,
+    response: &ObserveResponse,
+    alarm: &pb::RaisedAlarm,
+) -> Vec<String> {
     let revision = response.history.as_ref().map_or(0, |history| history.revision);
     let compact = format!("etcdctl compact {revision}   # a delete changes this number");
-    let raise = match larger_quota(facts, response).map(|bytes| (bytes >> 20).max(1)) {
+    // Suggest at least 1 MiB, because the value 0 would select the default quota.
+    let quota_mebibytes = larger_quota(facts, response).map(|bytes| (bytes / MEBIBYTE).max(1));
+    let raise = match quota_mebibytes {
         Some(mebibytes) if facts.tunable.is_in_pod => format!(
             "helm upgrade RELEASE CHART --reset-then-reuse-values --set core.quotaBackendBytes={mebibytes}Mi"
         ),
@@ -401,41 +416,45 @@ fn commands(facts: &Facts<'_>, response: &ObserveResponse, alarm: &pb::RaisedAla
 /// Returns `None` if the increase would be 5 % or less.
 fn larger_quota(facts: &Facts<'_>, response: &ObserveResponse) -> Option<u64> {
     let disk = response.disk?;
-    let quota = unsigned(disk.quota_bytes);
+    let quota = at_least_zero(disk.quota_bytes);
     let space = facts.disk.space?;
     let free = space.free.saturating_sub(disk.keep_free_bytes);
-    let fits = unsigned(disk.logical_bytes).saturating_add(free);
+    let data_and_free = at_least_zero(disk.logical_bytes).saturating_add(free);
     // A quota above this size would cause a warning, because the disk would fill up before the
     // quota is reached.
-    let most = space.total.saturating_sub(disk.keep_free_bytes).saturating_sub(disk.ballast_bytes);
-    let larger = quota.saturating_mul(2).min(fits).min(most);
-    (larger > quota.saturating_add(quota / 20)).then_some(larger)
+    let usable_volume =
+        space.total.saturating_sub(disk.keep_free_bytes).saturating_sub(disk.ballast_bytes);
+    let larger = quota.saturating_mul(2).min(data_and_free).min(usable_volume);
+    let five_percent = quota / 20;
+    (larger > quota.saturating_add(five_percent)).then_some(larger)
 }
 
 /// The values for the charts: the samples of the last hour, followed by one that is taken now.
 fn hour(facts: &Facts<'_>) -> Hour {
     let newest = Sample::take(facts.observation, facts.disk, facts.now);
     let samples: Vec<Sample> = facts.hour.samples().copied().chain([newest]).collect();
-    let core = |value: fn(CoreSample) -> Option<u64>| {
+    let core_series = |value: fn(CoreSample) -> Option<u64>| {
         samples.iter().map(|sample| sample.core.and_then(value)).collect()
     };
     Hour {
         interval_s: INTERVAL.as_secs(),
+        // One more place is for the sample that is taken now.
         places: SAMPLES + 1,
         free_bytes: samples.iter().map(|sample| sample.free_bytes).collect(),
-        physical_bytes: core(|core| Some(core.physical_bytes)),
-        logical_bytes: core(|core| Some(core.logical_bytes)),
-        revision: core(|core| Some(core.revision)),
-        read_p99_ms: core(|core| core.read_p99_ms),
-        write_p99_ms: core(|core| core.write_p99_ms),
-        failed_per_minute: core(|core| core.failed_per_minute),
+        physical_bytes: core_series(|core| Some(core.physical_bytes)),
+        logical_bytes: core_series(|core| Some(core.logical_bytes)),
+        revision: core_series(|core| Some(core.revision)),
+        read_p99_ms: core_series(|core| core.read_p99_ms),
+        write_p99_ms: core_series(|core| core.write_p99_ms),
+        failed_per_minute: core_series(|core| core.failed_per_minute),
     }
 }
 
 fn event(facts: &Facts<'_>, event: &events::Event) -> Event {
     let age = facts.now.duration_since(event.at);
+    let time = facts.time.checked_sub(age).unwrap_or(facts.time);
     Event {
-        at: rfc3339(facts.time.checked_sub(age).unwrap_or(facts.time).max(SystemTime::UNIX_EPOCH)),
+        at: rfc3339(time.max(SystemTime::UNIX_EPOCH)),
         age_ms: ms(age),
         kind: event.kind.name().to_owned(),
         is_trouble: event.is_trouble,

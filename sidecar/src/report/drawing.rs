@@ -44,29 +44,39 @@ pub fn drawings(report: &Report) -> [Drawing; 7] {
     let hour = &report.last_hour;
     let warn = report.disk.space.and_then(|space| space.warn);
     let quota = report.database.as_ref().and_then(|database| database.quota_bytes);
-    let free = [("warning below", warn), ("core refuses writes below", report.disk.kept)];
-    let bytes = |id, title, values: &[Option<u64>], marks: &[(&str, Option<u64>)]| {
+    let free_marks = [("warning below", warn), ("core refuses writes below", report.disk.kept)];
+    let size_chart = |id, title, values: &[Option<u64>], marks: &[(&str, Option<u64>)]| {
         drawing(id, title, hour.places, values, marks, words::bytes)
     };
-    let rate = |id, title, per_minute: &[Option<u64>]| {
+    let rate_chart = |id, title, per_minute: &[Option<u64>]| {
         drawing(id, title, hour.places, per_minute, &[], per_second)
     };
-    let p99 = |id, title, values: &[Option<u64>]| {
-        let in_words = |ms| latency(Some(ms).filter(|ms| *ms < LATENCY_BEYOND_MS));
-        let drawn = drawing(id, title, hour.places, values, &[], in_words);
-        // The newest sample has a revision but no latency: core responded, and had no requests.
-        let is_idle = values.last() == Some(&None) && matches!(hour.revision.last(), Some(Some(_)));
-        if is_idle { Drawing { now: "no requests".to_owned(), ..drawn } } else { drawn }
-    };
     [
-        rate("failed", "Failed calls", &hour.failed_per_minute),
-        p99("write-latency", "Write latency, p99", &hour.write_p99_ms),
-        p99("read-latency", "Read latency, p99", &hour.read_p99_ms),
-        rate("writes", "New revisions", &revisions_per_minute(hour)),
-        bytes("free", "Free disk space", &hour.free_bytes, &free),
-        bytes("physical", "Database files", &hour.physical_bytes, &[]),
-        bytes("logical", "Live data and history", &hour.logical_bytes, &[("quota", quota)]),
+        rate_chart("failed", "Failed calls", &hour.failed_per_minute),
+        latency_chart(hour, "write-latency", "Write latency, p99", &hour.write_p99_ms),
+        latency_chart(hour, "read-latency", "Read latency, p99", &hour.read_p99_ms),
+        rate_chart("writes", "New revisions", &revisions_per_minute(hour)),
+        size_chart("free", "Free disk space", &hour.free_bytes, &free_marks),
+        size_chart("physical", "Database files", &hour.physical_bytes, &[]),
+        size_chart("logical", "Live data and history", &hour.logical_bytes, &[("quota", quota)]),
     ]
+}
+
+fn latency_chart(
+    hour: &Hour,
+    id: &'static str,
+    title: &'static str,
+    values_ms: &[Option<u64>],
+) -> Drawing {
+    let in_words = |ms| latency((ms < LATENCY_BEYOND_MS).then_some(ms));
+    let mut chart = drawing(id, title, hour.places, values_ms, &[], in_words);
+    // If the newest sample has a revision but no latency, core responded and had no requests.
+    let has_responded = matches!(hour.revision.last(), Some(Some(_)));
+    let lacks_latency = matches!(values_ms.last(), Some(None));
+    if has_responded && lacks_latency {
+        "no requests".clone_into(&mut chart.now);
+    }
+    chart
 }
 
 /// The number of new revisions in the minute before each sample. The last sample is left out,
@@ -75,7 +85,8 @@ fn revisions_per_minute(hour: &Hour) -> Vec<Option<u64>> {
     let samples_per_minute = usize::try_from(60 / hour.interval_s.max(1)).unwrap_or_default();
     let samples = hour.revision.split_last().map_or(&[][..], |(_, samples)| samples);
     let pairs = samples.iter().zip(samples.iter().skip(samples_per_minute));
-    pairs.map(|(before, after)| Some((*after)?.saturating_sub((*before)?))).collect()
+    let increase = |before: Option<u64>, after: Option<u64>| Some(after?.saturating_sub(before?));
+    pairs.map(|(before, after)| increase(*before, *after)).collect()
 }
 
 /// Builds one chart. Each of the `marks` is the label and the value of a horizontal line, and
@@ -88,20 +99,18 @@ fn drawing(
     marks: &[(&str, Option<u64>)],
     in_words: fn(u64) -> String,
 ) -> Drawing {
-    let known = || values.iter().flatten().copied();
-    let least = known().min();
-    let greatest = known().max();
-    let range = match (least.map(in_words), greatest.map(in_words)) {
-        (Some(least), Some(greatest)) if least != greatest => format!("{least} to {greatest}"),
-        (Some(_), _) if known().count() > 1 => "steady".to_owned(),
-        (Some(_) | None, _) => String::new(),
-    };
-    let greatest = greatest.unwrap_or_default();
+    let greatest = values.iter().flatten().copied().max().unwrap_or_default();
     // Leave out a mark above twice the greatest value: it would flatten the curve.
-    let is_near = |value: &u64| *value <= greatest.saturating_mul(2);
-    let near = marks.iter().filter_map(|&(text, value)| Some((text, value.filter(is_near)?)));
-    let marks: Vec<(&str, u64)> = near.collect();
-    let top = marks.iter().map(|(_, value)| *value).fold(greatest, u64::max).max(1);
+    let mut near_marks = Vec::new();
+    let mut top = greatest.max(1);
+    for &(label, value) in marks {
+        if let Some(value) = value
+            && value <= greatest.saturating_mul(2)
+        {
+            near_marks.push((label, value));
+            top = top.max(value);
+        }
+    }
     let point = |value: u64| {
         let point = u128::from(value) * u128::from(HEIGHT) / u128::from(top);
         u64::try_from(point).unwrap_or(HEIGHT)
@@ -114,10 +123,21 @@ fn drawing(
         id,
         title,
         now: values.last().copied().flatten().map_or_else(|| "unknown".to_owned(), in_words),
-        range,
+        range: range_in_words(values, in_words),
         points: values.iter().map(|value| value.map(point)).collect(),
-        marks: marks.iter().map(mark).collect(),
+        marks: near_marks.iter().map(mark).collect(),
         slots,
+    }
+}
+
+fn range_in_words(values: &[Option<u64>], in_words: fn(u64) -> String) -> String {
+    let known = || values.iter().flatten().copied();
+    let least = known().min().map(in_words);
+    let greatest = known().max().map(in_words);
+    match (least, greatest) {
+        (Some(least), Some(greatest)) if least != greatest => format!("{least} to {greatest}"),
+        _ if known().count() > 1 => "steady".to_owned(),
+        _ => String::new(),
     }
 }
 

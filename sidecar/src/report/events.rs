@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metastore_messages::admin::{Consensus, ObserveResponse, Phase, TransferReason};
+use metastore_messages::admin::{Consensus, ObserveResponse, Phase, Process, TransferReason};
 use metastore_messages::words::{self, counted};
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ pub struct Event {
     /// The text of the event. For a refusal, it only names the quota or the rate limit.
     subject: String,
     /// For a refusal, the number of refused calls; otherwise 0.
-    refused: u64,
+    refused_calls: u64,
 }
 
 /// The recorded events in `list`, and in the other fields the previous state, with which the next
@@ -51,7 +51,7 @@ pub struct Events {
     alarms: BTreeSet<&'static str>,
     /// Core's count of refused calls for each quota and rate limit. It is `None` until the first
     /// response, whose counts are only a baseline, because those refusals may be old.
-    refused: Option<BTreeMap<String, u64>>,
+    refusal_totals: Option<BTreeMap<String, u64>>,
     backup_ms: Option<i64>,
     failing_steps: BTreeSet<BackupStep>,
 }
@@ -79,7 +79,7 @@ impl Event {
     pub fn text(&self) -> String {
         match self.kind {
             EventKind::Refusal => {
-                format!("{} refused {}", self.subject, counted(self.refused, "call", "calls"))
+                format!("{} refused {}", self.subject, counted(self.refused_calls, "call", "calls"))
             }
             _ => self.subject.clone(),
         }
@@ -98,36 +98,31 @@ impl Events {
     }
 
     /// Adds what has changed since the previous response of core.
-    pub fn observe_core(&mut self, response: &ObserveResponse, at: Instant) {
+    pub fn record_core(&mut self, response: &ObserveResponse, at: Instant) {
         // The boot id is 0 while core starts.
         if let Some(process) = &response.process
             && process.boot_id != 0
             && process.boot_id != self.boot_id
         {
-            let is_restart = self.boot_id != 0;
-            let verb = if is_restart { "restarted" } else { "started" };
-            let started = at.checked_sub(Duration::from_millis(process.uptime_ms)).unwrap_or(at);
-            let subject = format!("core {} {verb}", process.version);
-            self.add(started, EventKind::Restart, is_restart, subject);
-            self.boot_id = process.boot_id;
-            // A restarted core counts from 0, so all its refusals are new.
-            self.refused = is_restart.then(BTreeMap::new);
+            self.record_start(process, at);
         }
         // In other phases core reports neither a leader nor alarms.
         if matches!(phase(response), Phase::Serving | Phase::Draining) {
             if let Some(consensus) = &response.consensus {
-                self.observe_transfer(consensus, at);
-                self.observe_leader(consensus, at);
+                self.record_transfer(consensus, at);
+                self.record_leader(consensus, at);
             }
-            self.observe_alarms(response, at);
-            self.observe_refusals(response, at);
+            self.record_alarms(response, at);
+            self.record_refusals(response, at);
         }
     }
 
     /// Adds an event for a new backup, and for each backup step that has begun to fail. `now_ms` is
     /// the wall-clock time at `now`.
-    pub fn observe_backups(&mut self, state: &BackupState, now: Instant, now_ms: i64) {
-        if let Some(backup_ms) = state.backup_ms.filter(|it| Some(*it) > self.backup_ms) {
+    pub fn record_backups(&mut self, state: &BackupState, now: Instant, now_ms: i64) {
+        if let Some(backup_ms) = state.backup_ms
+            && self.backup_ms.is_none_or(|recorded_ms| backup_ms > recorded_ms)
+        {
             let at = now.checked_sub(state.age(backup_ms, now_ms)).unwrap_or(now);
             self.add(at, EventKind::Backup, false, "a backup was made".to_owned());
             self.backup_ms = Some(backup_ms);
@@ -139,7 +134,20 @@ impl Events {
         }
     }
 
-    fn observe_leader(&mut self, consensus: &Consensus, at: Instant) {
+    /// Adds an event for a core process that has not been seen before.
+    fn record_start(&mut self, process: &Process, now: Instant) {
+        let is_restart = self.boot_id != 0;
+        let verb = if is_restart { "restarted" } else { "started" };
+        let started = now.checked_sub(Duration::from_millis(process.uptime_ms)).unwrap_or(now);
+        let subject = format!("core {} {verb}", process.version);
+        let is_trouble = is_restart;
+        self.add(started, EventKind::Restart, is_trouble, subject);
+        self.boot_id = process.boot_id;
+        // A restarted core counts from 0, so all its refusals are new.
+        self.refusal_totals = if is_restart { Some(BTreeMap::new()) } else { None };
+    }
+
+    fn record_leader(&mut self, consensus: &Consensus, at: Instant) {
         let Consensus { term, leader_id, .. } = *consensus;
         let leader = (leader_id != 0).then_some(Leader { term, id: leader_id });
         if self.leader == leader {
@@ -156,10 +164,11 @@ impl Events {
                 format!("{name} {verb} the leader in term {term}")
             }
         };
-        self.add(at, EventKind::Election, leader.is_none(), subject);
+        let is_trouble = leader.is_none();
+        self.add(at, EventKind::Election, is_trouble, subject);
     }
 
-    fn observe_transfer(&mut self, consensus: &Consensus, now: Instant) {
+    fn record_transfer(&mut self, consensus: &Consensus, now: Instant) {
         let Some(transfer) = consensus.voluntary_transfer else { return };
         if self.transfer_id == Some(transfer.id) {
             return;
@@ -176,7 +185,7 @@ impl Events {
         self.add(at, EventKind::Transfer, is_trouble, subject);
     }
 
-    fn observe_alarms(&mut self, response: &ObserveResponse, at: Instant) {
+    fn record_alarms(&mut self, response: &ObserveResponse, at: Instant) {
         let raised: BTreeSet<_> = response.alarms.iter().map(|it| alarm_name(it.kind())).collect();
         let before = std::mem::replace(&mut self.alarms, raised.clone());
         for name in raised.symmetric_difference(&before) {
@@ -186,38 +195,51 @@ impl Events {
         }
     }
 
-    fn observe_refusals(&mut self, response: &ObserveResponse, at: Instant) {
+    fn record_refusals(&mut self, response: &ObserveResponse, at: Instant) {
         // A trial quota or limit only counts calls, and refuses none.
         let quotas = response.quotas.iter().filter(|quota| !quota.is_trial && quota.refused > 0);
         let quotas = quotas.map(|quota| (format!("the quota of {}", quota.prefix), quota.refused));
         let rules = response.rate_rules.iter().filter(|rule| !rule.is_trial && rule.refused > 0);
         let rules = rules.map(|rule| (format!("the rate limit {}", rule.rule), rule.refused));
-        let counts: BTreeMap<_, _> = quotas.chain(rules).collect();
-        let Some(before) = self.refused.replace(counts.clone()) else { return };
-        for (subject, count) in counts {
-            let mut refused = count.saturating_sub(before.get(&subject).copied().unwrap_or(0));
-            if refused == 0 {
-                continue;
+        let totals: BTreeMap<_, _> = quotas.chain(rules).collect();
+        let previous_totals = self.refusal_totals.replace(totals.clone());
+        let Some(previous_totals) = previous_totals else { return };
+        for (subject, total) in totals {
+            let previous_total = previous_totals.get(&subject).copied().unwrap_or(0);
+            if total > previous_total {
+                self.add_refusals(at, subject, total - previous_total);
             }
-            // Merge these refusals with a recent event of the same quota or limit.
-            let is_continued =
-                |event: &Event| event.subject == subject && at - event.at < REFUSAL_PAUSE;
-            if let Some(position) = self.list.iter().position(is_continued) {
-                refused += self.list.remove(position).refused;
-            }
-            self.insert(Event { at, kind: EventKind::Refusal, is_trouble: true, subject, refused });
         }
     }
 
+    /// Adds an event for refused calls. It replaces a recent event of the same quota or limit, and
+    /// includes that event's calls.
+    fn add_refusals(&mut self, at: Instant, subject: String, mut refused_calls: u64) {
+        let is_continued =
+            |event: &Event| event.subject == subject && at - event.at < REFUSAL_PAUSE;
+        if let Some(position) = self.list.iter().position(is_continued) {
+            let replaced = self.list.remove(position);
+            refused_calls += replaced.refused_calls;
+        }
+        self.insert(Event {
+            at,
+            kind: EventKind::Refusal,
+            is_trouble: true,
+            subject,
+            refused_calls,
+        });
+    }
+
     fn add(&mut self, at: Instant, kind: EventKind, is_trouble: bool, subject: String) {
-        self.insert(Event { at, kind, is_trouble, subject, refused: 0 });
+        self.insert(Event { at, kind, is_trouble, subject, refused_calls: 0 });
     }
 
     /// Inserts the event in order of time, and drops the oldest event of its kind if there are too
     /// many.
     fn insert(&mut self, event: Event) {
         let kind = event.kind;
-        self.list.insert(self.list.partition_point(|earlier| earlier.at <= event.at), event);
+        let position = self.list.partition_point(|earlier| earlier.at <= event.at);
+        self.list.insert(position, event);
         let is_same_kind = |event: &Event| event.kind == kind;
         if self.list.iter().filter(|event| is_same_kind(event)).count() > EVENTS_MAX
             && let Some(oldest) = self.list.iter().position(is_same_kind)
@@ -249,7 +271,7 @@ mod tests {
         let mut response = serving();
         for (second, change) in steps {
             change(&mut response);
-            events.observe_core(&response, start + Duration::from_secs(*second));
+            events.record_core(&response, start + Duration::from_secs(*second));
         }
         events.newest_first().filter(|event| event.kind == kind).map(Event::text).collect()
     }

@@ -65,7 +65,7 @@ impl CoreSample {
         }
         let history = response.history.as_ref()?;
         let disk = response.disk.as_ref()?;
-        let count = |number: i64| u64::try_from(number).unwrap_or_default();
+        let at_least_zero = |number: i64| u64::try_from(number).unwrap_or_default();
         let requests = response.requests.as_ref();
         let p99_ms = |rate: RequestRate| {
             (rate.per_minute > 0).then(|| rate.most_within_ms.unwrap_or(LATENCY_BEYOND_MS))
@@ -74,9 +74,9 @@ impl CoreSample {
             read_p99_ms: requests.and_then(|requests| requests.reads).and_then(p99_ms),
             write_p99_ms: requests.and_then(|requests| requests.writes).and_then(p99_ms),
             failed_per_minute: requests.and_then(|requests| requests.failed_per_minute),
-            logical_bytes: count(disk.logical_bytes),
-            physical_bytes: count(disk.physical_bytes),
-            revision: count(history.revision),
+            logical_bytes: at_least_zero(disk.logical_bytes),
+            physical_bytes: at_least_zero(disk.physical_bytes),
+            revision: at_least_zero(history.revision),
         })
     }
 }
@@ -166,9 +166,9 @@ impl Sampler {
         let backup = self.backup.borrow().clone();
         self.publish.send_modify(|hour| {
             if let Some(latest) = &latest {
-                hour.events.observe_core(&latest.response, latest.at);
+                hour.events.record_core(&latest.response, latest.at);
             }
-            hour.events.observe_backups(&backup, Instant::now(), unix_ms(SystemTime::now()));
+            hour.events.record_backups(&backup, Instant::now(), unix_ms(SystemTime::now()));
         });
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use metastore_messages::admin::{Absence, AbsentVoter, StopCheck, StopOutcome};
+use metastore_messages::admin::{Absence, AbsentVoter, Consensus, StopCheck, StopOutcome};
 use serde::{Deserialize, Serialize};
 
 use crate::findings::{Finding, Kind};
@@ -36,7 +36,8 @@ impl MayStop {
     }
 }
 
-/// Returns `None` if core's release is too old to make the decision.
+/// Returns `None` if core's response contains no `consensus` or no decision, for example because
+/// core's release is too old to make one.
 pub(super) fn may_stop(
     observation: &Observation,
     verdict: &Verdict,
@@ -66,19 +67,26 @@ pub(super) fn may_stop(
     }
 
     let check = consensus.stop_check.as_ref()?;
-    // Members of an older release send no facts about themselves.
-    let sends_facts =
-        |name: &str| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
-    let is_impaired =
-        |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && sends_facts(&voter.name);
-    let impaired = check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect();
-    let mut answer = in_words(check, slow_others(findings, &consensus.name))?;
+    let slow_members = slow_others(findings, &consensus.name);
+    let mut answer = in_words(check, slow_members)?;
+    answer.impaired = impaired_voters(consensus, check);
+    answer.age_ms = age_ms.saturating_add(check.age_ms);
     let has_expired = findings.iter().any(|finding| finding.kind == Kind::CertificateExpired);
     if answer.allowed && answer.warning.is_none() && has_expired {
         let expired = "a certificate has expired, so the member may not reconnect; renew it first";
         answer.warning = Some(expired.to_owned());
     }
-    Some(MayStop { impaired, age_ms: age_ms.saturating_add(check.age_ms), ..answer })
+    Some(answer)
+}
+
+/// The names for [`MayStop::impaired`]. A voter that is only not ready or behind is not impaired.
+fn impaired_voters(consensus: &Consensus, check: &StopCheck) -> Vec<String> {
+    // Members of an older release send no facts about themselves.
+    let sends_facts =
+        |name: &str| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
+    let is_impaired =
+        |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && sends_facts(&voter.name);
+    check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect()
 }
 
 /// Puts core's decision into words; `None` if core has made none. `slow` lists the other members
@@ -121,12 +129,12 @@ fn absence(voter: &AbsentVoter) -> String {
 }
 
 /// The names of the other members that are slow.
-fn slow_others(findings: &[Finding], own: &str) -> Option<String> {
+fn slow_others(findings: &[Finding], own_name: &str) -> Option<String> {
     let is_slow = |finding: &&Finding| {
         matches!(finding.kind, Kind::SlowDisk | Kind::CpuThrottled | Kind::SlowNetwork)
     };
     let names = findings.iter().filter(is_slow).filter_map(|finding| finding.member.as_deref());
-    let names: BTreeSet<_> = names.filter(|name| *name != own).collect();
+    let names: BTreeSet<_> = names.filter(|name| *name != own_name).collect();
     (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
 }
 

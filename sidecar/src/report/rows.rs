@@ -15,7 +15,7 @@ use super::model::{
 };
 use crate::findings::certificates::EXPIRY_NEAR_SECONDS;
 use crate::findings::standby::LAG_LONG_MS;
-use crate::health::response::is_short;
+use crate::health::response::is_near_limit;
 
 /// The severity of a text, shown as a colour. The text must be clear without the colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +63,7 @@ pub fn reading(reading: Option<&Reading>) -> String {
     match unit.as_str() {
         "seconds" => format!("{}, at most {}", seconds(*value), seconds(*threshold)),
         "bytes" => format!("{}, at least {}", bytes(whole(*value)), bytes(whole(*threshold))),
+        // The value counts the consecutive results that contradict the check's present status.
         "answers" => {
             format!(
                 "changes after {} results in a row, now {}",
@@ -119,9 +120,25 @@ pub fn sections(report: &Report) -> Vec<Section> {
 }
 
 fn standby(standby: &Standby) -> Vec<Row> {
-    let revision =
-        |number: Option<i64>| number.map(|it| format!("at revision {}", count(it.unsigned_abs())));
-    let state = match standby {
+    let at_revision = |revision: i64| format!("at revision {}", count(revision.unsigned_abs()));
+    let source_note =
+        standby.source_revision.map_or_else(|| "no response yet".to_owned(), at_revision);
+    let hashes_note = standby.compared_revision.map(at_revision).unwrap_or_default();
+    let hashes = match standby.hashes_agree {
+        Some(true) => row("hashes", "agree", hashes_note),
+        Some(false) => row("hashes", "differ", hashes_note).with_level(Level::Bad),
+        None => row("hashes", "not compared yet", hashes_note).with_level(Level::Unknown),
+    };
+    vec![
+        standby_state(standby),
+        row("source", &standby.source_cluster_id, source_note),
+        standby_lag(standby),
+        hashes,
+    ]
+}
+
+fn standby_state(standby: &Standby) -> Row {
+    match standby {
         Standby { stopped: Some(_), .. } => {
             row("state", "stopped", "it needs a new copy").with_level(Level::Bad)
         }
@@ -134,28 +151,18 @@ fn standby(standby: &Standby) -> Vec<Row> {
         Standby { failing, .. } => {
             row("state", "failing", failing.join(", ")).with_level(Level::Warn)
         }
-    };
+    }
+}
+
+fn standby_lag(standby: &Standby) -> Row {
+    // The lag of a stopped standby means nothing: a restored source may even be behind it.
+    if standby.stopped.is_some() {
+        return row("lag", "unknown", "").with_level(Level::Unknown);
+    }
     let lag = if standby.lag_ms == 0 { "none".to_owned() } else { milliseconds(standby.lag_ms) };
     let missing = format!("{} missing", counted(standby.lag_revisions, "revision", "revisions"));
-    let (hashes, level) = match standby.hashes_agree {
-        Some(true) => ("agree", Level::Plain),
-        Some(false) => ("differ", Level::Bad),
-        None => ("not compared yet", Level::Unknown),
-    };
-    let heard = revision(standby.source_revision).unwrap_or_else(|| "no response yet".to_owned());
-    let lag = match standby {
-        // The lag of a stopped standby means nothing: a restored source may even be behind it.
-        Standby { stopped: Some(_), .. } => row("lag", "unknown", "").with_level(Level::Unknown),
-        Standby { lag_ms: ..=LAG_LONG_MS, .. } => row("lag", lag, missing),
-        _ => row("lag", lag, missing).with_level(Level::Warn),
-    };
-    vec![
-        state,
-        row("source", &standby.source_cluster_id, heard),
-        lag,
-        row("hashes", hashes, revision(standby.compared_revision).unwrap_or_default())
-            .with_level(level),
-    ]
+    let level = if standby.lag_ms > LAG_LONG_MS { Level::Warn } else { Level::Plain };
+    row("lag", lag, missing).with_level(level)
 }
 
 fn backups(backup: &Backup) -> Vec<Row> {
@@ -267,32 +274,30 @@ fn compaction(compaction: &Compaction, has_other_leader: bool) -> Vec<Row> {
                 .with_level(level)
         }
     });
-    if let Some(left) = compaction.next_due_in_ms {
+    if let Some(due_in_ms) = compaction.next_due_in_ms {
         let note =
             if compaction.stands_in { "here, because the leader has no sidecar" } else { "" };
-        rows.push(match u64::try_from(left) {
-            _ if has_other_leader && !compaction.stands_in => {
-                row("next run", "at the leader", "its sidecar compacts for all")
-            }
-            Ok(left) => row("next run", format!("in {}", milliseconds(left)), note),
-            // The remaining time is negative.
-            Err(_) => row("next run", "overdue", note),
+        rows.push(if has_other_leader && !compaction.stands_in {
+            row("next run", "at the leader", "its sidecar compacts for all")
+        } else if due_in_ms < 0 {
+            row("next run", "overdue", note)
+        } else {
+            row("next run", format!("in {}", milliseconds(due_in_ms.unsigned_abs())), note)
         });
     }
     rows
 }
 
 fn storage(report: &Report) -> Vec<Row> {
-    let directory = row("data directory", &report.disk.directory, "");
+    let mut directory = row("data directory", &report.disk.directory, "");
     // Use the check instead of `Database::writable`, which is also false before core has tested the
     // directory.
     let is_unwritable =
         report.checks.iter().any(|it| it.name == "writable" && it.status == Status::Failed);
-    let mut rows = vec![if is_unwritable {
-        Row { note: "not writable".to_owned(), ..directory }.with_level(Level::Bad)
-    } else {
-        directory
-    }];
+    if is_unwritable {
+        directory = Row { note: "not writable".to_owned(), level: Level::Bad, ..directory };
+    }
+    let mut rows = vec![directory];
     rows.extend(disk(&report.disk));
     if let Some(found) = &report.database {
         rows.extend(database(found));
@@ -309,20 +314,15 @@ fn disk(disk: &Disk) -> Vec<Row> {
     let Some(space) = &disk.space else {
         return vec![row("disk", "the sidecar cannot measure it", "").with_level(Level::Warn)];
     };
-    let word = match disk.level.as_str() {
+    let prefix = match disk.level.as_str() {
         "warn" => "nearly full: ",
         "low" => "full: ",
         _ => "",
     };
-    let free_and_share = |space: &Space, word: fn(u64) -> String| {
-        let percent = u128::from(space.free) * 100 / u128::from(space.total.max(1));
-        (word(space.free), format!("{percent} % of {}", word(space.total)))
-    };
-    let (free, share) = free_and_share(space, bytes);
-    let mut rows = vec![row("disk, free", free, format!("{word}{share}")).with_level(level)];
+    let note = format!("{prefix}{}", free_share(space, bytes));
+    let mut rows = vec![row("disk, free", bytes(space.free), note).with_level(level)];
     if let Some(inodes) = &disk.inodes {
-        let (free, share) = free_and_share(inodes, count);
-        rows.push(row("inodes, free", free, share));
+        rows.push(row("inodes, free", count(inodes.free), free_share(inodes, count)));
     }
     if let (Some(warn), Some(kept)) = (space.warn, disk.kept) {
         rows.push(row(
@@ -332,6 +332,12 @@ fn disk(disk: &Disk) -> Vec<Row> {
         ));
     }
     rows
+}
+
+/// The free part of `space`, as in `60 % of 100 GiB`. `in_words` formats the total.
+fn free_share(space: &Space, in_words: fn(u64) -> String) -> String {
+    let percent = u128::from(space.free) * 100 / u128::from(space.total.max(1));
+    format!("{percent} % of {}", in_words(space.total))
 }
 
 fn database(database: &Database) -> Vec<Row> {
@@ -394,7 +400,7 @@ pub(super) fn latency(bound_ms: Option<u64>) -> String {
 }
 
 fn work(work: &Work) -> Vec<Row> {
-    let inside = match work.operation.as_str() {
+    let activity = match work.operation.as_str() {
         "" => "idle".to_owned(),
         operation => format!("{operation} for {}", milliseconds(work.operation_age_ms)),
     };
@@ -404,7 +410,11 @@ fn work(work: &Work) -> Vec<Row> {
         number => format!("{} lagging", count(number)),
     };
     let mut rows = vec![
-        row("consensus loop", inside, format!("last tick {} ago", milliseconds(work.tick_age_ms))),
+        row(
+            "consensus loop",
+            activity,
+            format!("last tick {} ago", milliseconds(work.tick_age_ms)),
+        ),
         row("proposals", format!("{} waiting", count(work.proposals_waiting)), pending),
         row("watchers", count(work.watchers), lagging),
         row("connections", count(work.connections), ""),
@@ -456,8 +466,8 @@ fn processes(report: &Report) -> Vec<Row> {
     if let Some(Memory { used_bytes, limit_bytes }) = report.memory {
         let limit =
             limit_bytes.map_or_else(|| "no limit".to_owned(), |it| format!("of {}", bytes(it)));
-        let is_short = limit_bytes.is_some_and(|limit| is_short(used_bytes, limit));
-        let level = if is_short { Level::Warn } else { Level::Plain };
+        let is_near_limit = limit_bytes.is_some_and(|limit| is_near_limit(used_bytes, limit));
+        let level = if is_near_limit { Level::Warn } else { Level::Plain };
         rows.push(row("core's memory", bytes(used_bytes), limit).with_level(level));
     }
     let answered = match report.heard.age_ms {

@@ -169,8 +169,16 @@ fn response() -> ObserveResponse {
     });
     response.queues = Some(Queues { watchers: 1_200, connections: 3, ..Queues::default() });
     response.memory = Some(Memory { resident_bytes: 212 << 20, limit_bytes: 512 << 20 });
-    traffic(&mut response, ["client:write=500/1000", "10.0.0.7", "Put", "sync"]);
-    requests(&mut response, "Unavailable");
+    add_traffic(
+        &mut response,
+        TrafficNames {
+            rule: "client:write=500/1000",
+            client: "10.0.0.7",
+            method: "Put",
+            stage: "sync",
+        },
+    );
+    add_requests(&mut response, "Unavailable");
     response
 }
 
@@ -179,18 +187,19 @@ fn response() -> ObserveResponse {
 pub(crate) fn members(response: &mut ObserveResponse, voters: u64, down: u64) {
     let consensus = response.consensus.as_mut().unwrap();
     let first = consensus.member_id;
+    let is_up = |number: u64| number + down < voters;
     let member = |number: u64| ClusterMember {
         id: first + number,
         name: format!("m{number}"),
         contact_age_ms: (number > 0).then_some(100),
-        waits_for: if number + down < voters { "" } else { "a connection: refused" }.to_owned(),
+        waits_for: if is_up(number) { "" } else { "a connection: refused" }.to_owned(),
         ..ClusterMember::default()
     };
     consensus.members = (0..voters).map(member).collect();
 }
 
 /// Adds many reads, few writes, and calls that failed with the gRPC status `code`.
-fn requests(response: &mut ObserveResponse, code: &str) {
+fn add_requests(response: &mut ObserveResponse, code: &str) {
     let rate = |per_minute, half, most| RequestRate {
         per_minute,
         half_within_ms: Some(half),
@@ -204,18 +213,29 @@ fn requests(response: &mut ObserveResponse, code: &str) {
     });
 }
 
+#[derive(Clone, Copy)]
+struct TrafficNames {
+    rule: &'static str,
+    client: &'static str,
+    /// The method of the slow call. It also serves as the prefix that the client lists.
+    method: &'static str,
+    /// The stages of the slow call. It also serves as its trace id and its late member.
+    stage: &'static str,
+}
+
 /// Adds a rate limit that is reached, a trial limit, a busy client and a slow call, with the given
 /// names.
-fn traffic(response: &mut ObserveResponse, [rule, client, method, stage]: [&str; 4]) {
-    let rule = |is_trial, used| RateRule {
+fn add_traffic(response: &mut ObserveResponse, names: TrafficNames) {
+    let TrafficNames { rule, client, method, stage } = names;
+    let rate_rule = |is_trial, used_thousandths| RateRule {
         rule: rule.to_owned(),
         is_trial,
         admitted: 12_345,
         delayed: 67,
         refused: 8,
-        used,
+        used: used_thousandths,
     };
-    response.rate_rules = vec![rule(false, 1000), rule(true, 374)];
+    response.rate_rules = vec![rate_rule(false, 1000), rate_rule(true, 374)];
     let address = client.to_owned();
     response.clients = vec![Client {
         address: address.clone(),
@@ -250,8 +270,8 @@ pub(crate) fn hostile() -> Sample {
         response.consensus.as_mut().unwrap().name = TEXT.to_owned();
         response.liveness.as_mut().unwrap().operation = TEXT.to_owned();
         response.operations = vec![LongOperation { name: TEXT.to_owned(), age_ms: 1 }];
-        traffic(response, [TEXT; 4]);
-        requests(response, TEXT);
+        add_traffic(response, TrafficNames { rule: TEXT, client: TEXT, method: TEXT, stage: TEXT });
+        add_requests(response, TEXT);
         let member = |id| ClusterMember {
             id,
             name: TEXT.to_owned(),

@@ -16,13 +16,19 @@ use crate::health::checks::label;
 
 const WIDTH: usize = 80;
 /// The width of a row's label.
-const LABEL: usize = 16;
+const LABEL_WIDTH: usize = 16;
 /// The width of the first column of a table.
-const NAME: usize = 22;
+const FIRST_COLUMN_WIDTH: usize = 22;
 /// The member's name is cut to this many characters in the first line.
-const NAME_MAX: usize = 36;
+const MEMBER_NAME_MAX: usize = 36;
 /// The width of a chart.
 const COLUMNS: usize = 40;
+/// The indentation of the lines below a title.
+const MARGIN: usize = 2;
+const PROBE_NAME_WIDTH: usize = 14;
+const PROBE_STATUS_WIDTH: usize = 6;
+const CHECK_NAME_WIDTH: usize = 20;
+const CHECK_STATUS_WIDTH: usize = 9;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,10 +66,10 @@ pub fn render(report: &Report, colour: Colour) -> String {
     page.alarms(&report.alarms);
     page.advice(report);
     // The quotas come near the top if one is full or almost full.
-    let mut quotas = quotas::table(report);
-    if quotas::has_trouble(report)
-        && let Some(table) = quotas.take()
-    {
+    let quotas = quotas::table(report);
+    let (urgent_quotas, other_quotas) =
+        if quotas::has_trouble(report) { (quotas, None) } else { (None, quotas) };
+    if let Some(table) = urgent_quotas {
         page.table(&table);
     }
     if let Some(table) = events(report) {
@@ -75,7 +81,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
             page.row(row);
         }
     }
-    let by_prefix = report.usage.iter().map(usage::table).chain(quotas);
+    let by_prefix = report.usage.iter().map(usage::table).chain(other_quotas);
     for table in by_prefix.chain(tables(report)) {
         page.table(&table);
     }
@@ -83,7 +89,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
     for drawing in drawings(report) {
         page.drawing(&drawing);
     }
-    page.wrapped("  ", 2, Level::Plain, WINDOW_NOTE);
+    page.paragraph("  ", Level::Plain, WINDOW_NOTE);
     page.checks(report);
     page.text
 }
@@ -100,9 +106,9 @@ pub fn render_may_stop(report: &Report, answer: &MayStop, colour: Colour) -> Str
     let name = report.member.as_ref().map_or("this member", |member| &member.name);
     let (level, verb) =
         if answer.allowed { (Level::Good, "may") } else { (Level::Bad, "must not") };
-    page.wrapped("", 0, level, &format!("{name} {verb} be stopped: {}", answer.reason));
+    page.paragraph("", level, &format!("{name} {verb} be stopped: {}", answer.reason));
     if let Some(warning) = &answer.warning {
-        page.wrapped("", 0, Level::Warn, &format!("warning: {warning}"));
+        page.paragraph("", Level::Warn, &format!("warning: {warning}"));
     }
     page.text
 }
@@ -135,11 +141,17 @@ impl Page {
         }
     }
 
+    /// Writes `prefix`, which must be plain ASCII, and then `text`. Wrapped lines begin below the
+    /// start of `text`.
+    fn paragraph(&mut self, prefix: &str, level: Level, text: &str) {
+        self.wrapped(prefix, prefix.len(), level, text);
+    }
+
     fn head(&mut self, report: &Report) {
         let headline = headline(report);
         let name = report.member.as_ref().map(|member| harmless(&member.name)).unwrap_or_default();
         // Cut the name, so that the headline and the time fit on the same line.
-        let name: String = name.chars().take(NAME_MAX).collect();
+        let name: String = name.chars().take(MEMBER_NAME_MAX).collect();
         let word = harmless(&headline.word.to_uppercase());
         let left = if name.is_empty() { String::new() } else { format!("{name}  ") };
         let at = harmless(&moment(&report.at));
@@ -148,17 +160,17 @@ impl Page {
         let word = self.colour.paint(headline.level, &word);
         self.line(&format!("{left}{word}{gap}{at}"));
         if let Some(sentence) = &headline.sentence {
-            self.wrapped("", 0, Level::Plain, sentence);
+            self.paragraph("", Level::Plain, sentence);
         }
         for Item { finding, level, shows_advice } in items(report) {
-            self.wrapped("- ", 2, level, &finding.sentence());
+            self.paragraph("- ", level, &finding.sentence());
             if shows_advice {
-                self.wrapped("  ", 2, Level::Plain, &finding.advice);
-                self.wrapped("  Runbook: ", 11, Level::Plain, &finding.runbook);
+                self.paragraph("  ", Level::Plain, &finding.advice);
+                self.paragraph("  Runbook: ", Level::Plain, &finding.runbook);
             }
         }
         if let Some(old) = stale(report) {
-            self.wrapped("", 0, Level::Warn, &old);
+            self.paragraph("", Level::Warn, &old);
         }
     }
 
@@ -167,10 +179,11 @@ impl Page {
         for probe in &report.probes {
             let (level, word) =
                 if probe.passes { (Level::Good, "ok") } else { (Level::Bad, "FAILS") };
-            let word = self.colour.paint(level, &format!("{word:<6}"));
+            let word = self.colour.paint(level, &format!("{word:<PROBE_STATUS_WIDTH$}"));
             let reason = probe.reason.as_deref().unwrap_or_default();
-            let begin = format!("  {:<14}{word}", harmless(&probe.name));
-            self.wrapped(&begin, 22, Level::Plain, reason);
+            let begin = format!("  {:<PROBE_NAME_WIDTH$}{word}", harmless(&probe.name));
+            let indent = MARGIN + PROBE_NAME_WIDTH + PROBE_STATUS_WIDTH;
+            self.wrapped(&begin, indent, Level::Plain, reason);
         }
     }
 
@@ -178,12 +191,13 @@ impl Page {
         self.title("CHECKS");
         for check in &report.checks {
             let (level, word) = status(check.status);
-            let word = self.colour.paint(level, &format!("{word:<9}"));
-            let read = reading(check.reading.as_ref());
-            let used = format!("({})", check.probes.join(", "));
-            let detail = check.reason.clone().unwrap_or(read);
-            let begin = format!("  {:<20}{word}", harmless(label(&check.name)));
-            self.wrapped(&begin, 31, Level::Plain, &format!("{detail} {used}"));
+            let word = self.colour.paint(level, &format!("{word:<CHECK_STATUS_WIDTH$}"));
+            let measured = reading(check.reading.as_ref());
+            let probes = format!("({})", check.probes.join(", "));
+            let detail = check.reason.clone().unwrap_or(measured);
+            let begin = format!("  {:<CHECK_NAME_WIDTH$}{word}", harmless(label(&check.name)));
+            let indent = MARGIN + CHECK_NAME_WIDTH + CHECK_STATUS_WIDTH;
+            self.wrapped(&begin, indent, Level::Plain, &format!("{detail} {probes}"));
         }
     }
 
@@ -194,9 +208,9 @@ impl Page {
         }
         for alarm in alarms {
             let text = format!("{}: {}", alarm.kind, alarm.sentence());
-            self.wrapped("  - ", 4, Level::Bad, &text);
+            self.paragraph("  - ", Level::Bad, &text);
             for command in &alarm.commands {
-                self.wrapped("    ", 4, Level::Plain, command);
+                self.paragraph("    ", Level::Plain, command);
             }
         }
     }
@@ -209,14 +223,14 @@ impl Page {
             self.line("  none");
         }
         for sentence in sentences {
-            self.wrapped("  - ", 4, Level::Plain, sentence);
+            self.paragraph("  - ", Level::Plain, sentence);
         }
     }
 
     fn row(&mut self, row: &Row) {
         let note = if row.note.is_empty() { String::new() } else { format!(" ({})", row.note) };
-        let label = format!("  {:<LABEL$}", row.label);
-        self.wrapped(&label, LABEL + 2, row.level, &format!("{}{note}", row.value));
+        let label = format!("  {:<LABEL_WIDTH$}", row.label);
+        self.wrapped(&label, LABEL_WIDTH + MARGIN, row.level, &format!("{}{note}", row.value));
     }
 
     /// Writes a table. A name that does not fit into the first column gets a line of its own.
@@ -224,15 +238,25 @@ impl Page {
         self.title(&table.title.to_uppercase());
         for line in &table.lines {
             let name = harmless(&line.name);
-            if name.chars().count() < NAME {
-                self.wrapped(&format!("  {name:<NAME$}"), NAME + 2, line.level, &line.phrase);
+            if name.chars().count() < FIRST_COLUMN_WIDTH {
+                self.wrapped(
+                    &format!("  {name:<FIRST_COLUMN_WIDTH$}"),
+                    FIRST_COLUMN_WIDTH + MARGIN,
+                    line.level,
+                    &line.phrase,
+                );
             } else {
-                self.wrapped("  ", 2, Level::Plain, &name);
-                self.wrapped(&" ".repeat(NAME + 2), NAME + 2, line.level, &line.phrase);
+                self.paragraph("  ", Level::Plain, &name);
+                self.wrapped(
+                    &" ".repeat(FIRST_COLUMN_WIDTH + MARGIN),
+                    FIRST_COLUMN_WIDTH + MARGIN,
+                    line.level,
+                    &line.phrase,
+                );
             }
         }
         if !table.note.is_empty() {
-            self.wrapped("  ", 2, Level::Plain, &table.note);
+            self.paragraph("  ", Level::Plain, &table.note);
         }
     }
 
@@ -243,7 +267,7 @@ impl Page {
             range => format!(" ({range})"),
         };
         let words = format!("{}: {}{range}", drawing.title, drawing.now);
-        self.wrapped("  ", 2, Level::Plain, &words);
+        self.paragraph("  ", Level::Plain, &words);
         self.line(&format!("  -60 min |{}| now", bars(drawing)));
     }
 }

@@ -55,6 +55,7 @@ pub(super) fn limit(rule: &pb::RateRule) -> Limit {
     Limit {
         rule: rule.rule.clone(),
         is_trial: rule.is_trial,
+        // Core reports the use in thousandths.
         used_percent: rule.used / 10,
         admitted: rule.admitted,
         delayed: rule.delayed,
@@ -130,6 +131,7 @@ pub(super) fn client(client: &pb::Client) -> Client {
 pub(super) fn slow_call(call: &pb::SlowCall) -> SlowCall {
     let stage = |stage: &pb::Stage| Stage { name: stage.name.clone(), took_us: stage.took_us };
     SlowCall {
+        // Core measures the age from the start of the call.
         ended_ago_ms: call.age_ms.saturating_sub(call.took_ms),
         method: call.method.clone(),
         client: call.client.clone(),
@@ -148,7 +150,7 @@ pub fn members(report: &Report) -> Option<Table> {
         caption: "Each member of the cluster with its version, its replication lag, its newest sync, \
                   the round trip to it, and its status.",
         heads: &["member", "role", "version", "lag", "sync", "round trip", "last seen", "status"],
-        lines: report.cluster.iter().map(member_in_words).collect(),
+        lines: report.cluster.iter().map(member_line).collect(),
         note: String::new(),
     })
 }
@@ -160,12 +162,12 @@ pub fn events(report: &Report) -> Option<Table> {
         title: "Recent events",
         caption: "Elections, alarms, refusals, backups and restarts, the newest first.",
         heads: &["when", "time", "event"],
-        lines: report.events.iter().map(event_in_words).collect(),
+        lines: report.events.iter().map(event_line).collect(),
         note: String::new(),
     })
 }
 
-fn event_in_words(event: &Event) -> Line {
+fn event_line(event: &Event) -> Line {
     Line {
         name: format!("{} ago", milliseconds(event.age_ms)),
         level: if event.is_trouble { Level::Warn } else { Level::Plain },
@@ -184,7 +186,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
             caption: "Each limit with the calls that it admitted at once, delayed and refused. A trial \
                       only counts: nothing was delayed or refused.",
             heads: &["limit", "used", "admitted", "delayed", "refused"],
-            lines: report.limits.iter().map(limit_in_words).collect(),
+            lines: report.limits.iter().map(limit_line).collect(),
             note: "Use is measured over 10 s. Calls are counted since the limit took effect."
                 .to_owned(),
         },
@@ -202,7 +204,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
                 "watchers",
                 "lists",
             ],
-            lines: report.clients.iter().map(client_in_words).collect(),
+            lines: report.clients.iter().map(client_line).collect(),
             note:
                 "Rates are measured over 10 s. Calls in flight include open streams. Refused calls \
                    are those that got \"too many requests\" in the last minute. The prefix is that \
@@ -214,7 +216,7 @@ pub fn tables(report: &Report) -> Vec<Table> {
             title: "Recent slow calls",
             caption: "Each call with the time of its stages.",
             heads: &["call", "took", "ended", "client", "stages"],
-            lines: report.slow_calls.iter().map(slow_call_in_words).collect(),
+            lines: report.slow_calls.iter().map(slow_call_line).collect(),
             note: String::new(),
         },
     ];
@@ -225,22 +227,35 @@ pub fn tables(report: &Report) -> Vec<Table> {
 /// 2 s.
 const SILENT_MS: u64 = 3000;
 
-fn member_in_words(member: &ClusterMember) -> Line {
-    let contact = member.contact_age_ms;
-    let is_silent = contact.is_some_and(|age| age > SILENT_MS) || member.role == "not started";
-    let status = match &member.waits_for {
-        Some(missing) => {
-            // Up to 0.3.0, the reason for a failed connection is only part of `waits_for`.
-            let by_text = || earlier_releases::connection_failure(missing);
-            Some(match member.connection_failure.as_deref().or_else(by_text) {
-                Some(why) => format!("unreachable: {why}"),
-                None => format!("needs {missing}"),
-            })
-        }
-        None if member.role == "not started" => None,
-        None if is_silent => Some("unreachable".to_owned()),
-        None => Some(if member.has_problem { "see the findings" } else { "ok" }.to_owned()),
+/// Whether the member has never started, or has not been heard from for [`SILENT_MS`].
+fn is_silent(member: &ClusterMember) -> bool {
+    member.contact_age_ms.is_some_and(|age| age > SILENT_MS) || member.role == "not started"
+}
+
+/// The text of the column `status`; `None` if the role `not started` already says everything.
+fn member_status(member: &ClusterMember) -> Option<String> {
+    if let Some(missing) = &member.waits_for {
+        // Up to 0.3.0, the reason for a failed connection is only part of `waits_for`.
+        let by_text = || earlier_releases::connection_failure(missing);
+        return Some(match member.connection_failure.as_deref().or_else(by_text) {
+            Some(why) => format!("unreachable: {why}"),
+            None => format!("needs {missing}"),
+        });
+    }
+    if member.role == "not started" {
+        return None;
+    }
+    let status = if is_silent(member) {
+        "unreachable"
+    } else if member.has_problem {
+        "see the findings"
+    } else {
+        "ok"
     };
+    Some(status.to_owned())
+}
+
+fn member_line(member: &ClusterMember) -> Line {
     let role = if member.role == "voter" { "follower" } else { &member.role };
     // Each fact becomes a cell of the HTML table. For a terminal, the known facts are joined into
     // one phrase, each after its label.
@@ -250,26 +265,23 @@ fn member_in_words(member: &ClusterMember) -> Line {
         ("lag ", member.lag.map(|lag| counted(lag, "entry", "entries"))),
         ("sync ", member.sync_us.map(microseconds)),
         ("round trip ", member.round_trip_us.map(microseconds)),
-        ("last seen ", contact.map(|age| format!("{} ago", milliseconds(age)))),
-        ("", status),
+        ("last seen ", member.contact_age_ms.map(|age| format!("{} ago", milliseconds(age)))),
+        ("", member_status(member)),
     ];
     let labelled =
         facts.iter().filter_map(|(label, fact)| Some(format!("{label}{}", fact.as_ref()?)));
     let phrase = labelled.collect::<Vec<_>>().join(", ");
+    let has_trouble = is_silent(member) || member.has_problem || member.waits_for.is_some();
     Line {
         name: if member.name.is_empty() { member.id.clone() } else { member.name.clone() },
-        level: if is_silent || member.has_problem || member.waits_for.is_some() {
-            Level::Warn
-        } else {
-            Level::Plain
-        },
+        level: if has_trouble { Level::Warn } else { Level::Plain },
         phrase,
         bar: None,
         cells: facts.into_iter().map(|(_, fact)| fact.unwrap_or_else(|| "-".to_owned())).collect(),
     }
 }
 
-fn limit_in_words(limit: &Limit) -> Line {
+fn limit_line(limit: &Limit) -> Line {
     // The use can exceed 100 % for a while, because a limit allows bursts.
     let used = format!("{} %", limit.used_percent.min(100));
     let counts = [limit.admitted, limit.delayed, limit.refused].map(count);
@@ -285,7 +297,7 @@ fn limit_in_words(limit: &Limit) -> Line {
     }
 }
 
-fn client_in_words(client: &Client) -> Line {
+fn client_line(client: &Client) -> Line {
     let calls = count(client.calls_per_second);
     let data = bytes(client.bytes_per_second);
     let counts = [client.calls_under_way, client.calls_waiting, client.calls_refused].map(count);
@@ -312,7 +324,7 @@ fn client_in_words(client: &Client) -> Line {
     }
 }
 
-fn slow_call_in_words(call: &SlowCall) -> Line {
+fn slow_call_line(call: &SlowCall) -> Line {
     let long = call.stages.iter().filter(|stage| stage.took_us >= STAGE_MIN_US);
     let mut parts: Vec<_> =
         long.map(|stage| format!("{} {}", stage.name, microseconds(stage.took_us))).collect();

@@ -28,13 +28,16 @@ const TIDY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The rate limiter, with the recent use of each client. Clones share their state.
 #[derive(Clone)]
-pub struct Guard(Arc<GovernorConfig<ByNetwork, NoOpMiddleware>>);
+pub struct Guard {
+    governor: Arc<GovernorConfig<ByNetwork, NoOpMiddleware>>,
+}
 
 impl Default for Guard {
     fn default() -> Self {
         let mut config = GovernorConfigBuilder::default().key_extractor(ByNetwork);
         config.period(Duration::from_secs(1) / PER_SECOND).burst_size(BURST);
-        Self(Arc::new(config.finish().expect("neither the rate nor the burst is 0")))
+        let governor = config.finish().expect("neither the rate nor the burst is 0");
+        Self { governor: Arc::new(governor) }
     }
 }
 
@@ -47,7 +50,7 @@ impl Guard {
     where
         S: Clone + Send + Sync + 'static,
     {
-        let guard = GovernorLayer::new(Arc::clone(&self.0)).error_handler(refusal_response);
+        let guard = GovernorLayer::new(Arc::clone(&self.governor)).error_handler(refusal_response);
         let with_tonic_body = |response: Response| response.map(Body::new);
         routes.layer(ServiceBuilder::new().layer(guard).map_response(with_tonic_body))
     }
@@ -56,8 +59,8 @@ impl Guard {
     pub async fn tidy(self) {
         loop {
             sleep(TIDY_INTERVAL).await;
-            self.0.limiter().retain_recent();
-            self.0.limiter().shrink_to_fit();
+            self.governor.limiter().retain_recent();
+            self.governor.limiter().shrink_to_fit();
         }
     }
 }
@@ -69,6 +72,7 @@ fn refusal_response(error: GovernorError) -> Response<Body> {
             let again = [(RETRY_AFTER, wait_time.saturating_add(1).to_string())];
             (StatusCode::TOO_MANY_REQUESTS, again, "429 too many requests\n").into_response()
         }
+        // The first call is governor's, and the second converts its result to axum's body type.
         other => other.into_response().into_response(),
     };
     response.map(Body::new)
@@ -90,8 +94,9 @@ impl KeyExtractor for ByNetwork {
 }
 
 fn network(address: IpAddr) -> IpAddr {
+    const PREFIX_64_MASK: u128 = u128::MAX << 64;
     match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & PREFIX_64_MASK).into(),
         address => address,
     }
 }
@@ -123,7 +128,7 @@ mod tests {
         assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
         assert_eq!(refused.headers()[RETRY_AFTER], "1");
         assert_eq!(ask(&router, "10.0.0.2").await.status(), StatusCode::OK);
-        assert_eq!(guard.0.limiter().len(), 2);
+        assert_eq!(guard.governor.limiter().len(), 2);
     }
 
     #[test]

@@ -132,7 +132,10 @@ impl Connections {
                 return;
             }
             match self.slowest() {
-                Some(at) => self.open.remove(at).task.abort(),
+                Some(index) => {
+                    let slowest = self.open.remove(index);
+                    slowest.task.abort();
+                }
                 None => sleep(SEARCH_PAUSE).await,
             }
         }
@@ -150,10 +153,16 @@ impl Connections {
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let progress = Arc::<Progress>::default();
-        let serving =
-            connection(stream, client, router.clone(), Arc::clone(permits), Arc::clone(&progress));
+        let serving = serve_one_request(
+            stream,
+            client,
+            router.clone(),
+            Arc::clone(permits),
+            Arc::clone(&progress),
+        );
         let timing = mark_request_due(Arc::clone(&progress));
         let task = tokio::spawn(async {
+            // `biased` polls `serving` first, which `mark_request_due` relies on.
             tokio::select! {
                 biased;
                 () = serving => {}
@@ -176,7 +185,8 @@ async fn mark_request_due(progress: Arc<Progress>) -> Infallible {
     pending().await
 }
 
-async fn connection<T>(
+/// Answers the connection's only request, and records the client's `progress`.
+async fn serve_one_request<T>(
     mut stream: T,
     client: SocketAddr,
     router: Router,
@@ -185,6 +195,7 @@ async fn connection<T>(
 ) where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
+    // hyper consumes the request, so the service notes here whether it has a body.
     let has_body = &AtomicBool::new(false);
     let service = service_fn(move |request: Request<Incoming>| {
         has_body.store(!request.body().is_end_stream(), Ordering::Relaxed);

@@ -40,12 +40,14 @@ pub struct Machine {
 /// then stays stuck, so the caller's runtime must not wait for such threads when it shuts down.
 pub async fn check(settings: &Settings) -> Machine {
     let copy = settings.clone();
-    let looking = timeout(DEADLINE, spawn_blocking(move || check_files(&copy)));
-    let mut machine = looking.await.ok().and_then(Result::ok).unwrap_or_else(|| {
+    let checking = timeout(DEADLINE, spawn_blocking(move || check_files(&copy)));
+    let mut machine = if let Ok(Ok(machine)) = checking.await {
+        machine
+    } else {
         let reason = "its file system has not answered for 5s";
         let warning = settings.finding(DATA, reason, "check the volume: core may hang as well");
         Machine { warnings: vec![warning], ..Machine::default() }
-    });
+    };
     machine.errors.extend(check_ports(settings));
     machine
 }
@@ -59,7 +61,8 @@ fn check_files(settings: &Settings) -> Machine {
     let data_error = check_writable(data, DATA, settings)
         .or_else(|| check_volume_size(total, settings))
         .or_else(|| check_foreign_data(data, settings));
-    let share =
+    // The member may be limited to a part of the volume.
+    let usable_bytes =
         volume.map(|volume| volume.share(None, settings.store.disk_capacity_bytes).bytes.total);
     Machine {
         errors: data_dir_errors(settings)
@@ -72,7 +75,7 @@ fn check_files(settings: &Settings) -> Machine {
             .chain(check_quota_fits(total, settings))
             .chain(check_backup_location(settings))
             .collect(),
-        default_quota: share.filter(|share| *share > 0).map(|share| DEFAULT_QUOTA.bytes_of(share)),
+        default_quota: usable_bytes.filter(|it| *it > 0).map(|it| DEFAULT_QUOTA.bytes_of(it)),
     }
 }
 
@@ -82,14 +85,15 @@ fn check_backup_location(settings: &Settings) -> Option<Finding> {
     const URL: &str = "METASTORE_BACKUP_URL";
     let location = settings.backup.url.as_ref()?;
     let Some(directory) = location.directory() else {
-        let error = Repository::open(location).err()?;
+        let Err(error) = Repository::open(location) else { return None };
         return Some(settings.finding(URL, error.message, "correct the object store's variables"));
     };
     if std::path::absolute(&settings.member.data_dir).is_ok_and(|it| directory.starts_with(it)) {
         let reason = "it is in the data directory, and would be lost with it";
         return Some(settings.finding(URL, reason, "set a directory on another disk"));
     }
-    let error = access(directory.ancestors().find(|it| it.exists())?, Access::WRITE_OK).err()?;
+    let nearest = directory.ancestors().find(|it| it.exists())?;
+    let Err(error) = access(nearest, Access::WRITE_OK) else { return None };
     let reason = format!("the sidecar cannot write there: {error}");
     Some(settings.finding(URL, reason, "mount the directory, and give it to the sidecar's user"))
 }
@@ -174,12 +178,16 @@ fn check_socket(settings: &Settings) -> Option<Finding> {
 
 /// Warns if the data is on tmpfs, ramfs or overlayfs.
 fn check_persistence(data: &Path, settings: &Settings) -> Option<Finding> {
+    // These are the magic numbers of statfs(2).
+    const TMPFS: u64 = 0x0102_1994;
+    const RAMFS: u64 = 0x8584_58f6;
+    const OVERLAYFS: u64 = 0x794c_7630;
     let nearest = data.ancestors().find(|it| it.exists())?;
+    // A magic number has 32 bits, but `f_type` is wider and signed.
     let kind = statfs(nearest).ok()?.f_type.cast_unsigned() & 0xffff_ffff;
-    // These are the magic numbers of statfs(2) for tmpfs and ramfs, and for overlayfs.
     let reason = match kind {
-        0x0102_1994 | 0x8584_58f6 => "it is in memory: a restart of the machine deletes all data",
-        0x794c_7630 => "it is in the container's own layer: the data ends with the container",
+        TMPFS | RAMFS => "it is in memory: a restart of the machine deletes all data",
+        OVERLAYFS => "it is in the container's own layer: the data ends with the container",
         _ => return None,
     };
     Some(settings.finding(DATA, reason, "mount a volume there"))

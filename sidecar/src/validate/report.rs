@@ -42,20 +42,23 @@ pub async fn report(review: Review) -> Report {
 }
 
 pub(super) fn combine(review: Review, machine: Machine, core: CoreState) -> Report {
-    let Review { settings, errors, warnings } = review;
+    let Review { settings, errors: settings_errors, mut warnings } = review;
     // An invalid variable has fallen back to its default. Findings about that default would
     // mislead, so they are dropped.
     let has_valid_variable =
-        |it: &Finding| !errors.iter().any(|other| other.variable == it.variable);
-    let of_machine = machine.errors.into_iter().filter(|it| !core.runs() && has_valid_variable(it));
-    let errors: Vec<_> = errors.iter().cloned().chain(of_machine).collect();
+        |it: &Finding| !settings_errors.iter().any(|error| error.variable == it.variable);
+
+    let mut errors = settings_errors.clone();
+    // The machine's errors say why core cannot start, so they do not apply if it already runs.
+    if !core.runs() {
+        errors.extend(machine.errors.into_iter().filter(has_valid_variable));
+    }
+
     // Drop a warning that an error repeats. The check of the machine raises a warning to an error
     // if core would create an empty store.
-    let warnings = warnings
-        .into_iter()
-        .filter(|it| !it.is_among(&errors))
-        .chain(machine.warnings.into_iter().filter(has_valid_variable));
-    let warnings = warnings.chain(core.warning(&settings)).collect();
+    warnings.retain(|it| !it.is_among(&errors));
+    warnings.extend(machine.warnings.into_iter().filter(has_valid_variable));
+    warnings.extend(core.warning(&settings));
     Report { settings, core, errors, warnings, default_quota: machine.default_quota }
 }
 

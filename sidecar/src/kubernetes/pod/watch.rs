@@ -29,7 +29,7 @@ pub struct PodState {
 }
 
 impl PodState {
-    /// Returns the check `test_client_port`. It is needed because kubelet sends its probes to the
+    /// Returns the check `client_port`. It is needed because kubelet sends its probes to the
     /// sidecar's port, so the probes alone do not show that clients can reach core.
     pub fn check(&self) -> Option<Check> {
         let status = self.client_port.clone()?;
@@ -61,7 +61,8 @@ impl PodWatch {
         // If the file cannot be read, there is no domain to compare with, and so no warning.
         let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
         let wrong_domain = advice::wrong_domain_warning(&pod.url_of(pod.ordinal), &resolv_conf);
-        publish.send_modify(|state| state.client_port = client_address.is_some().then(not_serving));
+        let client_port = client_address.is_some().then(not_serving);
+        publish.send_modify(|state| state.client_port = client_port);
         Some(Self { pod, client_address, wrong_domain, observed, publish })
     }
 
@@ -72,8 +73,8 @@ impl PodWatch {
         while self.observed.changed().await.is_ok() {
             let Some(response) = self.observed.borrow().response().cloned() else { continue };
             let client_port = self.test_client_port(&response, &mut tested_boot_id).await;
-            let awaited = advice::awaited_pods(&self.pod, &response);
-            if awaited.is_empty() {
+            let awaited_pods = advice::awaited_pods(&self.pod, &response);
+            if awaited_pods.is_empty() {
                 waits_since = None;
             } else if waits_since.is_none() {
                 waits_since = Some(Instant::now());
@@ -84,13 +85,17 @@ impl PodWatch {
                 warnings.push(warning.clone());
             }
             if waits_since.is_some_and(|since| since.elapsed() >= WAIT_LONG) {
-                warnings.push(advice::deletion_advice(&awaited));
+                warnings.push(advice::deletion_advice(&awaited_pods));
             }
-            let before =
-                self.publish.send_replace(PodState { client_port, warnings: warnings.clone() });
-            for warning in warnings.iter().filter(|it| !before.warnings.contains(it)) {
-                warn!("{warning}");
-            }
+            self.publish_and_log_new_warnings(client_port, &warnings);
+        }
+    }
+
+    fn publish_and_log_new_warnings(&self, client_port: Option<Status>, warnings: &[String]) {
+        let before =
+            self.publish.send_replace(PodState { client_port, warnings: warnings.to_vec() });
+        for warning in warnings.iter().filter(|it| !before.warnings.contains(it)) {
+            warn!("{warning}");
         }
     }
 

@@ -54,18 +54,18 @@ pub(crate) struct Controller {
 
 /// What the loop remembers from one round to the next.
 #[derive(Default)]
-struct Memory {
+struct History {
     /// By the pod's uid.
-    pods: HashMap<String, Times>,
+    pods: HashMap<String, PodHistory>,
     /// The StatefulSet revision whose rollout was last seen complete, with all pods updated and
     /// ready.
-    completed: Option<String>,
+    completed_revision: Option<String>,
     has_leader: Option<Since<bool>>,
 }
 
 /// The states of a pod whose duration the policy needs.
 #[derive(Clone, Copy)]
-struct Times {
+struct PodHistory {
     is_terminating: Since<bool>,
     restarts: Since<Option<u64>>,
     is_ready: Since<bool>,
@@ -95,18 +95,19 @@ impl<T: PartialEq> Since<T> {
 impl Controller {
     /// Runs until dropped.
     pub(crate) async fn run(self) {
-        let known = watch::Sender::<Knowledge>::default();
+        let set_knowledge = watch::Sender::<Knowledge>::default();
         // The controller never forces a new watch.
-        let never = Notify::new();
-        let following = stateful_set::follow(&self.api, &self.stateful_set, &never, &known);
-        tokio::join!(following, self.reconcile(known.subscribe()));
+        let never_notified = Notify::new();
+        let following =
+            stateful_set::follow(&self.api, &self.stateful_set, &never_notified, &set_knowledge);
+        tokio::join!(following, self.reconcile(set_knowledge.subscribe()));
     }
 
-    async fn reconcile(&self, mut known: watch::Receiver<Knowledge>) {
-        let mut memory = Memory::default();
+    async fn reconcile(&self, mut set_knowledge: watch::Receiver<Knowledge>) {
+        let mut history = History::default();
         let mut warn_at = None;
         loop {
-            let result = self.run_round(&mut memory).await;
+            let result = self.run_round(&mut history).await;
             let progress = result.unwrap_or_else(|error| Progress {
                 is_complete: self.publish.borrow().is_complete,
                 is_idle: false,
@@ -116,35 +117,38 @@ impl Controller {
             if before.text != progress.text {
                 info!("{}", progress.text);
                 warn_at = Some(Instant::now() + WAIT_LONG);
-            } else if !progress.is_idle && warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+            } else if !progress.is_idle && warn_at.is_some_and(|at| at <= Instant::now()) {
                 warn!("{}", progress.text);
+                warn_at = None;
             }
             sleep(INTERVAL).await;
             if progress.is_idle {
                 // A state may change unseen while the loop sleeps, so its duration is forgotten.
-                memory.pods = HashMap::new();
-                memory.has_leader = None;
+                history.pods = HashMap::new();
+                history.has_leader = None;
                 // This wakes when the StatefulSet changes, and whenever its watch is renewed.
-                drop(known.changed().await);
+                drop(set_knowledge.changed().await);
             }
         }
     }
 
     /// Runs one round, which may delete a pod.
-    async fn run_round(&self, memory: &mut Memory) -> Result<Progress, ApiError> {
+    async fn run_round(&self, history: &mut History) -> Result<Progress, ApiError> {
         let waits = |text: String| Ok(Progress { is_complete: false, is_idle: false, text });
         let resource = format!("statefulsets/{}", self.stateful_set);
         let set: StatefulSet = self.api.get(APPS_GROUP, &resource).await?;
         let Some(revision) = set.revision() else {
             return waits("the rollout waits for the StatefulSet controller".to_owned());
         };
-        let (pods, deletions) = self.read_pods(&set, revision, memory).await?;
-        let step = policy::next(&pods);
+        let pods = self.get_pods(&set).await?;
+        let reports = join_all(pods.iter().map(fetch_report)).await;
+        let policy_input = self.record_round(history, &set, revision, &pods, reports);
+        let step = policy::next(&policy_input);
         if step == RolloutStep::Complete {
-            memory.completed = Some(revision.to_owned());
+            history.completed_revision = Some(revision.to_owned());
         }
-        let is_complete = memory.completed.as_deref() == Some(revision)
-            && pods.pods.iter().all(|pod| pod.is_updated);
+        let is_complete = history.completed_revision.as_deref() == Some(revision)
+            && policy_input.pods.iter().all(|pod| pod.is_updated);
         if self.template.is_some() && self.template.as_ref() != set.template() {
             // An upgrade changes the StatefulSet and this controller's Deployment in either order,
             // and only one of them has changed so far.
@@ -155,54 +159,60 @@ impl Controller {
 
         match step {
             RolloutStep::Wait(wait) if !is_complete => waits(describe_wait(&wait)),
+            // A pod that fails after the rollout has completed does not reopen the rollout.
             RolloutStep::Wait(_) | RolloutStep::Complete => {
                 Ok(Progress { is_complete, is_idle: true, text: COMPLETE.to_owned() })
             }
             RolloutStep::Replace { pod, why } => {
-                let options = deletions.get(&pod).map(Value::to_string).unwrap_or_default();
+                let object = pods.iter().find(|it| it.metadata.name == pod);
+                let options = object.map(|it| delete_options(it).to_string()).unwrap_or_default();
                 self.api.send(Method::DELETE, CORE_GROUP, &format!("pods/{pod}"), options).await?;
                 waits(format!("the outdated pod {pod} is deleted, because {why}"))
             }
         }
     }
 
-    /// Reads the pods and their sidecars' reports, and updates `memory`. Returns the input of the
-    /// policy, and a map from each pod's name to the options for deleting that pod.
-    async fn read_pods(
+    /// The names of the StatefulSet's first `count` pods.
+    fn pod_names(&self, count: u32) -> impl Iterator<Item = String> {
+        (0..count).map(|ordinal| format!("{}-{ordinal}", self.stateful_set))
+    }
+
+    /// Reads the existing pods of `set`. This includes pods beyond the number of replicas, because
+    /// they vote until they have left the cluster.
+    async fn get_pods(&self, set: &StatefulSet) -> Result<Vec<objects::Pod>, ApiError> {
+        let pods = try_join_all(self.pod_names(PODS_MAX).map(|name| self.get_pod(name))).await?;
+        Ok(pods.into_iter().flatten().filter(|pod| set.owns(pod)).collect())
+    }
+
+    /// Records in `history` what this round has read, and returns the input of the policy.
+    /// `reports` contains one entry for each of the `pods`.
+    fn record_round(
         &self,
+        history: &mut History,
         set: &StatefulSet,
         revision: &str,
-        memory: &mut Memory,
-    ) -> Result<(Set, HashMap<String, Value>), ApiError> {
-        // Pods beyond the number of replicas are read too, because they vote until they have left
-        // the cluster.
-        let names = (0..PODS_MAX).map(|at| format!("{}-{at}", self.stateful_set));
-        let found = try_join_all(names.clone().map(|name| self.get_pod(name))).await?;
-        let found: Vec<_> = found.into_iter().flatten().filter(|pod| set.owns(pod)).collect();
-        let ask = async |pod: &objects::Pod| {
-            reports::fetch(&pod.metadata.name, pod.sidecar_address()?).await
-        };
-        let reports = join_all(found.iter().map(ask)).await;
+        pods: &[objects::Pod],
+        reports: Vec<Option<Report>>,
+    ) -> Set {
         let is_any_leading = reports.iter().flatten().any(|it| it.leader_term.is_some());
-        let has_leader = Since::update(memory.has_leader, is_any_leading);
-        memory.has_leader = Some(has_leader);
-        memory.pods.retain(|uid, _| found.iter().any(|pod| pod.metadata.uid == *uid));
+        let has_leader = Since::update(history.has_leader, is_any_leading);
+        history.has_leader = Some(has_leader);
+        history.pods.retain(|uid, _| pods.iter().any(|pod| pod.metadata.uid == *uid));
 
-        let wanted: Vec<_> = names.take(set.spec.replicas as usize).collect();
-        let observe = |(pod, report): (&objects::Pod, _)| {
-            memory.observe(pod, wanted.contains(&pod.metadata.name), revision, report)
-        };
-        let pods = found.iter().zip(reports).map(observe).collect();
-        let deletions: HashMap<_, _> =
-            found.iter().map(|it| (it.metadata.name.clone(), delete_options(it))).collect();
-        let set = Set {
-            pods,
-            missing: wanted.into_iter().filter(|name| !deletions.contains_key(name)).collect(),
+        let wanted_names: Vec<_> = self.pod_names(set.spec.replicas.min(PODS_MAX)).collect();
+        let mut pod_states = Vec::new();
+        for (pod, report) in pods.iter().zip(reports) {
+            let is_within_replicas = wanted_names.contains(&pod.metadata.name);
+            pod_states.push(history.record_pod(pod, is_within_replicas, revision, report));
+        }
+        let is_missing = |name: &String| pods.iter().all(|pod| pod.metadata.name != *name);
+        Set {
+            pods: pod_states,
+            missing: wanted_names.into_iter().filter(is_missing).collect(),
             min_ready: Duration::from_secs(set.spec.min_ready_seconds),
             is_rolling: !set.is_on_delete(),
             leaderless_for: if has_leader.value { Duration::ZERO } else { has_leader.elapsed() },
-        };
-        Ok((set, deletions))
+        }
     }
 
     async fn get_pod(&self, name: String) -> Result<Option<objects::Pod>, ApiError> {
@@ -213,10 +223,10 @@ impl Controller {
     }
 }
 
-impl Memory {
+impl History {
     /// Records the pod's state, and returns the policy's view of the pod. `is_within_replicas` is
     /// false for a pod that a scale-down removes.
-    fn observe(
+    fn record_pod(
         &mut self,
         pod: &objects::Pod,
         is_within_replicas: bool,
@@ -227,24 +237,32 @@ impl Memory {
         // Kubelet needs several failed probes to notice what the sidecar knows at once.
         let is_ready = pod.is_ready() && report.as_ref().is_none_or(|it| it.is_ready);
         let is_terminating = pod.metadata.deletion_timestamp.is_some() || !is_within_replicas;
-        let times = Times {
+        let pod_history = PodHistory {
             is_terminating: Since::update(before.map(|it| it.is_terminating), is_terminating),
-            restarts: Since::update(before.map(|it| it.restarts), pod.restarts()),
+            restarts: Since::update(before.map(|it| it.restarts), pod.restarts_if_running()),
             is_ready: Since::update(before.map(|it| it.is_ready), is_ready),
         };
-        self.pods.insert(pod.metadata.uid.clone(), times);
+        self.pods.insert(pod.metadata.uid.clone(), pod_history);
         Pod {
             name: pod.metadata.name.clone(),
             is_updated: pod.has_revision(revision),
             has_claim: pod.has_claim(),
             has_started: pod.has_started() || report.is_some(),
-            terminating_for: is_terminating.then(|| times.is_terminating.elapsed()),
-            running_for: pod.restarts().is_some().then(|| times.restarts.elapsed()),
+            terminating_for: is_terminating.then(|| pod_history.is_terminating.elapsed()),
+            running_for: pod
+                .restarts_if_running()
+                .is_some()
+                .then(|| pod_history.restarts.elapsed()),
             is_ready,
-            readiness_unchanged_for: times.is_ready.elapsed(),
+            readiness_unchanged_for: pod_history.is_ready.elapsed(),
             report,
         }
     }
+}
+
+async fn fetch_report(pod: &objects::Pod) -> Option<Report> {
+    let address = pod.sidecar_address()?;
+    reports::fetch(&pod.metadata.name, address).await
 }
 
 /// The options for deleting a pod. The uid is a precondition, because the pod may have been

@@ -9,9 +9,9 @@ use serde::de::IgnoredAny;
 use crate::kubernetes::stateful_set::SetStatus;
 
 /// The annotation in which the Helm chart stores a hash of the pod template.
-const TEMPLATE: &str = "metastore/template";
+const TEMPLATE_ANNOTATION: &str = "metastore/template";
 /// The label in which Kubernetes records the StatefulSet revision that a pod was created from.
-const REVISION: &str = "controller-revision-hash";
+const REVISION_LABEL: &str = "controller-revision-hash";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -44,14 +44,14 @@ pub(super) struct StatefulSet {
 pub(super) struct SetSpec {
     pub replicas: u32,
     pub min_ready_seconds: u64,
-    update_strategy: Typed,
+    update_strategy: StrategyOrCondition,
 }
 
 /// A Kubernetes object with a `type` field: an update strategy or a pod condition. Only a condition
 /// has a `status`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Typed {
+struct StrategyOrCondition {
     r#type: String,
     status: String,
 }
@@ -62,7 +62,7 @@ impl StatefulSet {
     }
 
     pub(super) fn template(&self) -> Option<&String> {
-        self.metadata.annotations.get(TEMPLATE)
+        self.metadata.annotations.get(TEMPLATE_ANNOTATION)
     }
 
     /// Whether the update strategy is `OnDelete`, with which Kubernetes does not delete outdated
@@ -125,7 +125,7 @@ struct Volume {
 struct PodStatus {
     #[serde(rename = "podIP")]
     pod_ip: String,
-    conditions: Vec<Typed>,
+    conditions: Vec<StrategyOrCondition>,
     container_statuses: Vec<ContainerStatus>,
 }
 
@@ -134,20 +134,20 @@ struct PodStatus {
 struct ContainerStatus {
     name: String,
     restart_count: u64,
-    state: State,
-    last_state: State,
+    state: ContainerState,
+    last_state: ContainerState,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct State {
+struct ContainerState {
     running: Option<IgnoredAny>,
     terminated: Option<IgnoredAny>,
 }
 
 impl Pod {
     pub(super) fn has_revision(&self, revision: &str) -> bool {
-        self.metadata.labels.get(REVISION).is_some_and(|it| it == revision)
+        self.metadata.labels.get(REVISION_LABEL).is_some_and(|it| it == revision)
     }
 
     /// Whether the pod's data is on a persistent volume, and so survives the pod's deletion.
@@ -176,10 +176,11 @@ impl Pod {
     }
 
     /// The total number of restarts of the pod's containers; `None` unless all of them are running.
-    pub(super) fn restarts(&self) -> Option<u64> {
-        let all = &self.status.container_statuses;
-        let runs = !all.is_empty() && all.iter().all(|it| it.state.running.is_some());
-        runs.then(|| all.iter().map(|it| it.restart_count).sum())
+    pub(super) fn restarts_if_running(&self) -> Option<u64> {
+        let statuses = &self.status.container_statuses;
+        let are_running =
+            !statuses.is_empty() && statuses.iter().all(|it| it.state.running.is_some());
+        are_running.then(|| statuses.iter().map(|it| it.restart_count).sum())
     }
 
     /// The address of the pod's sidecar. The port comes from the pod's own spec, because an
@@ -187,6 +188,7 @@ impl Pod {
     pub(super) fn sidecar_address(&self) -> Option<SocketAddr> {
         let containers = self.spec.containers.iter().chain(&self.spec.init_containers);
         let port = containers.flat_map(|it| &it.ports).find(|it| it.name == "sidecar")?;
-        Some(SocketAddr::new(self.status.pod_ip.parse::<IpAddr>().ok()?, port.container_port))
+        let ip: IpAddr = self.status.pod_ip.parse().ok()?;
+        Some(SocketAddr::new(ip, port.container_port))
     }
 }

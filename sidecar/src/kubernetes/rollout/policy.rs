@@ -138,14 +138,15 @@ pub(super) enum Wait {
 /// Returns the next step. Outdated pods that are not ready are replaced first, and ready pods only
 /// when no other replacement is in progress.
 pub(super) fn next(set: &Set) -> RolloutStep {
-    let mut broken: Vec<_> = set.outdated().filter(|pod| !pod.is_ready).collect();
-    // The pods that contribute the least to the cluster come first.
-    broken
+    let mut unready: Vec<_> = set.outdated().filter(|pod| !pod.is_ready).collect();
+    // `false` sorts first, so the pods that contribute the least to the cluster come first: those
+    // that have never started, then those that do not run, then those that do not vote.
+    unready
         .sort_by_key(|pod| (pod.has_started, pod.running_for.is_some(), set.is_active_voter(pod)));
-    if let Some(pod) = broken.iter().find(|pod| set.repair_blocker(pod).is_none()) {
+    if let Some(pod) = unready.iter().find(|pod| set.repair_blocker(pod).is_none()) {
         return RolloutStep::Replace { pod: pod.name.clone(), why: "it is not ready" };
     }
-    if let Some(wait) = broken.first().and_then(|pod| set.repair_blocker(pod)) {
+    if let Some(wait) = unready.first().and_then(|pod| set.repair_blocker(pod)) {
         return RolloutStep::Wait(wait);
     }
 
@@ -155,33 +156,37 @@ pub(super) fn next(set: &Set) -> RolloutStep {
     if set.is_rolling
         && let Some(pod) = set.pods.iter().find(|pod| set.is_held_by_hook(pod))
     {
-        let unavailable = set.availability_blocker(Duration::ZERO);
-        return RolloutStep::Wait(unavailable.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
+        let unready_update = set.readiness_blocker();
+        return RolloutStep::Wait(unready_update.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }
 
     // An impaired follower goes first: the quorum may need every other pod, and a restart may
     // repair the follower. The leader goes last.
-    let is_sound = |pod: &Pod| !set.leader().is_some_and(|leader| leader.finds_impaired(pod));
+    let is_sound =
+        |pod: &Pod| !set.leader_report().is_some_and(|leader| leader.finds_impaired(pod));
     match set.outdated().min_by_key(|pod| (pod.leader_term().is_some(), is_sound(pod))) {
         Some(pod) => replace_ready(set, pod),
-        None => finish(set),
+        None => complete_or_wait(set),
     }
 }
 
 /// The step if `pod`, which is outdated and ready, is the next one to be replaced.
 fn replace_ready(set: &Set, pod: &Pod) -> RolloutStep {
+    // If the pod keeps the updated pods from joining, waiting for them would never end.
     let blocks_others = set.blocks_others(pod);
     if !blocks_others {
         if let Some(wait) = set.availability_blocker(set.min_ready) {
             return RolloutStep::Wait(wait);
         }
         if set.is_rolling {
+            // The StatefulSet controller deletes the ready pods itself, the highest ordinal first.
             let highest = set.outdated().next().unwrap_or(pod);
             return RolloutStep::Wait(Wait::Deleted(highest.name.clone()));
         }
     }
 
-    let is_impaired = |other: &Pod| set.report_for(pod).is_some_and(|it| it.finds_impaired(other));
+    let is_impaired =
+        |other: &Pod| set.impairment_report_for(pod).is_some_and(|it| it.finds_impaired(other));
     if let Some(wait) = set.quorum_blocker(pod, |other| other.is_ready && !is_impaired(other)) {
         return RolloutStep::Wait(wait);
     }
@@ -194,11 +199,11 @@ fn replace_ready(set: &Set, pod: &Pod) -> RolloutStep {
 }
 
 /// The step if no pod is left to replace.
-fn finish(set: &Set) -> RolloutStep {
+fn complete_or_wait(set: &Set) -> RolloutStep {
     if let Some(pod) = set.pods.iter().find(|pod| pod.is_terminating()) {
         return RolloutStep::Wait(Wait::Terminated(pod.name.clone()));
     }
-    match set.availability_blocker(Duration::ZERO) {
+    match set.readiness_blocker() {
         Some(wait) => RolloutStep::Wait(wait),
         None => RolloutStep::Complete,
     }
@@ -236,7 +241,7 @@ impl Pod {
 
 impl Set {
     /// The leader's report. If several pods claim to lead, the highest term wins.
-    fn leader(&self) -> Option<&Report> {
+    fn leader_report(&self) -> Option<&Report> {
         let reports = self.pods.iter().filter_map(|pod| pod.report.as_ref());
         reports.filter(|it| it.leader_term.is_some()).max_by_key(|it| it.leader_term)
     }
@@ -246,8 +251,8 @@ impl Set {
     /// This is normally the pod's own report, but the leader's report is used in two cases. If the
     /// leader finds the pod impaired, the pod's own broken connections may make the others look
     /// impaired. If the leader runs an older release, it cannot rule that case out.
-    fn report_for<'s>(&'s self, pod: &'s Pod) -> Option<&'s Report> {
-        match self.leader() {
+    fn impairment_report_for<'s>(&'s self, pod: &'s Pod) -> Option<&'s Report> {
+        match self.leader_report() {
             Some(leader) if leader.impaired.is_none() || leader.finds_impaired(pod) => Some(leader),
             Some(_) | None => pod.report.as_ref(),
         }
@@ -264,7 +269,7 @@ impl Set {
 
     /// The number of voters. Without a leader's report, every pod counts, including missing pods.
     fn voter_count(&self) -> usize {
-        self.leader().map_or(self.pods.len() + self.missing.len(), |it| it.voters.len())
+        self.leader_report().map_or(self.pods.len() + self.missing.len(), |it| it.voters.len())
     }
 
     /// Whether the pod votes and is not terminating.
@@ -276,23 +281,31 @@ impl Set {
     /// ready pod is assumed to vote.
     fn votes(&self, pod: &Pod) -> bool {
         let is_voter = |it: &Voter| it.name == pod.name && it.is_reachable;
-        self.leader().map_or(pod.is_ready, |it| it.voters.iter().any(is_voter))
+        self.leader_report().map_or(pod.is_ready, |it| it.voters.iter().any(is_voter))
     }
 
     /// Whether the pod is deleted, and its preStop hook waits for the repair of another pod.
     fn is_held_by_hook(&self, pod: &Pod) -> bool {
         let is_slow = pod.terminating_for.is_some_and(|time| time >= STOP_LONG);
-        is_slow && pod.report.is_some() && self.leader().is_some() && self.votes(pod)
+        is_slow && pod.report.is_some() && self.leader_report().is_some() && self.votes(pod)
     }
 
     /// Returns a wait if a pod is still terminating or has not been recreated, because only one pod
     /// is replaced at a time. A pod whose preStop hook waits for the quorum does not count.
     fn replacement_blocker(&self) -> Option<Wait> {
-        let stops = |pod: &&Pod| pod.terminating_for.is_some_and(|time| time < TERMINATING_LONG);
-        if let Some(pod) = self.pods.iter().filter(stops).find(|pod| !self.is_held_by_hook(pod)) {
+        let is_stopping =
+            |pod: &&Pod| pod.terminating_for.is_some_and(|time| time < TERMINATING_LONG);
+        if let Some(pod) =
+            self.pods.iter().filter(is_stopping).find(|pod| !self.is_held_by_hook(pod))
+        {
             return Some(Wait::Terminated(pod.name.clone()));
         }
         self.missing.first().cloned().map(Wait::Created)
+    }
+
+    /// Returns a wait for an updated pod that is not ready, if there is one.
+    fn readiness_blocker(&self) -> Option<Wait> {
+        self.availability_blocker(Duration::ZERO)
     }
 
     /// Returns a wait for an updated pod that has not been ready for `min_ready`, if there is one.
@@ -305,29 +318,43 @@ impl Set {
     /// Returns a wait if the cluster cannot spare `pod`. Another voter counts towards the remaining
     /// quorum only if `is_reliable` accepts it.
     fn quorum_blocker(&self, pod: &Pod, is_reliable: impl Fn(&Pod) -> bool) -> Option<Wait> {
-        // Just after a node has died, its pods still look ready and reachable. If there is a
-        // leader, a pod therefore counts only if its sidecar answers.
-        let answers = |other: &Pod| other.report.is_some() || self.leader().is_none();
-        let others = self.pods.iter().filter(|other| other.name != pod.name);
-        let remaining_voters =
-            others.filter(|it| self.is_active_voter(it) && answers(it) && is_reliable(it)).count();
-        let voters = self.voter_count();
         let name = pod.name.clone();
-        let may_have_leader = self.leader().is_none() && self.pods.iter().any(|it| it.is_ready);
-        let others_are_quorum = 2 * remaining_voters > voters;
+        let may_have_unseen_leader =
+            self.leader_report().is_none() && self.pods.iter().any(|it| it.is_ready);
+        if may_have_unseen_leader && self.leaderless_for < LEADER_LONG {
+            return Some(Wait::Leader(name));
+        }
+
+        let remaining_voters = self.count_voters_besides(pod, is_reliable);
+        if self.is_quorum(remaining_voters) {
+            return None;
+        }
+
         // A cluster of one or two voters can never spare a voter. Its pod may be replaced anyway,
         // provided that no other voter is missing.
+        let voters = self.voter_count();
         let is_small_and_complete = voters <= 2 && remaining_voters + 1 >= voters;
-        if may_have_leader && self.leaderless_for < LEADER_LONG {
-            Some(Wait::Leader(name))
-        } else if others_are_quorum {
-            None
-        } else if self.is_active_voter(pod) && !is_small_and_complete {
-            Some(Wait::Quorum(name))
-        } else {
-            let would_lose_data = !pod.has_claim && !pod.is_empty();
-            would_lose_data.then_some(Wait::OnlyCopy(name))
+        if self.is_active_voter(pod) && !is_small_and_complete {
+            return Some(Wait::Quorum(name));
         }
+
+        // The other voters are no quorum, so they may lack some of this pod's data.
+        let would_lose_data = !pod.has_claim && !pod.is_empty();
+        would_lose_data.then_some(Wait::OnlyCopy(name))
+    }
+
+    /// Counts the active voters, other than `pod`, that `is_reliable` accepts.
+    fn count_voters_besides(&self, pod: &Pod, is_reliable: impl Fn(&Pod) -> bool) -> usize {
+        // Just after a node has died, its pods still look ready and reachable. If there is a
+        // leader, a pod therefore counts only if its sidecar answers.
+        let answers = |other: &Pod| other.report.is_some() || self.leader_report().is_none();
+        let others = self.pods.iter().filter(|other| other.name != pod.name);
+        others.filter(|it| self.is_active_voter(it) && answers(it) && is_reliable(it)).count()
+    }
+
+    /// Whether this number of voters is a majority of all voters.
+    fn is_quorum(&self, voters: usize) -> bool {
+        2 * voters > self.voter_count()
     }
 
     /// Returns a wait if `pod`, which is outdated and not ready, must not be replaced yet.
@@ -335,8 +362,9 @@ impl Set {
         if !pod.has_started {
             return None;
         }
-        if let Some(wait) = self.quorum_blocker(pod, |other| !other.is_updated || other.is_stable())
-        {
+        // An updated pod counts towards the quorum only once it has shown that it keeps running.
+        let is_reliable = |other: &Pod| !other.is_updated || other.is_stable();
+        if let Some(wait) = self.quorum_blocker(pod, is_reliable) {
             return Some(wait);
         }
         let keeps_exiting = pod.running_for.is_none() && pod.readiness_unchanged_for >= DOWN_LONG;
@@ -352,8 +380,8 @@ impl Set {
         {
             return Some(Wait::Available(unproven.name.clone()));
         }
-        let has_quorum =
-            2 * self.pods.iter().filter(|it| self.is_active_voter(it)).count() > self.voter_count();
+        let active_voters = self.pods.iter().filter(|it| self.is_active_voter(it)).count();
+        let has_quorum = self.is_quorum(active_voters);
         let may_recover =
             !has_quorum && pod.is_running_with_data() && pod.readiness_unchanged_for < UNREADY_LONG;
         may_recover.then(|| Wait::Recovers(pod.name.clone()))
@@ -364,7 +392,7 @@ impl Set {
     /// wrong peer URL.
     fn blocks_others(&self, pod: &Pod) -> bool {
         let is_alone =
-            pod.leader_term().is_some() && self.leader().is_some_and(|it| it.members == 1);
+            pod.leader_term().is_some() && self.leader_report().is_some_and(|it| it.members == 1);
         is_alone && self.updated().all(|other| other.is_stable() && other.is_empty())
     }
 }

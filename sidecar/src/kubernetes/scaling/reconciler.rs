@@ -15,14 +15,14 @@ use tracing::{info, warn};
 
 use super::policy;
 use crate::admin::client::{CoreError, SocketCore};
-use crate::kubernetes::api::{Api, ApiError};
+use crate::kubernetes::api::Api;
 use crate::kubernetes::stateful_set::{self, Knowledge, Reading};
 use crate::metrics::families::gauge;
 
 /// The longest pause between two calls to core. It is short, because a stopping core waits for the
 /// next call to learn whether it may exit.
 const EXCHANGE_INTERVAL: Duration = Duration::from_millis(250);
-const REMOVAL_RETRY: Duration = Duration::from_millis(250);
+const PAUSE_AFTER_REMOVAL: Duration = Duration::from_millis(250);
 
 pub struct Reconciler {
     pub core: SocketCore,
@@ -40,7 +40,7 @@ struct Shared {
     /// Requests a fresh read of the StatefulSet.
     refresh: Notify,
     /// Core's newest response; `None` while it does not answer.
-    core: watch::Sender<Option<ScaleResponse>>,
+    core_response: watch::Sender<Option<ScaleResponse>>,
 }
 
 impl Reconciler {
@@ -82,17 +82,16 @@ impl Reconciler {
             log_change(&logged, &known);
             logged = known.clone();
 
-            let unknown = || "the sidecar has not read the StatefulSet yet".to_owned();
-            let members =
-                shared.core.borrow().as_ref().map(|it| it.members.clone()).unwrap_or_default();
+            let last_response = shared.core_response.borrow().clone();
+            let members = last_response.map(|it| it.members).unwrap_or_default();
             let request = ScaleRequest {
                 replicas: known.current().map(|reading| reading.replicas),
-                unknown_because: known.error.as_ref().map_or_else(unknown, ApiError::to_string),
+                unknown_because: why_replicas_are_unknown(&known),
                 may_stop: policy::may_stop(&known, self.pod.ordinal, &members, stopping_since),
                 is_outdated: policy::is_outdated(&known, revision.as_ref(), stopping_since),
             };
-            let core = self.core.scale(request).await.ok();
-            let is_stopping = core.as_ref().is_some_and(|core| core.is_stopping);
+            let response = self.core.scale(request).await.ok();
+            let is_stopping = response.as_ref().is_some_and(|it| it.is_stopping);
             if !is_stopping {
                 stopping_since = None;
             } else if stopping_since.is_none() {
@@ -102,30 +101,30 @@ impl Reconciler {
                 shared.refresh.notify_one();
             }
 
-            self.publish_status(&known, core.as_ref());
-            shared.core.send_replace(core);
+            self.publish_status(&known, response.as_ref());
+            shared.core_response.send_replace(response);
+            // A change of the StatefulSet ends the pause early.
             drop(timeout(EXCHANGE_INTERVAL, changes.changed()).await);
         }
     }
 
-    fn publish_status(&self, known: &Knowledge, core: Option<&ScaleResponse>) {
+    fn publish_status(&self, known: &Knowledge, response: Option<&ScaleResponse>) {
         self.metrics.set(known);
-        let api = known
+        let api_warning = known
             .error
             .as_ref()
             .map(|error| format!("{error}; until then, scaling changes no member"));
-        let lost = core.and_then(|core| policy::lost_by_scaling(known, core));
-        self.publish.send_replace([lost, api].into_iter().flatten().collect());
+        let loss_warning = response.and_then(|it| policy::lost_by_scaling(known, it));
+        self.publish.send_replace([loss_warning, api_warning].into_iter().flatten().collect());
     }
 
     /// After each response from core, removes the member that the policy selects, if any.
     async fn remove_members(&self, shared: &Shared) {
-        let mut responses = shared.core.subscribe();
+        let mut responses = shared.core_response.subscribe();
         let mut last_failed_id = None;
         while responses.changed().await.is_ok() {
-            let core = responses.borrow_and_update().clone();
-            let next = core.and_then(|core| policy::removal(&shared.known.borrow(), &core));
-            let Some(member) = next else { continue };
+            let Some(response) = responses.borrow_and_update().clone() else { continue };
+            let Some(member) = policy::removal(&shared.known.borrow(), &response) else { continue };
             let pod = self.pod.name_of(member.ordinal);
             let id = format!("{:x}", member.id);
             match self.core.remove_member(member.id).await {
@@ -145,9 +144,17 @@ impl Reconciler {
                 }
             }
             // Skip the responses that arrive meanwhile, because they may predate the removal.
-            sleep(REMOVAL_RETRY).await;
+            sleep(PAUSE_AFTER_REMOVAL).await;
             responses.mark_unchanged();
         }
+    }
+}
+
+/// The reason for a request without a number of replicas. Other requests contain it too.
+fn why_replicas_are_unknown(known: &Knowledge) -> String {
+    match &known.error {
+        Some(error) => error.to_string(),
+        None => "the sidecar has not read the StatefulSet yet".to_owned(),
     }
 }
 

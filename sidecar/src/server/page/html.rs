@@ -21,7 +21,7 @@ pub(super) const SCRIPT: &str = include_str!("page.js");
 
 /// An icon for each severity level, for readers who cannot distinguish the colours. The icons are
 /// SVG, because fonts may lack suitable characters.
-const SHAPES: &str = "<svg class=\"shapes\" aria-hidden=\"true\">\
+const LEVEL_ICONS: &str = "<svg class=\"shapes\" aria-hidden=\"true\">\
     <symbol id=\"good\" viewBox=\"0 0 16 16\"><circle cx=\"8\" cy=\"8\" r=\"7\"/><path d=\"M4.6 8.3l2.3 2.3 4.5-4.9\"/></symbol>\
     <symbol id=\"warn\" viewBox=\"0 0 16 16\"><path d=\"M8 1.2L15.4 14.6H.6Z\"/><path d=\"M8 6v4M8 12.2v.2\"/></symbol>\
     <symbol id=\"bad\" viewBox=\"0 0 16 16\"><path d=\"M4.9.9h6.2l4 4v6.2l-4 4H4.9l-4-4V4.9Z\"/><path d=\"M5.4 5.4l5.2 5.2M10.6 5.4l-5.2 5.2\"/></symbol>\
@@ -32,7 +32,7 @@ pub(super) fn render(report: &Report) -> String {
     let headline = headline(report);
     let mut page = Markup::default();
     head(&mut page, report, &headline);
-    page.raw("<body>").raw(SHAPES);
+    page.raw("<body>").raw(LEVEL_ICONS);
     page.raw("<p id=\"link\" role=\"status\" hidden></p><div id=\"page\"");
     page.attribute("data-version", &report.sidecar.version).raw(">");
     banner(&mut page, report);
@@ -44,14 +44,15 @@ pub(super) fn render(report: &Report) -> String {
     advice(&mut page, &report.advice);
     page.raw("</div>");
     // The quotas come near the top if one is full or almost full.
-    let mut quotas = quotas::table(report);
-    let urgent_quotas = if quotas::has_trouble(report) { quotas.take() } else { None };
+    let quotas = quotas::table(report);
+    let (urgent_quotas, other_quotas) =
+        if quotas::has_trouble(report) { (quotas, None) } else { (None, quotas) };
     write_tables(&mut page, "trouble", urgent_quotas);
     hour(&mut page, report);
     write_tables(&mut page, "recent", events(report));
     write_tables(&mut page, "prefixes", report.usage.as_ref().map(usage::table));
     columns(&mut page, report);
-    write_tables(&mut page, "traffic", quotas.into_iter().chain(tables(report)));
+    write_tables(&mut page, "traffic", other_quotas.into_iter().chain(tables(report)));
     checks(&mut page, &report.checks);
     page.raw("</main>").raw(FOOTER).raw("</div><script>").raw(SCRIPT);
     page.raw("</script></body></html>\n");
@@ -77,13 +78,13 @@ fn head(page: &mut Markup, report: &Report, headline: &Headline) {
         &format!("{} · {} · metastore", headline.word, name(report)),
         "</title>",
     );
-    page.raw("<link rel=\"icon\"").attribute("href", icon(headline.level)).raw(">");
+    page.raw("<link rel=\"icon\"").attribute("href", favicon(headline.level)).raw(">");
     page.raw("<noscript><meta http-equiv=\"refresh\" content=\"5\"></noscript><style>");
     page.raw(STYLE).raw("</style></head>");
 }
 
 /// The icon of the browser's tab.
-fn icon(level: Level) -> &'static str {
+fn favicon(level: Level) -> &'static str {
     match level {
         Level::Plain | Level::Unknown | Level::Good => {
             "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Ccircle cx='8' cy='8' r='7' fill='%23207a4a'/%3E%3C/svg%3E"
@@ -112,7 +113,7 @@ fn class(level: Level) -> &'static str {
 }
 
 /// Writes the icon of a level. Screen readers skip the icon, so the caller must add text.
-fn shape(page: &mut Markup, level: Level) {
+fn level_icon(page: &mut Markup, level: Level) {
     page.raw(match level {
         Level::Plain => "",
         Level::Good => "<svg class=\"shape\" aria-hidden=\"true\"><use href=\"#good\"/></svg>",
@@ -138,13 +139,15 @@ fn banner(page: &mut Markup, report: &Report) {
 fn verdict(page: &mut Markup, report: &Report, headline: &Headline) {
     page.raw("<section").attribute("class", &format!("verdict {}", class(headline.level)));
     page.raw("><h1 aria-live=\"polite\">");
-    shape(page, headline.level);
+    level_icon(page, headline.level);
     page.element("<span>", &headline.word, "</span></h1>");
     if let Some(sentence) = &headline.sentence {
         page.element("<p class=\"state\">", sentence, "</p>");
     }
     page.raw("<ul id=\"findings\" class=\"findings\">");
-    items(report).for_each(|item| finding(page, &item));
+    for item in items(report) {
+        finding(page, &item);
+    }
     page.raw("</ul>");
     if let Some(old) = stale(report) {
         page.element("<p class=\"advice\">", &old, "</p>");
@@ -156,7 +159,7 @@ fn verdict(page: &mut Markup, report: &Report, headline: &Headline) {
 fn finding(page: &mut Markup, item: &Item<'_>) {
     let Item { finding, level, shows_advice } = *item;
     page.raw("<li><b").attribute("class", class(level)).raw(">");
-    shape(page, level);
+    level_icon(page, level);
     page.raw("</b><div><p>");
     if let Some(member) = &finding.member {
         page.element("<b>", member, ":</b> ");
@@ -176,7 +179,7 @@ fn probes(page: &mut Markup, probes: &[Probe]) {
         page.raw("<li").attribute("id", &format!("probe-{}", probe.name)).raw(">");
         page.element("<span class=\"what\">", &probe.name, "</span> <b");
         page.attribute("class", class(level)).raw(">");
-        shape(page, level);
+        level_icon(page, level);
         page.text(word).raw("</b>");
         if let Some(reason) = &probe.reason {
             page.element(" <span class=\"why\">", reason, "</span>");
@@ -194,7 +197,7 @@ fn alarms(page: &mut Markup, alarms: &[Alarm]) {
     page.raw("<ul class=\"findings\">");
     for alarm in alarms {
         page.raw("<li><b class=\"bad\">");
-        shape(page, Level::Bad);
+        level_icon(page, Level::Bad);
         page.text(&alarm.kind).raw("</b><div>").text(&alarm.sentence());
         if !alarm.commands.is_empty() {
             page.raw("<pre>");
@@ -216,7 +219,7 @@ fn advice(page: &mut Markup, sentences: &[String]) {
     page.raw("<ul class=\"findings\">");
     for sentence in sentences {
         page.raw("<li><b class=\"unknown\">");
-        shape(page, Level::Unknown);
+        level_icon(page, Level::Unknown);
         page.element("</b><div>", sentence, "</div></li>");
     }
     page.raw("</ul></section>");
@@ -267,7 +270,7 @@ fn checks(page: &mut Markup, checks: &[Check]) {
         page.raw("<tr role=\"row\"><th role=\"rowheader\" scope=\"row\">").text(label(&check.name));
         page.element(" <span class=\"note\">", &check.meaning, "</span>");
         page.raw("</th><td role=\"cell\"><b").attribute("class", class(level)).raw(">");
-        shape(page, level);
+        level_icon(page, level);
         let measured = check.reason.clone().unwrap_or_else(|| reading(check.reading.as_ref()));
         page.text(word).element("</b></td><td role=\"cell\">", &measured, "</td>");
         page.element("<td role=\"cell\" class=\"note\">", &check.probes.join(", "), "</td></tr>");
@@ -299,13 +302,15 @@ fn write_table(page: &mut Markup, table: &Table) {
     for line in &table.lines {
         page.raw("<tr role=\"row\"><th role=\"rowheader\" scope=\"row\"><span");
         page.attribute("class", class(line.level)).raw(">");
-        shape(page, line.level);
+        level_icon(page, line.level);
         page.text(&line.name).raw("</span></th>");
-        // Only the first cell gets the bar.
-        let mut parts = line.bar;
-        for (cell, head) in line.cells.iter().zip(table.heads.iter().skip(1)) {
+        // The first heading belongs to the name, which is not among the cells.
+        let heads = table.heads.iter().skip(1);
+        for (index, (cell, head)) in line.cells.iter().zip(heads).enumerate() {
             page.raw("<td role=\"cell\"").attribute("data-head", head).raw(">");
-            if let Some(parts) = parts.take() {
+            if index == 0
+                && let Some(parts) = line.bar
+            {
                 bar(page, parts);
             }
             page.text(cell).raw("</td>");
@@ -340,7 +345,7 @@ fn write_section(page: &mut Markup, section: &Section) {
         page.element("<div><dt>", label, "</dt><dd><span")
             .attribute("class", class(*level))
             .raw(">");
-        shape(page, *level);
+        level_icon(page, *level);
         page.text(value).raw("</span>");
         if !note.is_empty() {
             // An en space, which disappears at the end of a line.

@@ -179,8 +179,8 @@ pub(super) fn health(
             disk: part(checks, Part::Disk, used.as_deref()),
             // Low memory fails no probe: a restart would end all calls, and memory may be free
             // soon.
-            memory: remarks.memory.map(|MemoryUse { text, is_short }| {
-                let word = if is_short { "warning" } else { "ok" };
+            memory: remarks.memory.map(|MemoryUse { text, is_near_limit }| {
+                let word = if is_near_limit { "warning" } else { "ok" };
                 format!("{word} ({text})")
             }),
         },

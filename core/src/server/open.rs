@@ -149,8 +149,15 @@ pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
     // is still full, remove the store's unfinished files and try once more.
     let attempt = || set_log_compression(opening, open_parts(opening)?);
     let mut parts = attempt();
-    for free in [free_ballast, free_leftovers] {
-        if parts.as_ref().is_err_and(Fault::is_disk_full) && free(opening) {
+    if parts.as_ref().is_err_and(Fault::is_disk_full) {
+        let has_freed = free_ballast(opening);
+        if has_freed {
+            parts = attempt();
+        }
+    }
+    if parts.as_ref().is_err_and(Fault::is_disk_full) {
+        let has_freed = free_leftovers(opening);
+        if has_freed {
             parts = attempt();
         }
     }
@@ -177,9 +184,9 @@ fn set_log_compression(
     };
     let directory = &opening.directory;
     let identity = opening.identity()?;
-    let is_marked = identity.format == FORMAT_COMPRESSED_LOG;
+    let declares_compression = identity.format == FORMAT_COMPRESSED_LOG;
     if compresses {
-        if !is_marked {
+        if !declares_compression {
             directory.write_identity(&Identity { format: FORMAT_COMPRESSED_LOG, ..identity })?;
             tracing::info!(
                 "the raft log is compressed from now on; before a rollback, start once with \
@@ -187,7 +194,7 @@ fn set_log_compression(
             );
         }
         log.compress()?;
-    } else if is_marked {
+    } else if declares_compression {
         log = log.decompress()?;
         directory.write_identity(&Identity { format: FORMAT, ..identity })?;
         tracing::info!("the raft log is decompressed, so earlier releases can read it");
@@ -207,7 +214,7 @@ fn assemble(
     directory.mark_used()?;
     private::tighten(directory.path());
     // If the log cannot be read, assume that it contains a change of users.
-    let has_users_in_log = may_commit_users(&mut log).unwrap_or(true);
+    let has_users_in_log = has_uncommitted_auth_change(&mut log).unwrap_or(true);
     status.update(|state| state.has_users_in_log = has_users_in_log);
 
     let proposer = Proposer { member: identity.member_id, boot: rand::rng().random() };
@@ -216,14 +223,15 @@ fn assemble(
     log.wake_when_synced(move || woken.wake());
     let leases = Arc::new(LeaseKeeper::default());
 
-    let tick = settings.raft.heartbeat_interval.as_millis().max(1);
-    let election = settings.raft.election_timeout.as_millis();
+    let tick_ms = settings.raft.heartbeat_interval.as_millis().max(1);
+    let election_ms = settings.raft.election_timeout.as_millis();
     let keys = Limit::DeletePartKeys.or(PartSizes::USUAL.keys);
     let config = ReplicaConfig {
         member: proposer.member,
         boot: proposer.boot,
-        election_ticks: usize::try_from(election / tick).unwrap_or(usize::MAX).max(2),
-        election_timeout_ms: i64::try_from(election).unwrap_or(i64::MAX),
+        // Raft requires an election timeout that is longer than the one tick of a heartbeat.
+        election_ticks: usize::try_from(election_ms / tick_ms).unwrap_or(usize::MAX).max(2),
+        election_timeout_ms: i64::try_from(election_ms).unwrap_or(i64::MAX),
         unix_ms: crate::clock::unix_ms(),
         lease_checkpoint_ms: LEASE_CHECKPOINT_MS,
         snapshot_catchup_entries: settings.raft.snapshot_catchup_entries,
@@ -258,7 +266,7 @@ fn assemble(
 
 /// Whether the log contains a change of users after its commit index. The other members may have
 /// committed it, although this member has applied no user yet.
-fn may_commit_users(log: &mut dyn LogStore) -> Result<bool, Fault> {
+fn has_uncommitted_auth_change(log: &mut dyn LogStore) -> Result<bool, Fault> {
     let commit = log.load()?.hard_state.commit;
     let keep_auth_change = |command| matches!(command, Command::Auth(_)).then_some(());
     Ok(!commands_after(log, commit, Entries::Others, keep_auth_change)?.is_empty())
@@ -290,6 +298,7 @@ pub(super) fn commands_after<T>(
             if data.is_empty() {
                 continue;
             }
+            // In raft's `EntryType`, 0 is a proposal, and the other values change the members.
             let changes_members = kind != 0;
             let data = match wanted {
                 Entries::OfMembers if changes_members => members::payload(index, &data)?,
@@ -317,6 +326,7 @@ pub(super) fn disk_share(settings: &Settings) -> DiskShare {
 /// most 1 GiB.
 fn log_bytes_max(settings: &Settings) -> u64 {
     let volume = match settings.store.disk_capacity_bytes {
+        // No capacity is configured.
         0 => volume_bytes(&settings.member.data_dir),
         share => share,
     };
@@ -359,32 +369,32 @@ pub(super) fn create(
     let FirstMembers { token, members, name } = &first_members.as_agreed(&incarnation);
     let alone = [incarnation.number];
     let incarnations = if incarnations.is_empty() { &alone[..] } else { incarnations };
-    let first = members.iter().zip(incarnations).map(|(listed, incarnation)| Member {
+    let founders = members.iter().zip(incarnations).map(|(listed, incarnation)| Member {
         id: derive_id(&["member", token, &listed.peer_urls.join(","), &incarnation.to_string()]),
         name: listed.name.clone(),
         peer_urls: listed.peer_urls.clone(),
         ..Member::default()
     });
-    let first: Vec<_> = first.collect();
-    let mut ids: Vec<_> = first.iter().map(|member| member.id.to_string()).collect();
+    let founders: Vec<_> = founders.collect();
+    let mut ids: Vec<_> = founders.iter().map(|member| member.id.to_string()).collect();
     ids.sort();
-    let own = first.iter().find(|member| member.name == *name).map(|member| member.id);
+    let own_id = founders.iter().find(|member| member.name == *name).map(|member| member.id);
     let identity = Identity {
         format: FORMAT,
         cluster_id: derive_id(&["cluster", token, &ids.join(",")]),
-        member_id: own.unwrap_or_default(),
+        member_id: own_id.unwrap_or_default(),
         name: name.clone(),
     };
 
-    let members = first.len();
+    let member_count = founders.len();
     directory.begin()?;
     let (store, log) = create_parts(opening)?;
-    bootstrap(&store, first)?;
+    bootstrap(&store, founders)?;
     directory.finish(&identity)?;
     tracing::info!(
         cluster = format!("{:x}", identity.cluster_id),
         member = format!("{:x}", identity.member_id),
-        members,
+        members = member_count,
         "made a new cluster"
     );
     assemble(opening, &identity, set_log_compression(opening, (store, log))?)
@@ -438,6 +448,7 @@ pub(super) fn open_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
     for part in [directory.state(), directory.log()] {
         if !part.is_dir() {
             let fault = damaged(format!("{}: this directory is missing", part.display()));
+            // If the log is still there, only the rows are lost, and a snapshot can repair them.
             return Err(if directory.log().is_dir() { fault.of_rows() } else { fault });
         }
     }

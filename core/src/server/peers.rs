@@ -15,7 +15,7 @@ use tonic::transport::Server;
 
 use super::cluster::{block_check, hash_check, relocation, resync};
 use super::net::PENDING_RESETS_MAX;
-use super::net::handshake::Handshakes;
+use super::net::handshake::{Established, Handshakes};
 use super::net::serving;
 use super::net::sockets::{self, Bound, Listener};
 use super::threads::spawn_sharing;
@@ -27,7 +27,9 @@ use crate::tls::{self, Connection, Side, Socket};
 /// How often the thread checks whether the list of members has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after the port could not be bound.
-const RETRY: Duration = Duration::from_secs(1);
+const BIND_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after `accept` has failed.
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// There is one peer thread for this many serving threads. By default, a machine with eight
 /// processors is the smallest that gets two.
 const SERVING_THREADS_EACH: usize = 2;
@@ -58,6 +60,7 @@ impl PeerThread {
         let peers = &worker.context.peers;
         let settings = worker.context.settings();
         peers.set_unconfirmed(settings.has_stored_peer_urls());
+        // No stored member list is passed here, so no id is needed to find this member in it.
         peers.set_former_urls(relocation::at_start(&settings, 0, &[]));
         let first_urls = introduction.agreed_members.iter().flat_map(|it| it.peer_urls.clone());
         peers.first_urls.get_or_init(|| first_urls.collect());
@@ -75,25 +78,25 @@ pub(super) fn start(
     sockets: Vec<Bound>,
 ) -> Result<PeerThread, Fault> {
     let service = PeerService::new(calls);
-    let (worker, connected) = oneshot::channel::<Arc<Worker>>();
-    let served = service.clone();
+    let (worker, worker_receiver) = oneshot::channel::<Arc<Worker>>();
+    let thread_service = service.clone();
     let settings = settings.clone();
     let threads = serving::threads(settings.listen.serving_threads) / SERVING_THREADS_EACH;
     spawn_sharing("peers".to_owned(), threads.min(THREADS_MAX), POOL, move |runtime| {
         runtime.block_on(async {
-            let is_serving = !sockets.is_empty();
-            if is_serving {
-                tokio::spawn(serve(served.clone(), sockets));
+            let is_port_bound = !sockets.is_empty();
+            if is_port_bound {
+                tokio::spawn(serve(thread_service.clone(), sockets));
             }
             // This fails only when the process ends.
-            if let Ok(worker) = connected.await {
+            if let Ok(worker) = worker_receiver.await {
                 tokio::spawn(Arc::clone(&worker).dispatch_mail());
                 tokio::spawn(watch_disks(Arc::clone(&worker.context)));
-                let every = settings.raft.corrupt_check_time;
-                tokio::spawn(hash_check::run(Arc::clone(&worker), every));
-                tokio::spawn(block_check::run(Arc::clone(&worker.context), every));
+                let check_interval = settings.raft.corrupt_check_time;
+                tokio::spawn(hash_check::run(Arc::clone(&worker), check_interval));
+                tokio::spawn(block_check::run(Arc::clone(&worker.context), check_interval));
                 tokio::spawn(resync::remove_origin_when_confirmed(Arc::clone(&worker.context)));
-                maintain_links(worker, served, settings, is_serving).await;
+                maintain_links(worker, thread_service, settings, is_port_bound).await;
             }
         });
     })?;
@@ -105,10 +108,10 @@ async fn maintain_links(
     worker: Arc<Worker>,
     service: PeerService,
     settings: Settings,
-    mut is_serving: bool,
+    mut is_port_bound: bool,
 ) {
     let context = &worker.context;
-    let mut known = Arc::default();
+    let mut linked_members = Arc::default();
     // If the peer URL is only stored and not configured, this directory may be a copy on another
     // host. The member then opens no link until an incoming call shows that it is in the right
     // place.
@@ -120,16 +123,17 @@ async fn maintain_links(
     loop {
         let has_caught_up = context.replica.status.state().has_caught_up;
         let members = context.replica.status.members();
-        if context.peers.take_due() || !Arc::ptr_eq(&members, &known) {
+        let is_update_requested = context.peers.take_url_update_request();
+        if is_update_requested || !Arc::ptr_eq(&members, &linked_members) {
             let removed = Arc::clone(&context.replica.status.state().removed);
             let mut urls = context.view().urls_to_dial();
             urls.retain(|id, _| !removed.contains(id));
             for peer in context.peers.follow(urls, was_caught_up) {
                 tokio::spawn(keep_link(Arc::clone(&worker), peer));
             }
-            if members.len() > 1 && !is_serving {
+            if members.len() > 1 && !is_port_bound {
                 bind_late(&service, &settings).await;
-                is_serving = true;
+                is_port_bound = true;
             }
             // This must follow the binding of the port, because the members that this member calls
             // will call back at once.
@@ -137,7 +141,7 @@ async fn maintain_links(
                 needs_confirmation = false;
                 tokio::spawn(relocation::confirm_place(Arc::clone(context), service.calls.clone()));
             }
-            known = members;
+            linked_members = members;
         }
         was_caught_up = has_caught_up;
         sleep(POLL_INTERVAL).await;
@@ -166,7 +170,7 @@ async fn bind_late(service: &PeerService, settings: &Settings) {
             }
             Err(fault) => {
                 tracing::error!("other members cannot connect: {fault}");
-                sleep(RETRY).await;
+                sleep(BIND_RETRY_PAUSE).await;
             }
         }
     }
@@ -196,6 +200,7 @@ async fn serve(service: PeerService, sockets: Vec<Bound>) {
             Some(handshakes) => handshakes.port.runtime.clone(),
             None => Handle::current(),
         };
+        // The socket registers with the runtime that is entered. A TLS port has its own.
         let _entered = runtime.enter();
         let intake = Intake { pending: Arc::clone(&pending), sender: sender.clone() };
         match socket.begin() {
@@ -237,7 +242,7 @@ impl Intake {
     /// closed instead of waiting, because nothing limits the number of these tasks after their
     /// handshakes.
     async fn take_with_tls(self, handshakes: Arc<Handshakes>, socket: Socket, has_plain: bool) {
-        if let Some((connection, _is_http2)) = handshakes.take(socket, has_plain).await
+        if let Some(Established { connection, .. }) = handshakes.establish(socket, has_plain).await
             && let Ok(place) = self.sender.try_reserve()
         {
             place.send(Ok(self.pending.accept(connection)));
@@ -266,7 +271,7 @@ async fn accept(
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection of another member");
-                sleep(RETRY / 20).await;
+                sleep(ACCEPT_RETRY_PAUSE).await;
             }
         }
     }

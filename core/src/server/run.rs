@@ -75,11 +75,11 @@ async fn serve(
     let status = Arc::new(MemberStatus::new());
     let limits = limits::Limits::raise_and_read(settings)?;
     let files_max = limits.connections_max(serving::threads(settings.listen.serving_threads))?;
-    warnings.iter().chain(&limits.warnings(settings)).for_each(|it| limits::warn(&status, it));
-    status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
-    let budget = Arc::new(OnceLock::new());
+    report_limits(&status, &limits, settings, warnings);
+    // The thread `trim` starts now, and gets the budget once the member is running.
+    let memory_budget = Arc::new(OnceLock::new());
     if let Some(limit_bytes) = limits.memory_bytes {
-        super::freed_memory::start(limit_bytes, Arc::clone(&budget))?;
+        super::freed_memory::start(limit_bytes, Arc::clone(&memory_budget))?;
     }
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
     let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;
@@ -118,34 +118,47 @@ async fn serve(
     peers.connect(introduction, Arc::clone(&running.workers.peers));
     spawn_tasks(&admin_worker, &directory, hangups);
     let context = &admin_worker.context;
-    budget.get_or_init(|| Arc::clone(&context.admission.memory));
+    memory_budget.get_or_init(|| Arc::clone(&context.admission.memory));
     let threads = &running.workers.threads;
     let listen = |urls| listener::listen(urls, threads, context, files_max, limits.memory_bytes);
-    let metrics = listen(for_metrics)?;
+    let metrics_acceptor = listen(for_metrics)?;
     let listen_for_clients = || listen(for_clients);
     let ended = tokio::select! {
         fault = leaving::when_duplicate(context, &directory) => Err(fault),
         ended = prepare_and_serve(&running, &directory, listen_for_clients, stop, &mut faulted) => ended,
     };
-    drop(metrics);
-    match ended {
-        Ok(end) => match finish(running, end, &mut faulted).await {
-            // Keep `end` even if the fault asks for a restart, so that a requested stop stays one.
-            Some(fault) => restart_or_fail(fault).map(|_again| end),
-            None => {
-                // Renew the stamp in the file `member`, so that older copies of it can be detected.
-                directory.guard();
-                Ok(end)
-            }
-        },
-        Err(fault) => restart_or_fail(fault),
+    drop(metrics_acceptor);
+    let end = match ended {
+        Ok(end) => end,
+        Err(fault) => return restart_or_fail(fault),
+    };
+    if let Some(fault) = stop_threads(running, end, &mut faulted).await {
+        // Keep `end` even if the fault asks for a restart, so that a requested stop stays one.
+        return restart_or_fail(fault).map(|_restart| end);
     }
+    // Renew the stamp in the file `member`, so that older copies of it can be detected.
+    directory.guard();
+    Ok(end)
+}
+
+/// Shows the warnings about the settings and the limits, and records the memory limit.
+fn report_limits(
+    status: &MemberStatus,
+    limits: &limits::Limits,
+    settings: &Settings,
+    warnings: &[Finding],
+) {
+    for warning in warnings.iter().chain(&limits.warnings(settings)) {
+        limits::warn(status, warning);
+    }
+    status.update(|state| state.memory_limit = limits.memory_bytes.unwrap_or(0));
 }
 
 /// Returns when a signal ends the start, which may be interrupted at any moment.
 async fn stopped_while_starting(settings: &Settings, directory: &Directory, stop: &mut Signals) {
     // A pod that is scaled away during its start must open its data to leave the cluster. So a pod
-    // with data postpones the signal for a while, in which the start can finish.
+    // with data postpones the signal for a quarter of its time to leave, in which the start can
+    // finish.
     let has = |name| directory.record(name).exists();
     let delay = match &settings.pod {
         Some(pod) if pod.manage_members && has(Name::Identity) && !has(Name::Rejoin) => {
@@ -193,6 +206,8 @@ async fn prepare_and_serve(
                 root::ensure(&member, password).await;
             }
         };
+        // A cluster that was never written may have to refuse its clients. `guard` then postpones
+        // `add_root`, because the new user would count as a write.
         unwritten::guard(worker, add_root).await;
         listen()
     };
@@ -256,7 +271,11 @@ const GRACE_WHEN_BEHIND: Duration = Duration::from_millis(500);
 
 /// Stops the threads. If a fault occurs meanwhile, returns it at once, because the failed thread
 /// may never end.
-async fn finish(running: Running, end: End, faulted: &mut mpsc::Receiver<Fault>) -> Option<Fault> {
+async fn stop_threads(
+    running: Running,
+    end: End,
+    faulted: &mut mpsc::Receiver<Fault>,
+) -> Option<Fault> {
     let context = Arc::clone(&running.workers.admin.context);
     let mut grace = context.settings().listen.shutdown_grace;
     if end == End::Restart && context.replica.status.state().is_behind {

@@ -38,6 +38,12 @@ pub(super) struct Running {
     store: Store,
 }
 
+/// How the last steps of a stop have ended.
+struct Stopped {
+    has_consensus_panicked: bool,
+    flushed: Result<(), Fault>,
+}
+
 impl Running {
     pub(super) fn start(
         settings: &Settings,
@@ -125,21 +131,22 @@ impl Running {
         self.standby.abort();
         self.inbox.close();
         self.upkeep.stop();
-        let ended = tokio::task::spawn_blocking(move || {
-            let consensus_joined = self.consensus.join();
+        let stopping = tokio::task::spawn_blocking(move || {
+            let has_consensus_panicked = self.consensus.join().is_err();
             // A panic of that thread is in the log already.
             drop(self.usage.join());
-            let flushed = self.store.engine().flush();
-            (consensus_joined, flushed)
+            Stopped { has_consensus_panicked, flushed: self.store.engine().flush() }
         });
-        match ended.await {
-            Ok((Ok(()), Ok(()))) => {}
-            Ok((Err(_), _)) | Err(_) => tracing::error!("the consensus thread panicked"),
-            Ok((Ok(()), Err(fault))) => {
+        match stopping.await {
+            Ok(Stopped { has_consensus_panicked: true, .. }) | Err(_) => {
+                tracing::error!("the consensus thread panicked");
+            }
+            Ok(Stopped { flushed: Err(fault), .. }) => {
                 tracing::error!(
                     "the last flush failed, so the next start replays the log: {fault}"
                 );
             }
+            Ok(Stopped { flushed: Ok(()), .. }) => {}
         }
         context.telemetry.traces.flush().await;
     }

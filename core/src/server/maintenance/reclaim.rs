@@ -25,6 +25,10 @@ use crate::store::{Column, Pressure, Store, Thoroughness};
 
 /// Less compacted history than this is not worth reclaiming, because reclaiming rewrites files.
 const WORTH_BYTES: i64 = 16 << 20;
+/// A run must also be able to free one byte for this many bytes that remain.
+const KEPT_BYTES_PER_FREED_BYTE: i64 = 4;
+/// The initial value of a revision that no order or client has set yet.
+const NO_REVISION: i64 = -1;
 /// While space is short, a thorough run starts at most this often.
 const THOROUGH_MS: i64 = 5_000;
 /// The factor from bytes of history to bytes on the disk. The key of a deleted version is stored in
@@ -33,52 +37,59 @@ const HISTORY_COPIES: u64 = 5;
 /// How often the thread looks for small files and tombstones.
 const TIDY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Returns how many bytes must be reclaimable to justify a run, if `kept` bytes remain.
-fn threshold_bytes(kept: i64) -> i64 {
-    WORTH_BYTES.max(kept / 4)
+/// Returns how many bytes must be reclaimable to justify a run, if `kept_bytes` bytes remain.
+/// Rewriting a file copies the rows that remain, so the threshold grows with them.
+fn threshold_bytes(kept_bytes: i64) -> i64 {
+    WORTH_BYTES.max(kept_bytes / KEPT_BYTES_PER_FREED_BYTE)
 }
 
 /// The current order for the thread `reclaim`, which both threads share.
 #[derive(Debug)]
-struct Task {
+struct Order {
     /// Space is to be reclaimed. Otherwise the thread only counts a compaction.
     is_due: AtomicBool,
     /// The history up to this revision is to be reclaimed.
     revision: AtomicI64,
-    /// The bytes of all compacted history when the task was given.
+    /// The bytes of all compacted history when the order was given.
     compacted_bytes: AtomicI64,
-    /// The `compacted_bytes` of the last finished task.
+    /// The `compacted_bytes` of the last finished order.
     reclaimed_bytes: AtomicI64,
-    /// The number of defragmentations that were asked for when the task was given.
+    /// The number of defragmentations that were asked for when the order was given.
     defragmentations: AtomicU64,
     /// The next run is to be thorough, because space is short. A defragmentation is always
     /// thorough.
     is_thorough: AtomicBool,
     /// The last attempt failed for lack of disk space, and must be repeated.
-    is_to_repeat: AtomicBool,
+    must_repeat: AtomicBool,
     /// Disk space is short, or a client waits for the space. The run then waits at most a minute
     /// for readers that still use the compacted history.
-    is_needed: AtomicBool,
+    is_urgent: AtomicBool,
 }
 
 /// Decides when space is reclaimed.
 pub(super) struct Reclamation {
     context: Arc<Context>,
-    task: Arc<Task>,
+    order: Arc<Order>,
     wake: SyncSender<()>,
     freed: watch::Sender<Freed>,
     /// The highest revision for which a client had requested a physical compaction before this
-    /// round's flush. Each request causes only one task, however long that task takes.
-    wanted: i64,
+    /// round's flush. Each request causes only one order, however long that order takes.
+    requested_revision: i64,
     /// The number of defragmentations that clients had requested before this round's flush.
-    defragmentations: u64,
+    requested_defragmentations: u64,
     /// The state when a lack of space last caused a thorough run: the applied index, the bytes of
     /// all compacted history, and the time on the monotonic clock.
     thorough_index: u64,
     thorough_bytes: i64,
-    thorough_at: i64,
+    thorough_at_ms: i64,
     /// The compacted revision for which the thread was last woken.
-    compacted: i64,
+    woken_for_revision: i64,
+}
+
+/// The kinds of requests that clients have made since the previous round.
+struct NewRequests {
+    has_physical_compaction: bool,
+    has_defragmentation: bool,
 }
 
 /// Starts the thread.
@@ -88,103 +99,125 @@ pub(crate) fn start(
     freed: watch::Sender<Freed>,
     faults: mpsc::Sender<Fault>,
 ) -> Result<Reclamation, Fault> {
-    let kept = context.replica.status.kept_history_bytes();
+    let kept_bytes = context.replica.status.kept_history_bytes();
     let compacted_bytes = context.replica.status.compacted_history_bytes();
     let counted = store.newest().state()?;
-    let task = Arc::new(Task {
+    let order = Arc::new(Order {
         is_due: AtomicBool::new(false),
-        revision: AtomicI64::new(-1),
-        // The count at the last task is not stored, so it is estimated by rounding down to a
+        revision: AtomicI64::new(NO_REVISION),
+        // The count at the last order is not stored, so it is estimated by rounding down to a
         // multiple of the threshold. If the count began anew at each start, a member that restarts
         // often would never reclaim any space.
-        compacted_bytes: AtomicI64::new(compacted_bytes - compacted_bytes % threshold_bytes(kept)),
+        compacted_bytes: AtomicI64::new(
+            compacted_bytes - compacted_bytes % threshold_bytes(kept_bytes),
+        ),
         reclaimed_bytes: AtomicI64::new(compacted_bytes),
         defragmentations: AtomicU64::new(0),
         is_thorough: AtomicBool::new(false),
-        is_to_repeat: AtomicBool::new(false),
-        is_needed: AtomicBool::new(false),
+        must_repeat: AtomicBool::new(false),
+        is_urgent: AtomicBool::new(false),
     });
-    // One pending wake-up is enough, because the thread then reads the newest task.
-    let (wake, called) = sync_channel(1);
+    // One pending wake-up is enough, because the thread then reads the newest order.
+    let (wake, wake_ups) = sync_channel(1);
     let mut thread = Thread {
         store,
         metrics: Arc::clone(&context.telemetry.metrics),
         counted,
         status: Arc::clone(&context.replica.status),
-        task: Arc::clone(&task),
+        order: Arc::clone(&order),
         freed: freed.clone(),
     };
     spawn("reclaim".to_owned(), move || {
-        if let Err(fault) = thread.run(&called) {
+        if let Err(fault) = thread.run(&wake_ups) {
             drop(faults.blocking_send(fault));
         }
     })?;
     Ok(Reclamation {
         context: Arc::clone(context),
-        task,
+        order,
         wake,
         freed,
-        wanted: -1,
-        defragmentations: 0,
+        requested_revision: NO_REVISION,
+        requested_defragmentations: 0,
         thorough_index: 0,
         thorough_bytes: 0,
-        thorough_at: clock::monotonic_ms(),
-        compacted: counted.compacted,
+        thorough_at_ms: clock::monotonic_ms(),
+        woken_for_revision: counted.compacted,
     })
 }
 
 impl Reclamation {
-    /// Takes note of new requests from clients, updates the task's flags, and returns whether to
+    /// Takes note of new requests from clients, updates the order's flags, and returns whether to
     /// reclaim space now. That is the case if enough history was compacted, a client waits for the
     /// space, space is short, or the last attempt failed. It must be called once in each round.
     pub(super) fn plan_round(&mut self) -> bool {
-        let reclaim = &self.context.replica.reclaim;
-        let wanted = reclaim.wanted.load(Ordering::Acquire);
-        let has_new_compaction = wanted > self.wanted;
-        self.wanted = wanted;
-        let asked = reclaim.defragmentations.load(Ordering::Acquire);
-        let has_new_defragmentation = asked > self.defragmentations;
-        self.defragmentations = asked;
-        let has_new_request = has_new_defragmentation || has_new_compaction;
+        let new_requests = self.take_new_requests();
+        let status = &self.context.replica.status;
+        let kept_bytes = status.kept_history_bytes();
+        let compacted_bytes = status.compacted_history_bytes();
+        let new_bytes = compacted_bytes - self.order.compacted_bytes.load(Ordering::Acquire);
+        let is_worth_it = new_bytes > threshold_bytes(kept_bytes);
 
-        let kept = self.context.replica.status.kept_history_bytes();
-        let compacted = self.context.replica.status.compacted_history_bytes();
-        let is_worth_it =
-            compacted - self.task.compacted_bytes.load(Ordering::Acquire) > threshold_bytes(kept);
-        let needs_thorough_run =
-            self.is_thorough_run_due() || (has_new_compaction && self.is_disk_short());
+        let needs_thorough_run = self.is_thorough_run_due()
+            || (new_requests.has_physical_compaction && self.is_disk_short());
         if needs_thorough_run {
-            self.thorough_index = self.context.replica.status.applied_index();
-            self.thorough_bytes = compacted;
-            self.thorough_at = clock::monotonic_ms();
-            self.task.is_thorough.store(true, Ordering::Release);
+            self.make_next_run_thorough(compacted_bytes);
         }
 
-        let freed = *self.freed.borrow();
-        let has_waiting_client = freed.revision < wanted || freed.defragmentations < asked;
-        let is_needed = has_waiting_client || self.refuses_writes() || self.is_disk_short();
-        self.task.is_needed.store(is_needed, Ordering::Release);
-        let is_to_repeat = self.task.is_to_repeat.swap(false, Ordering::AcqRel);
-        has_new_request || is_worth_it || needs_thorough_run || is_to_repeat
+        let is_urgent = self.has_waiting_client() || self.refuses_writes() || self.is_disk_short();
+        self.order.is_urgent.store(is_urgent, Ordering::Release);
+
+        let must_repeat = self.order.must_repeat.swap(false, Ordering::AcqRel);
+        let has_new_request =
+            new_requests.has_defragmentation || new_requests.has_physical_compaction;
+        has_new_request || is_worth_it || needs_thorough_run || must_repeat
     }
 
-    /// Tells the thread to reclaim the history up to `compacted`. The record of that compaction
-    /// must be durable.
-    pub(crate) fn begin(&self, compacted: i64) {
-        self.task.revision.fetch_max(compacted, Ordering::AcqRel);
+    /// Reads what clients have requested, and remembers it so that each request is new only once.
+    fn take_new_requests(&mut self) -> NewRequests {
+        let requests = &self.context.replica.reclaim;
+        let revision = requests.wanted.load(Ordering::Acquire);
+        let defragmentations = requests.defragmentations.load(Ordering::Acquire);
+        let new_requests = NewRequests {
+            has_physical_compaction: revision > self.requested_revision,
+            has_defragmentation: defragmentations > self.requested_defragmentations,
+        };
+        self.requested_revision = revision;
+        self.requested_defragmentations = defragmentations;
+        new_requests
+    }
+
+    fn make_next_run_thorough(&mut self, compacted_bytes: i64) {
+        self.thorough_index = self.context.replica.status.applied_index();
+        self.thorough_bytes = compacted_bytes;
+        self.thorough_at_ms = clock::monotonic_ms();
+        self.order.is_thorough.store(true, Ordering::Release);
+    }
+
+    fn has_waiting_client(&self) -> bool {
+        let freed = *self.freed.borrow();
+        freed.revision < self.requested_revision
+            || freed.defragmentations < self.requested_defragmentations
+    }
+
+    /// Tells the thread to reclaim the history up to `revision`. The record of that compaction must
+    /// be durable.
+    pub(crate) fn begin(&self, revision: i64) {
+        self.order.revision.fetch_max(revision, Ordering::AcqRel);
         let compacted_bytes = self.context.replica.status.compacted_history_bytes();
-        self.task.compacted_bytes.store(compacted_bytes, Ordering::Release);
+        self.order.compacted_bytes.store(compacted_bytes, Ordering::Release);
         // This is stored after `revision`, and the thread loads the two in the opposite order. A
         // thread that sees this defragmentation therefore also sees its revision.
-        self.task.defragmentations.store(self.defragmentations, Ordering::Release);
-        self.task.is_due.store(true, Ordering::Release);
+        self.order.defragmentations.store(self.requested_defragmentations, Ordering::Release);
+        self.order.is_due.store(true, Ordering::Release);
         let _is_awake = self.wake.try_send(());
     }
 
     /// Wakes the thread if there is a new compaction to count.
     pub(super) fn follow_compaction(&mut self) {
-        let compacted = self.context.replica.status.compacted();
-        if replace(&mut self.compacted, compacted) < compacted {
+        let revision = self.context.replica.status.compacted();
+        let previous_revision = replace(&mut self.woken_for_revision, revision);
+        if revision > previous_revision {
             let _is_awake = self.wake.try_send(());
         }
     }
@@ -192,10 +225,10 @@ impl Reclamation {
     /// Estimates the most disk space that history takes, including compacted history that is not
     /// reclaimed yet.
     pub(super) fn history_disk_bytes(&self) -> u64 {
-        let kept = self.context.replica.status.kept_history_bytes();
-        let compacted = self.context.replica.status.compacted_history_bytes();
-        let unreclaimed = compacted - self.task.reclaimed_bytes.load(Ordering::Acquire);
-        u64::try_from(kept + unreclaimed).unwrap_or(0) * HISTORY_COPIES
+        let kept_bytes = self.context.replica.status.kept_history_bytes();
+        let compacted_bytes = self.context.replica.status.compacted_history_bytes();
+        let unreclaimed = compacted_bytes - self.order.reclaimed_bytes.load(Ordering::Acquire);
+        u64::try_from(kept_bytes + unreclaimed).unwrap_or(0) * HISTORY_COPIES
     }
 
     /// Records that the disk had space for a flush, which must come before space is reclaimed.
@@ -205,7 +238,7 @@ impl Reclamation {
 
     /// Records that the disk has no space for a flush. The next round tries again.
     pub(super) fn note_no_space(&self) {
-        self.task.note_no_space(&self.freed);
+        self.order.note_no_space(&self.freed);
     }
 
     /// Whether the disk is so full that a physical compaction must free all that it can.
@@ -229,22 +262,23 @@ impl Reclamation {
     fn is_thorough_run_due(&self) -> bool {
         let status = &self.context.replica.status;
         let now = clock::monotonic_ms();
-        let kept = status.logical_bytes();
-        let deleted = self.context.replica.quota.physical_bytes() - kept;
-        let is_full = self.refuses_writes() && deleted > threshold_bytes(kept);
-        let compacted_bytes = status.compacted_history_bytes();
-        let is_compacted = compacted_bytes > self.thorough_bytes;
-        let has_reason = is_full || (is_compacted && status.space.has_refused_lately(now));
+        let logical_bytes = status.logical_bytes();
+        let deleted_bytes = self.context.replica.quota.physical_bytes() - logical_bytes;
+        let is_full_of_deleted_rows =
+            self.refuses_writes() && deleted_bytes > threshold_bytes(logical_bytes);
+        let has_compacted_more = status.compacted_history_bytes() > self.thorough_bytes;
+        let has_reason =
+            is_full_of_deleted_rows || (has_compacted_more && status.space.has_refused_lately(now));
         has_reason
             && status.applied_index() > self.thorough_index
-            && now - self.thorough_at > THOROUGH_MS
+            && now - self.thorough_at_ms > THOROUGH_MS
     }
 }
 
-impl Task {
+impl Order {
     /// Tells the waiting clients that there is no space, and makes the next round try again.
     fn note_no_space(&self, freed: &watch::Sender<Freed>) {
-        self.is_to_repeat.store(true, Ordering::Release);
+        self.must_repeat.store(true, Ordering::Release);
         freed.send_modify(|it| it.lacks_space = true);
     }
 }
@@ -255,33 +289,34 @@ struct Thread {
     /// The state up to which compactions are counted.
     counted: StateRow,
     status: Arc<MemberStatus>,
-    task: Arc<Task>,
+    order: Arc<Order>,
     freed: watch::Sender<Freed>,
 }
 
 impl Thread {
-    fn run(&mut self, called: &Receiver<()>) -> Result<(), Fault> {
-        while called.recv_timeout(TIDY_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
+    fn run(&mut self, wake_ups: &Receiver<()>) -> Result<(), Fault> {
+        while wake_ups.recv_timeout(TIDY_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
             self.tidy_files()?;
-            let is_due = self.task.is_due.swap(false, Ordering::AcqRel);
-            let compacted_bytes = self.task.compacted_bytes.load(Ordering::Acquire);
-            let defragmentations = self.task.defragmentations.load(Ordering::Acquire);
+            let is_due = self.order.is_due.swap(false, Ordering::AcqRel);
+            let compacted_bytes = self.order.compacted_bytes.load(Ordering::Acquire);
+            // This load must precede that of `revision`; see `Reclamation::begin`.
+            let defragmentations = self.order.defragmentations.load(Ordering::Acquire);
             let is_defragmentation = defragmentations > self.freed.borrow().defragmentations;
-            let revision = self.task.revision.load(Ordering::Acquire);
+            let revision = self.order.revision.load(Ordering::Acquire);
             // Counting must follow the load of `revision`, so that no row is removed before it is
             // counted.
             self.count_compactions()?;
             if !is_due {
                 continue;
             }
-            let since = clock::monotonic_ms();
+            let began_ms = clock::monotonic_ms();
             let outcome = self.reclaim(revision, is_defragmentation);
             self.status.update(|state| state.reclaiming_since = None);
             match outcome {
                 Ok(()) => {
-                    self.task.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
+                    self.order.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
                     self.freed.send_modify(|it| *it = Freed { revision, defragmentations, ..*it });
-                    let took_ms = clock::monotonic_ms() - since;
+                    let took_ms = clock::monotonic_ms() - began_ms;
                     self.metrics.store.reclaim_ms.observe(took_ms as f64);
                     tracing::info!(
                         revision,
@@ -295,7 +330,7 @@ impl Thread {
                     tracing::warn!(
                         "no space to reclaim compacted history, core tries again: {fault}"
                     );
-                    self.task.note_no_space(&self.freed);
+                    self.order.note_no_space(&self.freed);
                 }
                 Err(fault) => return Err(fault),
             }
@@ -304,7 +339,7 @@ impl Thread {
     }
 
     /// Compacts tombstones and merges small files while disk space is plentiful. It stops merging
-    /// when a task is due.
+    /// when an order is due.
     fn tidy_files(&self) -> Result<(), Fault> {
         let engine = self.store.engine();
         let has_space = || self.status.space.level() == Level::Ample;
@@ -313,7 +348,7 @@ impl Thread {
         }
         while has_space() {
             let has_merged = engine.merge_small_files();
-            if !has_merged || self.task.is_due.load(Ordering::Acquire) {
+            if !has_merged || self.order.is_due.load(Ordering::Acquire) {
                 break;
             }
         }
@@ -322,7 +357,8 @@ impl Thread {
 
     fn count_compactions(&mut self) -> Result<(), Fault> {
         let (rows, state) = self.store.compacted_rows(&self.counted)?;
-        if replace(&mut self.counted, state).compacted < state.compacted {
+        let previous = replace(&mut self.counted, state);
+        if state.compacted > previous.compacted {
             self.metrics.store.compacted_keys.inc_by(rows);
             self.metrics.store.compacted_at.set(clock::unix_ms() / 1000);
         }
@@ -331,24 +367,25 @@ impl Thread {
 
     fn reclaim(&self, revision: i64, is_defragmentation: bool) -> Result<(), Fault> {
         // A request for a thorough run that comes after this swap applies to the next run.
-        let is_thorough = self.task.is_thorough.swap(false, Ordering::AcqRel) || is_defragmentation;
+        let is_thorough =
+            self.order.is_thorough.swap(false, Ordering::AcqRel) || is_defragmentation;
         let how = if is_thorough { Thoroughness::Thorough } else { Thoroughness::Thrifty };
         let pressure = || Pressure {
-            is_needed: self.task.is_needed.load(Ordering::Acquire),
+            is_urgent: self.order.is_urgent.load(Ordering::Acquire),
             free_bytes: self.status.space.left_for_growth(),
         };
         // The sidecar tolerates a slow member while it reclaims space. So the status is set only
         // when the work begins, and not while the run waits for readers.
-        let begin =
+        let mark_reclaiming =
             || self.status.update(|state| state.reclaiming_since = Some(clock::monotonic_ms()));
-        let mut reclaimed = self.store.reclaim_when(pressure, begin, revision, how);
+        let mut reclaimed = self.store.reclaim_when(pressure, mark_reclaiming, revision, how);
         if reclaimed.is_ok() && is_thorough {
-            begin();
+            mark_reclaiming();
             reclaimed = self.store.engine().reclaim_deleted();
         }
         if reclaimed.is_err() {
             // The next attempt must be as thorough as this one.
-            self.task.is_thorough.fetch_or(is_thorough, Ordering::AcqRel);
+            self.order.is_thorough.fetch_or(is_thorough, Ordering::AcqRel);
         }
         reclaimed
     }

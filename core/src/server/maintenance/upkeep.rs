@@ -73,9 +73,9 @@ pub(crate) fn start(
         context: Arc::clone(context),
         store,
         reported_durable: 0,
-        has_warned: false,
+        has_warned_of_no_sidecar: false,
     };
-    rounds.check_store()?;
+    rounds.probe_store_and_disk()?;
     let shared = Arc::clone(&upkeep);
     spawn("upkeep".to_owned(), move || {
         while shared.wait() {
@@ -96,46 +96,54 @@ struct Rounds {
     /// The last durable index that was reported to the replica, which may truncate its log up to
     /// there.
     reported_durable: u64,
-    has_warned: bool,
+    has_warned_of_no_sidecar: bool,
 }
 
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
-        self.check_store()?;
+        self.probe_store_and_disk()?;
         self.store.engine().tune();
         self.warn_if_no_sidecar();
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.replica.status.space.note_reclaimable(reclaimable);
         self.reclamation.follow_compaction();
 
-        let mut reclaims = self.reclamation.plan_round();
-        if self.flushes.check_due() || reclaims {
+        let is_reclaim_due = self.reclamation.plan_round();
+        let is_flush_due = self.flushes.plan_round();
+        let mut has_flushed = false;
+        if is_flush_due || is_reclaim_due {
             // A flush or a rewrite needs space for new files before old files are deleted, so the
             // disk's reserve is released if necessary.
             self.context.replica.quota.make_space();
-            // Without space for a flush, there is no space to rewrite files either.
-            let has_flushed = self.flush()?;
-            reclaims &= has_flushed;
+            has_flushed = self.flush()?;
         }
 
         let durable = self.store.durable()?;
         self.flushes.durable = durable.applied;
-        let input = Input::Durable { index: durable.applied };
-        let status = &self.context.replica.status;
-        // While a repair fetches a snapshot, the log must not be truncated, unless disk space is
-        // short.
-        let is_held = status.state().holds_log && status.space.level() == Level::Ample;
-        // The report is repeated if the last truncation kept entries that backups still needed.
-        let is_report_due =
-            durable.applied > self.reported_durable || status.stored_log.is_holding();
-        // The inbox refuses this input only when the member is stopping.
-        if is_report_due && !is_held && self.context.replica.inbox.put(input).is_ok() {
-            self.reported_durable = durable.applied;
-        }
-        if reclaims {
+        self.report_durable(durable.applied);
+        // Without space for a flush, there is no space to rewrite files either.
+        if is_reclaim_due && has_flushed {
             self.reclamation.begin(durable.compacted);
         }
         Ok(())
+    }
+
+    /// Tells the replica that it may truncate its log up to `index`.
+    fn report_durable(&mut self, index: u64) {
+        let status = &self.context.replica.status;
+        // While a repair fetches a snapshot, the log must not be truncated, unless disk space is
+        // short.
+        let repair_needs_log = status.state().holds_log && status.space.level() == Level::Ample;
+        // The report is repeated if the last truncation kept entries that backups still needed.
+        let is_report_due = index > self.reported_durable || status.stored_log.is_holding();
+        if repair_needs_log || !is_report_due {
+            return;
+        }
+        // The inbox refuses this input only when the member is stopping.
+        let queued = self.context.replica.inbox.put(Input::Durable { index });
+        if queued.is_ok() {
+            self.reported_durable = index;
+        }
     }
 
     /// Flushes the store if the disk has free space, and returns whether it did. Otherwise the rows
@@ -153,8 +161,9 @@ impl Rounds {
     }
 
     /// Reads a key, measures the disk, and records both in the member's status.
-    fn check_store(&self) -> Result<(), Fault> {
+    fn probe_store_and_disk(&self) -> Result<(), Fault> {
         let context = &self.context;
+        // The key need not exist: only the success of the read matters.
         let read = context.replica.reader.get(b"\0");
         context.replica.status.set_local_read(read.is_ok(), clock::monotonic_ms());
         read?;
@@ -165,8 +174,8 @@ impl Rounds {
 
     fn warn_if_no_sidecar(&mut self) {
         let silent_ms = clock::monotonic_ms() - self.context.replica.status.admin_called_at();
-        if !self.has_warned && silent_ms > NO_SIDECAR_MS {
-            self.has_warned = true;
+        if !self.has_warned_of_no_sidecar && silent_ms > NO_SIDECAR_MS {
+            self.has_warned_of_no_sidecar = true;
             tracing::warn!(
                 "no sidecar has called for ten minutes, so history is not compacted and grows; \
                  start the sidecar, or compact with etcdctl"
@@ -193,17 +202,17 @@ pub(super) struct Flushes {
     status: Arc<MemberStatus>,
     /// The index of the last entry whose rows are flushed. A restart replays the entries after it.
     pub durable: u64,
-    /// A sample of the applied index. When this index has become durable, `marked_bytes` becomes
+    /// A sample of the applied index. When this index has become durable, `sampled_bytes` becomes
     /// `flushed_bytes`, and a new sample is taken.
-    marked_index: u64,
-    /// The bytes of all entries that were applied up to `marked_index`.
-    marked_bytes: u64,
+    sampled_index: u64,
+    /// The bytes of all entries that were applied up to `sampled_index`.
+    sampled_bytes: u64,
     /// A lower bound for the bytes of the entries whose rows are flushed.
     flushed_bytes: u64,
     /// The number of live keys in the last round.
     keys: i64,
     /// The decrease in the number of keys, summed over the rounds since a flush was last due.
-    deleted: u64,
+    deleted_keys: u64,
     /// Whether the disk was low in the last round.
     was_low: bool,
 }
@@ -214,23 +223,24 @@ impl Flushes {
         Self {
             status,
             durable,
-            marked_index: 0,
-            marked_bytes: 0,
+            sampled_index: 0,
+            sampled_bytes: 0,
             flushed_bytes: 0,
             keys,
-            deleted: 0,
+            deleted_keys: 0,
             was_low: false,
         }
     }
 
     /// Updates the counters, and returns whether the store should be flushed now. It must be called
     /// once in each round.
-    fn check_due(&mut self) -> bool {
+    fn plan_round(&mut self) -> bool {
         let is_replay_long = self.check_replay_length();
         if is_replay_long {
-            self.deleted = 0;
+            self.deleted_keys = 0;
         }
-        self.check_became_low() || is_replay_long
+        let has_become_low = self.check_became_low();
+        has_become_low || is_replay_long
     }
 
     /// Bytes of the entries that the log must keep until the next flush.
@@ -241,19 +251,20 @@ impl Flushes {
     /// Updates the counters, and returns whether a replay would be long: more than 50,000 entries
     /// or 256 MiB are not flushed, or the number of keys fell by more than 50,000.
     fn check_replay_length(&mut self) -> bool {
-        let before = std::mem::replace(&mut self.keys, self.status.keys());
-        self.deleted += before.saturating_sub(self.keys).max(0).cast_unsigned();
+        let previous_keys = std::mem::replace(&mut self.keys, self.status.keys());
+        self.deleted_keys += previous_keys.saturating_sub(self.keys).max(0).cast_unsigned();
         let applied = self.status.applied_index();
         let bytes = self.status.applied_bytes();
-        if self.durable >= self.marked_index {
-            self.flushed_bytes = self.marked_bytes;
-            self.marked_index = applied;
-            self.marked_bytes = bytes;
+        if self.durable >= self.sampled_index {
+            self.flushed_bytes = self.sampled_bytes;
+            self.sampled_index = applied;
+            self.sampled_bytes = bytes;
         }
         let entries_max = Limit::UnflushedEntries.or(REPLAY_MAX as usize) as u64;
+        // `check_became_low` runs later, so this uses the disk's level of the previous round.
         let bytes_max = if self.was_low { LOW_DISK_REPLAY_BYTES_MAX } else { REPLAY_BYTES_MAX };
         applied.saturating_sub(self.durable) > entries_max
-            || self.deleted > REPLAY_MAX
+            || self.deleted_keys > REPLAY_MAX
             || self.replay_bytes() > bytes_max
     }
 

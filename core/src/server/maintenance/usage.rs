@@ -40,24 +40,24 @@ struct Scanner {
     store: Store,
     /// The workers that have watchers.
     workers: Vec<Arc<Worker>>,
-    running: Option<Running>,
-    newest: Option<Measured>,
+    running: Option<RunningScan>,
+    last_finished: Option<FinishedScan>,
     /// The sequence number of the last request for a new report that a scan has covered.
-    request: u64,
+    covered_request: u64,
     /// When the last scan has ended or failed.
-    ended: Option<Instant>,
+    last_scan_ended_at: Option<Instant>,
     has_failed: bool,
-    next_activity: Instant,
+    next_publish_at: Instant,
     quotas: QuotaScans,
 }
 
-struct Running {
+struct RunningScan {
     scan: UsageScan,
     began: Instant,
     is_requested: bool,
 }
 
-struct Measured {
+struct FinishedScan {
     scanned: Scanned,
     at: Instant,
     took: Duration,
@@ -73,11 +73,11 @@ pub(crate) fn start(
         store,
         workers,
         running: None,
-        newest: None,
-        request: 0,
-        ended: None,
+        last_finished: None,
+        covered_request: 0,
+        last_scan_ended_at: None,
         has_failed: false,
-        next_activity: Instant::now(),
+        next_publish_at: Instant::now(),
         quotas: QuotaScans::default(),
     };
     spawn("usage".to_owned(), move || scanner.run())
@@ -87,15 +87,18 @@ impl Scanner {
     fn run(mut self) {
         let mut pending = Pending::default();
         while !pending.is_stopped {
-            self.quotas.measure(&self.context, &self.store);
+            self.quotas.measure_new_quotas(&self.context, &self.store);
             while let Some(query) = self.context.usage.next_query() {
-                self.serve(query);
+                self.answer_query(query);
             }
-            let pause = self.step(pending.request).unwrap_or_else(|fault| {
-                self.record_failure(&fault);
-                POLL_INTERVAL
-            });
-            if self.next_activity <= Instant::now() {
+            let pause = match self.advance_report_scan(pending.request) {
+                Ok(pause) => pause,
+                Err(fault) => {
+                    self.record_failure(&fault);
+                    POLL_INTERVAL
+                }
+            };
+            if self.next_publish_at <= Instant::now() {
                 self.publish();
             }
             pending = self.context.usage.wait(pending, pause);
@@ -103,7 +106,7 @@ impl Scanner {
     }
 
     /// Runs a caller's query, and sends the report or the error to that caller.
-    fn serve(&mut self, (query, caller): OwnScan) {
+    fn answer_query(&mut self, (query, caller): OwnScan) {
         if let Some(report) = self.scan_for(query, &|| !caller.is_closed()).transpose() {
             // The caller may have left meanwhile.
             drop(caller.send(report));
@@ -122,24 +125,27 @@ impl Scanner {
         let mut pending = Pending::default();
         while is_caller_waiting() && !pending.is_stopped {
             let slice_began = Instant::now();
-            if self.store.at_one_moment(|rows| scan.advance(rows))? {
-                return Ok(Some(self.report(&scan.finish(), began.elapsed())));
+            let is_finished = self.store.at_one_moment(|rows| scan.advance(rows))?;
+            if is_finished {
+                return Ok(Some(self.build_report(&scan.finish(), began.elapsed())));
             }
             pending = self.context.usage.wait(pending, slice_began.elapsed());
-            self.quotas.measure(&self.context, &self.store);
+            self.quotas.measure_new_quotas(&self.context, &self.store);
         }
         Ok(None)
     }
 
-    /// Reads a slice if a scan is due or running. Returns the pause that follows.
-    fn step(&mut self, request: u64) -> Result<Duration, Fault> {
+    /// Reads a slice if a scan is due or running. Returns the pause that follows. `request` is the
+    /// sequence number of the newest request for a report.
+    fn advance_report_scan(&mut self, request: u64) -> Result<Duration, Fault> {
         let began = Instant::now();
         self.begin_if_due(request)?;
         let Some(mut running) = self.running.take() else { return Ok(POLL_INTERVAL) };
-        if self.store.at_one_moment(|rows| running.scan.advance(rows))? {
+        let is_finished = self.store.at_one_moment(|rows| running.scan.advance(rows))?;
+        if is_finished {
             let at = Instant::now();
             let took = running.began.elapsed();
-            self.newest = Some(Measured { scanned: running.scan.finish(), at, took });
+            self.last_finished = Some(FinishedScan { scanned: running.scan.finish(), at, took });
             self.record_success();
             return Ok(began.elapsed());
         }
@@ -163,33 +169,34 @@ impl Scanner {
         // Writes are sampled only after the member has caught up, because replayed and missed
         // writes are not current activity.
         self.context.usage.set_sampling(is_periodic && status.state().has_caught_up);
-        let is_requested = request > self.request;
+        let is_requested = request > self.covered_request;
         if is_requested || !is_periodic {
             // This abandons a periodic scan.
             self.running.take_if(|running| !running.is_requested);
         }
-        let is_due = is_periodic && self.ended.is_none_or(|it| it.elapsed() >= interval);
+        let is_due =
+            is_periodic && self.last_scan_ended_at.is_none_or(|it| it.elapsed() >= interval);
         if self.running.is_some() || !(is_requested || is_due) {
             return Ok(());
         }
-        self.request = request;
+        self.covered_request = request;
         let scan = UsageScan::new(&self.store.newest(), Query::default())?;
         // If the store has not changed since the last scan, that result is published again.
-        match self.newest.as_mut().filter(|it| scan.would_repeat(&it.scanned)) {
+        match self.last_finished.as_mut().filter(|it| scan.would_repeat(&it.scanned)) {
             Some(newest) => {
                 newest.at = Instant::now();
                 self.record_success();
             }
-            None => self.running = Some(Running { scan, began: Instant::now(), is_requested }),
+            None => self.running = Some(RunningScan { scan, began: Instant::now(), is_requested }),
         }
         Ok(())
     }
 
     fn record_success(&mut self) {
-        self.ended = Some(Instant::now());
+        self.last_scan_ended_at = Some(Instant::now());
         self.has_failed = false;
         self.publish();
-        self.context.usage.end_requests(self.request, None);
+        self.context.usage.end_requests(self.covered_request, None);
     }
 
     /// Logs a failed scan, and reports the fault to the waiting requests. Damage does not stop the
@@ -199,13 +206,13 @@ impl Scanner {
         if !self.has_failed {
             tracing::warn!(error = %fault, "cannot measure the usage by prefix");
         }
-        self.ended = Some(Instant::now());
+        self.last_scan_ended_at = Some(Instant::now());
         self.has_failed = true;
-        self.context.usage.end_requests(self.request, Some(fault.to_string()));
+        self.context.usage.end_requests(self.covered_request, Some(fault.to_string()));
     }
 
     /// Builds the report from the result of a scan, and adds the current writes and watchers.
-    fn report(&self, scanned: &Scanned, took: Duration) -> UsageReport {
+    fn build_report(&self, scanned: &Scanned, took: Duration) -> UsageReport {
         let mut activity =
             Activity::new(scanned, self.context.usage.writes(), clock::monotonic_ms());
         for worker in &self.workers {
@@ -215,11 +222,11 @@ impl Scanner {
     }
 
     fn publish(&mut self) {
-        let Some(Measured { scanned, at, took }) = &self.newest else { return };
+        let Some(FinishedScan { scanned, at, took }) = &self.last_finished else { return };
         let began = Instant::now();
-        self.context.usage.publish(self.report(scanned, *took), *at);
+        self.context.usage.publish(self.build_report(scanned, *took), *at);
         let pause = (began.elapsed() * ACTIVITY_FACTOR).clamp(ACTIVITY_INTERVAL, PAUSE_MAX);
-        self.next_activity = Instant::now() + pause;
+        self.next_publish_at = Instant::now() + pause;
     }
 }
 
@@ -230,28 +237,28 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// it.
 #[derive(Debug, Default)]
 pub(super) struct QuotaScans {
-    failed: Option<Instant>,
+    failed_at: Option<Instant>,
 }
 
 impl QuotaScans {
     /// Scans each prefix that is not measured yet. As in a scan for the usage, damage does not
     /// stop the member.
-    fn measure(&mut self, context: &Context, store: &Store) {
-        if self.failed.is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
+    fn measure_new_quotas(&mut self, context: &Context, store: &Store) {
+        if self.failed_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
             return;
         }
         let lists = Arc::clone(&context.replica.status.quotas.lists());
         for quota in lists.all().map(|it| it.quota).filter(|it| it.usage.used().is_none()) {
             let prefix = quota.name.as_str();
             let began = Instant::now();
-            match scan(context, store, &quota.usage) {
-                Ok(true) => {
+            match scan_quota(context, store, &quota.usage) {
+                Ok(QuotaScanEnd::Measured) => {
                     let took_ms = began.elapsed().as_millis() as u64;
                     tracing::info!(prefix, took_ms, "the prefix of a quota is measured");
                 }
-                Ok(false) => return,
+                Ok(QuotaScanEnd::Abandoned) => return,
                 Err(error) => {
-                    self.failed = Some(Instant::now());
+                    self.failed_at = Some(Instant::now());
                     tracing::warn!(prefix, %error, "cannot measure a prefix; its quota is not enforced");
                 }
             }
@@ -259,11 +266,20 @@ impl QuotaScans {
     }
 }
 
-/// Measures the prefix of one quota, and stores the result in `sum`. Returns `false` if core stops,
-/// or if the quota was removed meanwhile.
-fn scan(context: &Context, store: &Store, sum: &Arc<PrefixUsage>) -> Result<bool, Fault> {
+enum QuotaScanEnd {
+    Measured,
+    /// Core is stopping, or the quota was removed during the scan.
+    Abandoned,
+}
+
+/// Measures the prefix of one quota, and stores the result in `usage`.
+fn scan_quota(
+    context: &Context,
+    store: &Store,
+    usage: &Arc<PrefixUsage>,
+) -> Result<QuotaScanEnd, Fault> {
     let quotas = &context.replica.status.quotas;
-    let quota_exists = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.usage, sum));
+    let quota_exists = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.usage, usage));
     let mut pending = Pending::default();
     let mut began = Instant::now();
     // Pauses for as long as the last slice took, and returns whether the scan should continue.
@@ -273,12 +289,12 @@ fn scan(context: &Context, store: &Store, sum: &Arc<PrefixUsage>) -> Result<bool
         !pending.is_stopped && quota_exists()
     };
     if !pause_and_check() {
-        return Ok(false);
+        return Ok(QuotaScanEnd::Abandoned);
     }
-    let snapshot = quotas.begin_scan(sum, || store.engine().snapshot());
-    let Some(scanned) = scan_prefix(snapshot.as_ref(), &sum.prefix, &mut pause_and_check)? else {
-        return Ok(false);
+    let snapshot = quotas.begin_scan(usage, || store.engine().snapshot());
+    let Some(scanned) = scan_prefix(snapshot.as_ref(), &usage.prefix, &mut pause_and_check)? else {
+        return Ok(QuotaScanEnd::Abandoned);
     };
-    sum.end_scan(scanned);
-    Ok(true)
+    usage.end_scan(scanned);
+    Ok(QuotaScanEnd::Measured)
 }

@@ -30,7 +30,7 @@ pub(super) struct Backpressure {
     /// An empty share of the memory budget for buffers, from which the charges are created.
     memory: Arc<Share>,
     /// The memory of the short frames since the last charge.
-    uncharged: usize,
+    uncharged_bytes: usize,
     /// Allocated with the first guard. Most responses consist of one short frame, and need none.
     unsent: Option<Arc<Unsent>>,
 }
@@ -50,7 +50,8 @@ struct UnsentFrame {
 
 impl Drop for UnsentFrame {
     fn drop(&mut self) {
-        if self.unsent.frames.fetch_sub(1, Relaxed) == 1 {
+        let was_last = self.unsent.frames.fetch_sub(1, Relaxed) == 1;
+        if was_last {
             self.unsent.task.wake();
         }
     }
@@ -58,9 +59,10 @@ impl Drop for UnsentFrame {
 
 impl Backpressure {
     pub(super) fn new(body: CountedBody, memory: Arc<Share>) -> Self {
-        Self { body, memory, uncharged: 0, unsent: None }
+        Self { body, memory, uncharged_bytes: 0, unsent: None }
     }
 
+    /// Whether there is enough memory to yield a frame before the earlier ones are written.
     fn may_run_ahead(&self) -> bool {
         let is_scarce = |kind| self.memory.supply_of(kind) <= Supply::Scarce;
         self.memory.is_ample() && !is_scarce(Held::Responses) && !is_scarce(Held::Events)
@@ -68,15 +70,15 @@ impl Backpressure {
 
     /// Attaches a guard to a long frame, or to the short frame with which a charge becomes due.
     /// Frames are written in order, so a guard also covers the unguarded frames before it.
-    fn track(&mut self, frame: Bytes) -> Bytes {
+    fn attach_guard(&mut self, frame: Bytes) -> Bytes {
         let mut memory = None;
         if frame.len() < SHORT_BYTES {
-            self.uncharged += FRAME_BYTES + frame.len();
-            if self.uncharged < SHORT_BYTES {
+            self.uncharged_bytes += FRAME_BYTES + frame.len();
+            if self.uncharged_bytes < SHORT_BYTES {
                 return frame;
             }
             let mut share = self.memory.another();
-            share.resize(std::mem::take(&mut self.uncharged));
+            share.resize(std::mem::take(&mut self.uncharged_bytes));
             memory = Some(share);
         }
         let unsent = Arc::clone(self.unsent.get_or_insert_default());
@@ -97,11 +99,12 @@ impl Body for Backpressure {
             && unsent.frames.load(Relaxed) > 0
             && !self.may_run_ahead()
         {
+            // Guards are dropped on this same thread, so none can go between the check and here.
             unsent.task.register(cx.waker());
             return Poll::Pending;
         }
         let polled = Pin::new(&mut self.body).poll_frame(cx);
-        polled.map_ok(|frame| frame.map_data(|bytes| self.track(bytes)))
+        polled.map_ok(|frame| frame.map_data(|bytes| self.attach_guard(bytes)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::handshake::Stage;
-use super::serving::Open;
+use super::serving::ConnectionSlot;
 use crate::api::Context;
 use crate::api::facts::resident_bytes;
 use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_bytes};
@@ -65,8 +65,8 @@ impl ConnectionLimit {
         let connections_max = files_max.min(context.admission.memory.connections_max());
         // Probes need six sets of file descriptors: the client URLs and the metrics URLs each have
         // probes that wait for a request, that are served, and that were evicted.
-        let spare_files = (files_max - connections_max) / 6;
-        let probes_max = spare_files.clamp(PROBES_MIN, PROBES_MAX);
+        let files_per_set = (files_max - connections_max) / 6;
+        let probes_max = files_per_set.clamp(PROBES_MIN, PROBES_MAX);
         Self {
             context: Arc::clone(context),
             connections_max,
@@ -88,19 +88,19 @@ impl ConnectionLimit {
         client: SocketAddr,
         has_tls: bool,
         connection: &Arc<ConnectionMemory>,
-    ) -> Open {
+    ) -> ConnectionSlot {
         let connections = &self.context.replica.status.connections;
         let already_open = connections.load(Ordering::Relaxed);
-        let mut open = Open::count(connections);
+        let mut slot = ConnectionSlot::count(connections);
         if already_open < self.connections_max {
-            open.memory = self.charge(has_tls, connection);
+            slot.memory = self.charge(has_tls, connection);
         }
-        if open.memory.is_none() {
+        if slot.memory.is_none() {
             let reason = if already_open >= self.files_max { NO_FILES } else { NO_MEMORY };
             self.note_refusal(reason);
             self.context.telemetry.abuse.log(client, reason);
         }
-        open
+        slot
     }
 
     /// Runs `opening`, in which a connection beyond the limit waits for its first bytes and for its
@@ -121,12 +121,15 @@ impl ConnectionLimit {
     fn try_admit_probe(&self, connection: &Arc<ConnectionMemory>) -> bool {
         let mut probes = self.probes.lock();
         probes.retain(|probe| probe.strong_count() > 0);
+        // There is room for `probes_max` probes that are served, and for as many evicted ones.
         if probes.len() >= 2 * self.probes_max {
             return false;
         }
         probes.push_back(Arc::downgrade(connection));
-        let oldest = probes.iter().rev().skip(self.probes_max).filter_map(Weak::upgrade);
-        oldest.for_each(|probe| probe.evict(CLOSED_FOR_PROBE));
+        let all_but_newest = probes.iter().rev().skip(self.probes_max);
+        for probe in all_but_newest.filter_map(Weak::upgrade) {
+            probe.evict(CLOSED_FOR_PROBE);
+        }
         true
     }
 
@@ -137,16 +140,22 @@ impl ConnectionLimit {
             match self.overcommit() {
                 Overcommit::None => self.has_overcommitted.notified().await,
                 Overcommit::Fits | Overcommit::Full => {}
-                Overcommit::Excess(count) => {
-                    let mut overcommitted = self.overcommitted.lock();
-                    let newest = std::iter::from_fn(|| overcommitted.pop_back());
-                    for connection in newest.filter_map(|weak| weak.upgrade()).take(count) {
-                        connection.evict(CLOSED_FOR_MEMORY);
-                        self.note_refusal(NO_MEMORY);
-                    }
-                }
+                Overcommit::Excess(count) => self.evict_newest_overcommitted(count),
             }
             sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn evict_newest_overcommitted(&self, count: usize) {
+        let mut overcommitted = self.overcommitted.lock();
+        let mut evicted_count = 0;
+        while evicted_count < count {
+            let Some(newest) = overcommitted.pop_back() else { break };
+            // A connection that has already ended does not count.
+            let Some(connection) = newest.upgrade() else { continue };
+            connection.evict(CLOSED_FOR_MEMORY);
+            self.note_refusal(NO_MEMORY);
+            evicted_count += 1;
         }
     }
 

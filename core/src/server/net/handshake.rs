@@ -47,6 +47,12 @@ enum Opening {
     Tls(Box<StartHandshake<Socket>>),
 }
 
+/// A connection on which the first request has begun. It can move to another thread.
+pub(crate) struct Established {
+    pub connection: Connection,
+    pub is_http2: bool,
+}
+
 impl Handshakes {
     /// `stage_max` is the maximum number of connections in each stage.
     pub(crate) fn new(port: Arc<Port>, stage_max: usize) -> Self {
@@ -57,57 +63,74 @@ impl Handshakes {
         Self { port, before_hello, after_hello, before_request, log: LogThrottle::default() }
     }
 
-    /// Takes a connection through the three stages. Returns the connection, which can then move to
-    /// another thread, and whether it uses HTTP/2. Returns `None` if it has failed or was closed.
-    pub(crate) async fn take(
+    /// Takes a connection through the three stages. Returns `None` if it has failed or was closed.
+    pub(crate) async fn establish(
         &self,
         socket: Socket,
         allows_plain: bool,
-    ) -> Option<(Connection, bool)> {
+    ) -> Option<Established> {
         let address = socket.address();
-        let until = Instant::now() + Port::HANDSHAKE_TIMEOUT;
-        let fail = |error: &io::Error| self.record_failure(address, error);
-        let opening =
-            self.before_hello.pass(until, read_opening(socket, allows_plain, &fail)).await;
+        let deadline = Instant::now() + Port::HANDSHAKE_TIMEOUT;
+        let record_failure = |error: &io::Error| self.record_failure(address, error);
+        let opening = self
+            .before_hello
+            .hold_until(deadline, read_opening(socket, allows_plain, &record_failure))
+            .await;
         let opening = match opening {
-            Ok(opening) => opening?,
-            Err(error) => {
-                fail(&error);
+            Ok(Some(opening)) => opening,
+            // The client has left, or `read_opening` has recorded the failure.
+            Ok(None) => return None,
+            Err(displaced_or_late) => {
+                record_failure(&displaced_or_late);
                 return None;
             }
         };
-
-        let mut has_failed = false;
-        let handshake = async {
-            match opening {
-                Opening::Plain(socket) => Some(Connection::plain(socket)),
-                Opening::Tls(hello) => match self.port.accept(*hello).await {
-                    Ok(connection) => Some(connection),
-                    Err((error, socket)) => {
-                        fail(&error);
-                        has_failed = true;
-                        linger(socket?).await;
-                        None
-                    }
-                },
-            }
-        };
-        let secured = self.after_hello.pass(until, handshake).await;
-        let mut connection = match secured {
-            Ok(connection) => connection?,
-            // The timeout can expire during `linger`, when the failure is already recorded.
-            Err(_) if has_failed => return None,
-            Err(error) => {
-                fail(&error);
-                return None;
-            }
-        };
+        let mut connection = self.finish_handshake(opening, deadline, &record_failure).await?;
 
         // A client that finishes its handshake and then sends no request does not count as a failed
         // handshake.
         let is_http2 = self.before_request.hold(connection.is_http2()).await?.ok()?;
         connection.detach().ok()?;
-        Some((connection, is_http2))
+        Some(Established { connection, is_http2 })
+    }
+
+    /// Takes a connection through the second stage. Records a failure at most once.
+    async fn finish_handshake(
+        &self,
+        opening: Opening,
+        deadline: Instant,
+        record_failure: &impl Fn(&io::Error),
+    ) -> Option<Connection> {
+        // The stage can cancel `handshake` during `linger`, when the failure is already recorded. A
+        // cancelled future has no result, so this flag is kept outside it.
+        let mut is_failure_recorded = false;
+        let handshake = async {
+            let hello = match opening {
+                Opening::Plain(socket) => return Some(Connection::plain(socket)),
+                Opening::Tls(hello) => hello,
+            };
+            match self.port.accept(*hello).await {
+                Ok(connection) => Some(connection),
+                Err((error, socket)) => {
+                    record_failure(&error);
+                    is_failure_recorded = true;
+                    if let Some(socket) = socket {
+                        linger(socket).await;
+                    }
+                    None
+                }
+            }
+        };
+        let outcome = self.after_hello.hold_until(deadline, handshake).await;
+        match outcome {
+            Ok(connection) => connection,
+            Err(displaced_or_late) => {
+                if !is_failure_recorded {
+                    record_failure(&displaced_or_late);
+                }
+                None
+            }
+        }
     }
 
     fn record_failure(&self, address: std::net::SocketAddr, error: &io::Error) {
@@ -126,7 +149,7 @@ impl Handshakes {
 async fn read_opening(
     mut socket: Socket,
     allows_plain: bool,
-    fail: &impl Fn(&io::Error),
+    record_failure: &impl Fn(&io::Error),
 ) -> Option<Opening> {
     let Ok(Some(first_byte)) = socket.peek().await else { return None };
     if first_byte == HANDSHAKE {
@@ -135,7 +158,7 @@ async fn read_opening(
         return match hello {
             Ok(hello) => Some(Opening::Tls(Box::new(hello))),
             Err(error) => {
-                fail(&error);
+                record_failure(&error);
                 None
             }
         };
@@ -143,7 +166,7 @@ async fn read_opening(
     if allows_plain {
         return Some(Opening::Plain(socket));
     }
-    fail(&io::Error::other("it sends plain text to a port that serves only TLS"));
+    record_failure(&io::Error::other("it sends plain text to a port that serves only TLS"));
     socket.write_all(USE_TLS).await.ok()?;
     linger(socket).await;
     None
@@ -213,10 +236,13 @@ impl Stage {
         }
     }
 
-    /// Like [`Self::hold`], but returns an error if the place is lost or the deadline `until`
-    /// passes.
-    async fn pass<T>(&self, until: Instant, work: impl Future<Output = T>) -> io::Result<T> {
-        let done = self.hold(timeout_at(until, work)).await;
+    /// Like [`Self::hold`], but returns an error if the place is lost or `deadline` passes.
+    async fn hold_until<T>(
+        &self,
+        deadline: Instant,
+        work: impl Future<Output = T>,
+    ) -> io::Result<T> {
+        let done = self.hold(timeout_at(deadline, work)).await;
         let done =
             done.ok_or_else(|| io::Error::other("it was the oldest of too many handshakes"))?;
         done.map_err(|_late| {
@@ -240,9 +266,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_newer_connection_displaces_the_oldest_and_the_others_time_out() {
         let stage = Stage { max: 2, waiting: Mutex::default() };
-        let until = Instant::now() + Port::HANDSHAKE_TIMEOUT;
-        let silent = || stage.pass(until, pending::<()>());
-        let (oldest, older, honest) = tokio::join!(silent(), silent(), stage.pass(until, async {}));
+        let deadline = Instant::now() + Port::HANDSHAKE_TIMEOUT;
+        let silent = || stage.hold_until(deadline, pending::<()>());
+        let (oldest, older, honest) =
+            tokio::join!(silent(), silent(), stage.hold_until(deadline, async {}));
         assert_eq!(oldest.unwrap_err().kind(), ErrorKind::Other);
         assert_eq!(older.unwrap_err().kind(), ErrorKind::TimedOut);
         assert!(honest.is_ok() && stage.waiting.lock().places.is_empty());

@@ -51,7 +51,7 @@ const LONG_READ_BYTES: u64 = (32 << 10) - 1;
 const IDLE_BETWEEN_CALLS: Duration = Duration::from_secs(600);
 
 pub(super) struct Http1 {
-    connection: Pin<Box<UpgradeableConnection<TokioIo<Socket>, Requests>>>,
+    connection: Pin<Box<UpgradeableConnection<TokioIo<Socket>, RequestHandler>>>,
     shared: Arc<Shared>,
     /// Ends when the socket is dropped. A websocket keeps it after the end of `connection`.
     closed: oneshot::Receiver<Infallible>,
@@ -65,12 +65,12 @@ struct Shared {
     /// An empty share of the memory budget for buffers, from which responses are charged.
     buffers: Arc<Share>,
     /// The worker of the serving thread, once the connection is there.
-    serving: OnceLock<Arc<Worker>>,
+    serving_worker: OnceLock<Arc<Worker>>,
     /// A request for the gateway waits until the connection has moved to a serving thread.
     wants_to_move: AtomicBool,
     /// The newest request is answered even if the client has closed its sending half, as `nc -N`
     /// does. This is false for the gateway, where that close cancels the call.
-    outlives_close: AtomicBool,
+    answers_after_half_close: AtomicBool,
     /// The handler of the newest request has not returned.
     is_handling: AtomicBool,
     /// The newest request may have been answered before the end of its body.
@@ -94,9 +94,9 @@ impl Http1 {
             buffers: Arc::new(buffers),
             remote,
             http_worker,
-            serving: OnceLock::new(),
+            serving_worker: OnceLock::new(),
             wants_to_move: AtomicBool::new(false),
-            outlives_close: AtomicBool::new(false),
+            answers_after_half_close: AtomicBool::new(false),
             is_handling: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
             has_to_close: AtomicBool::new(false),
@@ -107,9 +107,9 @@ impl Http1 {
             receive_buffer,
             shared: Arc::clone(&shared),
             has_moved: false,
-            unanswered: 0,
+            unanswered_bytes: 0,
             is_writing: false,
-            hides_close: false,
+            hides_half_close: false,
             linger: None,
             _open: open,
         };
@@ -117,7 +117,7 @@ impl Http1 {
             .timer(HeadTimer(Arc::clone(&shared)))
             .keep_alive(!shared.remote.is_beyond_limit)
             .max_buf_size(BUFFER_BYTES)
-            .serve_connection(TokioIo::new(socket), Requests(Arc::clone(&shared)));
+            .serve_connection(TokioIo::new(socket), RequestHandler(Arc::clone(&shared)));
         Self { connection: Box::pin(connection.with_upgrades()), shared, closed }
     }
 
@@ -127,7 +127,7 @@ impl Http1 {
 
     /// Must be called on the thread of `worker`, before the connection is served there.
     pub(super) fn arrive(&self, worker: &Arc<Worker>) {
-        self.shared.serving.get_or_init(|| Arc::clone(worker));
+        self.shared.serving_worker.get_or_init(|| Arc::clone(worker));
     }
 
     /// Serves requests. Returns the connection if it has to move to a serving thread, or `None`
@@ -135,16 +135,17 @@ impl Http1 {
     pub(super) async fn serve(mut self, goes_away: impl Future<Output = ()>) -> Option<Self> {
         let mut goes_away = std::pin::pin!(Some(goes_away));
         let has_to_move = poll_fn(|cx| {
+            // The future is cleared when it completes, so that it is not polled again.
             if goes_away.as_mut().as_pin_mut().is_some_and(|it| it.poll(cx).is_ready()) {
                 goes_away.set(None);
                 self.connection.as_mut().graceful_shutdown();
             }
             match self.connection.as_mut().poll(cx) {
                 Poll::Ready(_ended) => Poll::Ready(false),
-                Poll::Pending if self.shared.wants_to_move.swap(false, Ordering::Relaxed) => {
-                    Poll::Ready(true)
+                Poll::Pending => {
+                    let wants_to_move = self.shared.wants_to_move.swap(false, Ordering::Relaxed);
+                    if wants_to_move { Poll::Ready(true) } else { Poll::Pending }
                 }
-                Poll::Pending => Poll::Pending,
             }
         });
         if has_to_move.await {
@@ -165,14 +166,15 @@ impl Timer for HeadTimer {
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        let more = if self.0.serving.get().is_some() { IDLE_BETWEEN_CALLS } else { Duration::ZERO };
-        TokioTimer::new().sleep_until(deadline + more)
+        let extra_idle_time =
+            if self.0.serving_worker.get().is_some() { IDLE_BETWEEN_CALLS } else { Duration::ZERO };
+        TokioTimer::new().sleep_until(deadline + extra_idle_time)
     }
 }
 
-struct Requests(Arc<Shared>);
+struct RequestHandler(Arc<Shared>);
 
-impl Service<Request<Incoming>> for Requests {
+impl Service<Request<Incoming>> for RequestHandler {
     type Response = Response<Backpressure>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -180,12 +182,12 @@ impl Service<Request<Incoming>> for Requests {
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let shared = Arc::clone(&self.0);
         let is_for_gateway = is_gateway_path(request.uri().path());
-        shared.outlives_close.store(!is_for_gateway, Ordering::Relaxed);
+        shared.answers_after_half_close.store(!is_for_gateway, Ordering::Relaxed);
         shared.is_handling.store(true, Ordering::Relaxed);
         Box::pin(async move {
             // A request for the gateway waits here until the connection has moved. No waker is
             // needed, because the task on the next thread polls the connection when it starts.
-            let worker = poll_fn(|_| match shared.serving.get() {
+            let worker = poll_fn(|_| match shared.serving_worker.get() {
                 Some(worker) => Poll::Ready(Arc::clone(worker)),
                 None if is_for_gateway => {
                     shared.wants_to_move.store(true, Ordering::Relaxed);
@@ -204,8 +206,8 @@ impl Service<Request<Incoming>> for Requests {
                 connection.or_insert(HeaderValue::from_static("close"));
             }
             // Only a successful call of the gateway is known to have read its whole body.
-            let is_read = is_for_gateway && response.status().is_success();
-            let has_unread_body = has_body && !is_read;
+            let is_body_read = is_for_gateway && response.status().is_success();
+            let has_unread_body = has_body && !is_body_read;
             shared.has_unread_body.store(has_unread_body, Ordering::Relaxed);
             if has_unread_body {
                 // Yielding lets the library notice the dropped body, so that it announces in the
@@ -226,11 +228,11 @@ struct Socket {
     shared: Arc<Shared>,
     has_moved: bool,
     /// Bytes that were read since the last write. The HTTP library may have them in its buffer.
-    unanswered: usize,
+    unanswered_bytes: usize,
     /// Bytes of a response have not been flushed.
     is_writing: bool,
     /// The client has closed its sending half, and the HTTP library has not been told.
-    hides_close: bool,
+    hides_half_close: bool,
     linger: Option<Linger>,
     /// Dropping this completes `Http1::closed`.
     _open: oneshot::Sender<Infallible>,
@@ -240,7 +242,7 @@ impl Socket {
     /// Returns the stream. On the first use after a move, the stream is detached from the old
     /// thread's runtime, so that it registers with the current one.
     fn stream(&mut self) -> io::Result<Pin<&mut BoundedWrites>> {
-        if !self.has_moved && self.shared.serving.get().is_some() {
+        if !self.has_moved && self.shared.serving_worker.get().is_some() {
             self.has_moved = true;
             self.stream.stream.detach()?;
         }
@@ -248,7 +250,7 @@ impl Socket {
     }
 
     fn owes_response(&self) -> bool {
-        self.shared.outlives_close.load(Ordering::Relaxed)
+        self.shared.answers_after_half_close.load(Ordering::Relaxed)
             && (self.is_writing || self.shared.is_handling.load(Ordering::Relaxed))
     }
 
@@ -267,7 +269,7 @@ impl Socket {
         // the small memory budget of unauthenticated callers.
         let allows_growth = self.linger.is_none() && !self.shared.remote.memory.is_limited();
         // Discarded input counts as a long request, so that the buffer's size is controlled.
-        let request_bytes = if self.linger.is_some() { usize::MAX } else { self.unanswered };
+        let request_bytes = if self.linger.is_some() { usize::MAX } else { self.unanswered_bytes };
         if let Some((buffer, socket)) = self.receive_buffer() {
             buffer.before_read(&socket, request_bytes, allows_growth)?;
         }
@@ -296,11 +298,36 @@ impl Socket {
         may_send_more.then(|| Linger::begin(memory))
     }
 
+    /// Discards input until the client closes, or the lingering close ends. Returns at once if no
+    /// lingering close has begun.
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut bytes = [MaybeUninit::uninit(); RECEIVE_BUFFER_BYTES];
+        while self.linger.is_some() {
+            let mut discarded = ReadBuf::uninit(&mut bytes);
+            let polled = self.poll_receive(cx, &mut discarded, u64::MAX)?;
+            // The read has borrowed all of `self`, so `linger` is borrowed only now.
+            let Some(linger) = &mut self.linger else { break };
+            if polled.is_pending() {
+                return linger.poll_timeout(cx).map(Ok);
+            }
+            let has_client_closed = discarded.filled().is_empty();
+            if has_client_closed {
+                break;
+            }
+            let may_continue = linger.extend();
+            if !may_continue {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
     /// Records an attempt to write, and returns its outcome unchanged.
     fn note_write<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
-        self.unanswered = 0;
+        self.unanswered_bytes = 0;
         self.is_writing = true;
         if outcome.is_pending() {
+            // The buffers of both directions may be full, besides those below the library.
             self.shared.remote.memory.note_buffers(2 * BUFFER_BYTES + BLOCKED_BYTES);
         }
         outcome
@@ -321,11 +348,12 @@ impl AsyncRead for Socket {
         if len == 0 && self.owes_response() {
             // The library would drop the response if it saw the end of the input now. `poll_flush`
             // wakes the task after the response is sent.
-            self.hides_close = true;
+            self.hides_half_close = true;
             return Poll::Pending;
         }
-        self.unanswered = self.unanswered.saturating_add(len);
-        self.shared.remote.memory.note_buffers(2 * self.unanswered.min(BUFFER_BYTES));
+        self.unanswered_bytes = self.unanswered_bytes.saturating_add(len);
+        // The bytes count twice, because the read buffer grows by doubling.
+        self.shared.remote.memory.note_buffers(2 * self.unanswered_bytes.min(BUFFER_BYTES));
         Poll::Ready(Ok(()))
     }
 }
@@ -356,7 +384,9 @@ impl AsyncWrite for Socket {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.stream()?.poll_flush(cx))?;
         self.is_writing = false;
-        if !self.owes_response() && std::mem::take(&mut self.hides_close) {
+        if self.hides_half_close && !self.owes_response() {
+            // The library may now see the end of the input.
+            self.hides_half_close = false;
             cx.waker().wake_by_ref();
         }
         Poll::Ready(Ok(()))
@@ -367,18 +397,6 @@ impl AsyncWrite for Socket {
             ready!(self.stream()?.poll_shutdown(cx))?;
             self.linger = self.begin_linger();
         }
-        let mut bytes = [MaybeUninit::uninit(); RECEIVE_BUFFER_BYTES];
-        while self.linger.is_some() {
-            let mut discarded = ReadBuf::uninit(&mut bytes);
-            let polled = self.poll_receive(cx, &mut discarded, u64::MAX)?;
-            let Some(linger) = &mut self.linger else { break };
-            if polled.is_pending() {
-                return linger.poll_timeout(cx).map(Ok);
-            }
-            if discarded.filled().is_empty() || !linger.extend() {
-                break;
-            }
-        }
-        Poll::Ready(Ok(()))
+        self.poll_linger(cx)
     }
 }

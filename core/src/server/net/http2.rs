@@ -87,24 +87,27 @@ where
 {
     let traffic = Arc::<Traffic>::default();
     let stream = Metered::new(stream, Arc::clone(&traffic), Arc::clone(&accounting.buffers));
-    let mut buffers = accounting.buffers.another();
+    let mut buffer_charge = accounting.buffers.another();
     let windows = Windows::new(accounting.budget.common_share(Held::Incoming));
-    let mut window = windows.size();
+    let mut announced_window = windows.size();
     let stream = Coalescing::new(AnyAuthority::new(stream, HEADER_BYTES_MAX));
     let output = stream.clone();
-    let handshake = Box::pin(h2_builder(streams_max, window).handshake::<_, Bytes>(stream));
+    let handshake =
+        Box::pin(h2_builder(streams_max, announced_window).handshake::<_, Bytes>(stream));
+    // A client may be silent in the handshake for as long as on an established connection.
     let Ok(connection) = timeout(PING_AFTER + PONG_WITHIN, handshake).await else { return Ok(()) };
     let mut connection = connection?;
-    let is_gone = until_client_is_gone(connection.ping_pong(), &traffic);
+    let client_gone = until_client_is_gone(connection.ping_pong(), &traffic);
     let mut goes_away = pin!(Some(goes_away));
     let mut shutdown_began = None;
-    let accepting = poll_fn(|cx| {
+    let serving_streams = poll_fn(|cx| {
+        // The future is cleared when it completes, so that it is not polled again.
         if goes_away.as_mut().as_pin_mut().is_some_and(|it| it.poll(cx).is_ready()) {
             goes_away.set(None);
             shutdown_began = Some(Instant::now());
             connection.graceful_shutdown();
         }
-        output.set_limit(write_bytes_max(&buffers));
+        output.set_limit(write_bytes_max(&buffer_charge));
         while let Poll::Ready(accepted) = connection.poll_accept(cx) {
             let Some(accepted) = accepted else { return Poll::Ready(Ok(())) };
             let (request, reply) = match accepted {
@@ -119,15 +122,19 @@ where
                 traffic.has_long_data.load(Ordering::Relaxed) && !windows.are_covered();
             start_call(respond(response, reply, wants_body, Arc::clone(&accounting)), is_uncharged);
         }
-        if traffic.take_settings_ack() {
+        let has_settings_ack = traffic.take_settings_ack();
+        if has_settings_ack {
             windows.send_due_updates();
         }
         // Setting the size fails until the client acknowledges the previous one. The
         // acknowledgement wakes this task, which then tries again.
-        let wanted = windows.poll_size(cx);
-        if wanted != window && connection.set_initial_window_size(wanted).is_ok() {
-            window = wanted;
-            cx.waker().wake_by_ref();
+        let wanted_window = windows.poll_size(cx);
+        if wanted_window != announced_window {
+            let announced = connection.set_initial_window_size(wanted_window);
+            if announced.is_ok() {
+                announced_window = wanted_window;
+                cx.waker().wake_by_ref();
+            }
         }
         if let Poll::Ready(Err(error)) = output.poll_send(cx) {
             tracing::debug!(%error, "a write to a client has failed");
@@ -135,13 +142,13 @@ where
         }
         // This follows the requests, which may authenticate a user and so change the budget.
         (accounting.note_buffers)(traffic.take_estimate());
-        traffic.charge(cx, &mut buffers);
+        traffic.charge(cx, &mut buffer_charge);
         Poll::Pending
     });
     let ended = tokio::select! {
         biased;
-        () = is_gone => return Ok(()),
-        ended = accepting => ended,
+        () = client_gone => return Ok(()),
+        ended = serving_streams => ended,
     };
     // While the client reads its last responses it may still send. If the connection were closed
     // now, it would be reset, and the client would lose what it has not read.
@@ -160,16 +167,17 @@ fn start_call(call: impl Future<Output = Option<()>> + Send + 'static, is_unchar
         return;
     }
     let mut call = Box::pin(call);
-    if call.as_mut().now_or_never().is_none() {
+    let has_finished = call.as_mut().now_or_never().is_some();
+    if !has_finished {
         tokio::spawn(call);
     }
 }
 
-fn h2_builder(streams_max: u32, window: u32) -> Builder {
+fn h2_builder(streams_max: u32, announced_window: u32) -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(streams_max)
-        .initial_window_size(window)
+        .initial_window_size(announced_window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX);
@@ -188,10 +196,11 @@ async fn until_client_is_gone(pings: Option<PingPong>, traffic: &Traffic) {
         sleep(PING_AFTER).await;
         let mut pong = pin!(pings.ping(Ping::opaque()));
         loop {
-            let reads = traffic.reads.load(Ordering::Relaxed);
+            let reads_before = traffic.reads.load(Ordering::Relaxed);
             match timeout(PONG_WITHIN, &mut pong).await {
                 Ok(_answered_or_closed) => break,
-                Err(_late) if traffic.reads.load(Ordering::Relaxed) == reads => return,
+                Err(_late) if traffic.reads.load(Ordering::Relaxed) == reads_before => return,
+                // The client is still sending, so its pong may be queued behind other frames.
                 Err(_late) => {}
             }
         }
@@ -261,6 +270,7 @@ async fn send_body(
         // without a time limit.
         while !data.is_empty() {
             let capacity = wait_for_capacity(&mut stream, data.len(), accounting).await?;
+            // The last piece is sent below, where it can also end the stream.
             if capacity >= data.len() {
                 break;
             }
@@ -278,7 +288,7 @@ async fn send_body(
     }
 }
 
-/// Waits until the stream can send some of `len` bytes. `None`: the stream was reset.
+/// Waits until the stream can send some of `len` bytes. Returns `None` if it was reset.
 fn wait_for_capacity(
     stream: &mut SendStream<Bytes>,
     len: usize,
@@ -299,6 +309,7 @@ fn wait_for_capacity(
                 Poll::Ready(_reset) => return Poll::Ready(None),
                 Poll::Pending => {
                     let stall = stall.get_or_insert_default();
+                    // The timer is ready only once `decide_reset` has returned `true`.
                     ready!(stall.poll(cx, |stalled| accounting.decide_reset(stalled)));
                     // After INTERNAL_ERROR, etcd's client resumes a watch, and does not repeat a
                     // write.

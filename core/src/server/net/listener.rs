@@ -14,9 +14,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::connection_limit::ConnectionLimit;
-use super::handshake::Handshakes;
+use super::handshake::{Established, Handshakes};
 use super::receive_buffer;
-use super::serving::{Open, ServingThreads};
+use super::serving::{ConnectionSlot, ServingThreads};
 use super::sockets::{self, Bound, Listener, SocketFile};
 use crate::api::Context;
 use crate::api::auth::Serves;
@@ -24,7 +24,7 @@ use crate::api::limits::ConnectionMemory;
 use crate::tls::{self, Connection, Side};
 
 /// The pause after `accept` has failed.
-const RETRY: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Connections in each stage of a TLS handshake, if core may open enough files.
 const HANDSHAKES_MAX: usize = 1024;
 
@@ -40,6 +40,7 @@ pub(crate) fn bind(listen: &ListenSettings) -> Result<(Vec<Sockets>, Vec<Sockets
     let bind = |urls: &[ListenUrl], variable, serves| {
         sockets::bind(urls, variable, listen).map(|bound| Sockets { bound, variable, serves })
     };
+    // If HTTP has URLs of its own, the client URLs serve only gRPC.
     let serves = if listen.client_http_urls.is_empty() { Serves::Everything } else { Serves::Grpc };
     let clients = vec![
         bind(&listen.client_urls, "METASTORE_LISTEN_CLIENT_URLS", serves)?,
@@ -90,6 +91,7 @@ pub(crate) fn listen(
                 Some(handshakes) => handshakes.port.runtime.clone(),
                 None => Handle::current(),
             };
+            // The socket registers with the runtime that is entered. A TLS port has its own.
             let _entered = runtime.enter();
             if let Some(file) = socket.take_file() {
                 acceptor.files.push(file);
@@ -116,7 +118,7 @@ pub(crate) fn listen(
 /// Passes the connections of one listening socket to the serving threads.
 struct Intake {
     threads: ServingThreads,
-    /// `None`: the socket serves only plain text.
+    /// This is `None` if the socket serves only plain text.
     handshakes: Option<Arc<Handshakes>>,
     has_plain: bool,
     serves: Serves,
@@ -125,25 +127,25 @@ struct Intake {
 impl Intake {
     /// Waits for the first request of a connection, and then passes the connection to a serving
     /// thread. Returns `None` if the connection ends earlier.
-    async fn take(
+    async fn hand_to_thread(
         self: Arc<Self>,
         mut socket: tls::Socket,
-        open: Open,
+        slot: ConnectionSlot,
         memory: Arc<ConnectionMemory>,
         limit: Arc<ConnectionLimit>,
     ) -> Option<()> {
         // A kernel without the option still serves the client.
         drop(socket.limit_unsent());
         // A connection beyond the limit has no memory, and may only carry a health probe.
-        let is_probe = open.memory.is_none();
+        let is_probe = slot.memory.is_none();
         let opening = async {
             if is_probe {
-                Box::pin(limit.open_probe(self.admit_probe(socket, &memory, &limit))).await?
+                Box::pin(limit.open_probe(self.establish_probe(socket, &memory, &limit))).await?
             } else {
-                Box::pin(self.open(socket)).await
+                Box::pin(self.establish(socket)).await
             }
         };
-        let (connection, is_http2) = tokio::select! {
+        let Established { connection, is_http2 } = tokio::select! {
             _reason = memory.evicted() => return None,
             opened = opening => opened?,
         };
@@ -151,35 +153,34 @@ impl Intake {
             // HTTP/2's flow control limits what the client sends, so the buffer need not be small.
             drop(receive_buffer::enlarge(&socket));
         }
-        self.threads.take(connection, is_http2, self.serves, open, memory).await;
+        self.threads.assign(connection, is_http2, self.serves, slot, memory).await;
         Some(())
     }
 
-    /// As [`Self::open`], for a connection beyond the limit. Only HTTP/1 can carry a probe.
-    async fn admit_probe(
+    /// As [`Self::establish`], for a connection beyond the limit. Only HTTP/1 can carry a probe.
+    async fn establish_probe(
         &self,
         socket: tls::Socket,
         memory: &Arc<ConnectionMemory>,
         limit: &ConnectionLimit,
-    ) -> Option<(Connection, bool)> {
-        let (connection, is_http2) = self.open(socket).await?;
-        if is_http2 || self.serves == Serves::Grpc {
+    ) -> Option<Established> {
+        let established = self.establish(socket).await?;
+        if established.is_http2 || self.serves == Serves::Grpc {
             return None;
         }
         limit.admit_probe(memory).await;
-        Some((connection, is_http2))
+        Some(established)
     }
 
-    /// Performs the TLS handshake, if any, and waits for the first bytes of a request. Returns the
-    /// connection, and whether it uses HTTP/2.
-    async fn open(&self, socket: tls::Socket) -> Option<(Connection, bool)> {
+    /// Performs the TLS handshake, if any, and waits for the first bytes of a request.
+    async fn establish(&self, socket: tls::Socket) -> Option<Established> {
         if let Some(handshakes) = &self.handshakes {
-            return handshakes.take(socket, self.has_plain).await;
+            return handshakes.establish(socket, self.has_plain).await;
         }
         let mut connection = Connection::plain(socket);
         let is_http2 = connection.is_http2().await.ok()?;
         connection.detach().ok()?;
-        Some((connection, is_http2))
+        Some(Established { connection, is_http2 })
     }
 }
 
@@ -195,15 +196,15 @@ async fn accept(listener: Listener, intake: Arc<Intake>, limit: Arc<ConnectionLi
             Ok(accepted) => accepted,
             Err(error) => {
                 limit.context.readiness.note_not_accepting(error.to_string());
-                sleep(RETRY).await;
+                sleep(ACCEPT_RETRY_PAUSE).await;
                 continue;
             }
         };
         let has_tls = intake.handshakes.is_some();
         let memory = intake.threads.unauthenticated.connect(socket.address().ip().into(), has_tls);
-        let open = limit.admit(socket.address(), has_tls, &memory);
-        let is_beyond_limit = open.memory.is_none();
-        opening.spawn(Arc::clone(&intake).take(socket, open, memory, Arc::clone(&limit)));
+        let slot = limit.admit(socket.address(), has_tls, &memory);
+        let is_beyond_limit = slot.memory.is_none();
+        opening.spawn(Arc::clone(&intake).hand_to_thread(socket, slot, memory, Arc::clone(&limit)));
         if has_tls || is_beyond_limit {
             // Let the handshakes under way proceed first. A flood of new connections then waits in
             // the kernel's backlog instead of displacing them.

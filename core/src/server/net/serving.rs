@@ -27,6 +27,8 @@ use crate::replica::write::proposer::THREADS_MAX;
 use crate::server::threads::spawn_serving;
 use crate::tls::Connection;
 
+/// The threads `http`, `admin` and `peers` have workers too.
+const OTHER_WORKERS: usize = 3;
 /// The number of accepted connections that may wait in the queue of a thread.
 const QUEUE: usize = 256;
 /// A connection beyond the limit of connections is closed after this time.
@@ -34,7 +36,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A thread that stops checks at this interval whether calls are under way. It ends when its
 /// connections are closed, after `QUIET_ROUNDS` rounds if it saw no call, or `SENDING_ROUNDS`
 /// rounds after the last call.
-const ROUND: Duration = Duration::from_millis(10);
+const DRAIN_ROUND: Duration = Duration::from_millis(10);
 const QUIET_ROUNDS: usize = 20;
 /// Rounds after the last call in which its connection may still be sending the response.
 const SENDING_ROUNDS: usize = 200;
@@ -56,61 +58,61 @@ pub(crate) struct Workers {
 /// The serving threads, for the tasks that accept connections.
 #[derive(Clone)]
 pub(crate) struct ServingThreads {
-    grpc: Vec<Serving>,
-    http: Serving,
+    grpc: Vec<AcceptQueue>,
+    http: AcceptQueue,
     pub unauthenticated: Arc<UnauthenticatedBudget>,
 }
 
 /// One thread's count of connections, and its queue of new ones. The thread stops when all senders
 /// are dropped.
 #[derive(Clone)]
-struct Serving {
+struct AcceptQueue {
     connections: Arc<AtomicUsize>,
     sender: mpsc::Sender<Accepted>,
 }
 
-/// An accepted connection, and the counters of open connections.
+/// An accepted connection, on its way to a thread.
 struct Accepted {
     stream: Connection,
     is_http2: bool,
     serves: Serves,
-    counted: Counted,
+    slots: Slots,
     memory: Arc<ConnectionMemory>,
 }
 
 /// The queue through which the thread `http` moves connections to a gRPC thread. Unlike the queue
-/// in `Serving`, it does not keep the gRPC thread running while it is open.
+/// in `AcceptQueue`, it does not keep the gRPC thread running while it is open.
 #[derive(Clone)]
-struct Target {
+struct MoveQueue {
     connections: Arc<AtomicUsize>,
     sender: mpsc::Sender<Moved>,
 }
 
 /// A connection with a request for the JSON gateway, and the counters of open connections.
-type Moved = (Http1, Counted);
+type Moved = (Http1, Slots);
 
 /// Counts a connection in the member's total and in its thread's total, until it is dropped.
-struct Counted {
-    of_member: Open,
-    of_thread: Open,
+struct Slots {
+    of_member: ConnectionSlot,
+    of_thread: ConnectionSlot,
 }
 
 /// Counts a connection until it is dropped.
-pub(crate) struct Open {
+pub(crate) struct ConnectionSlot {
     counter: Arc<AtomicUsize>,
     /// The connection's charge to the memory budget. It is `None` for a connection beyond the
     /// limit, which may only carry a health probe.
     pub(super) memory: Option<Share>,
 }
 
-impl Open {
+impl ConnectionSlot {
     pub(super) fn count(counter: &Arc<AtomicUsize>) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
         Self { counter: Arc::clone(counter), memory: None }
     }
 }
 
-impl Drop for Open {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.counter.fetch_sub(1, Ordering::Relaxed);
     }
@@ -120,12 +122,12 @@ impl ServingThreads {
     /// Hands a detached connection to a thread. HTTP/2 goes to the gRPC thread with the fewest
     /// connections. HTTP/1 begins on the thread `http`, so that probes and metrics do not wait
     /// behind thousands of gRPC calls.
-    pub(crate) async fn take(
+    pub(crate) async fn assign(
         &self,
         stream: Connection,
         is_http2: bool,
         serves: Serves,
-        open: Open,
+        slot: ConnectionSlot,
         memory: Arc<ConnectionMemory>,
     ) {
         let least_busy = self.grpc.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
@@ -133,17 +135,17 @@ impl ServingThreads {
             Some(least_busy) if is_http2 && serves != Serves::Metrics => least_busy,
             _ => &self.http,
         };
-        let counted = Counted { of_member: open, of_thread: Open::count(&thread.connections) };
+        let slots =
+            Slots { of_member: slot, of_thread: ConnectionSlot::count(&thread.connections) };
         // Sending fails only if the thread has ended. The connection is then closed.
-        drop(thread.sender.send(Accepted { stream, is_http2, serves, counted, memory }).await);
+        drop(thread.sender.send(Accepted { stream, is_http2, serves, slots, memory }).await);
     }
 }
 
 /// The number of threads that serve gRPC. `configured` is the setting; 0 means that core chooses.
 pub(crate) fn threads(configured: usize) -> usize {
     let wanted = if configured == 0 { default_threads() } else { configured };
-    // The threads `http`, `admin` and `peers` have workers too.
-    wanted.min(THREADS_MAX - 3)
+    wanted.min(THREADS_MAX - OTHER_WORKERS)
 }
 
 /// Starts the gRPC threads and the thread `http`. Also creates the workers for the threads `admin`
@@ -151,40 +153,73 @@ pub(crate) fn threads(configured: usize) -> usize {
 pub(crate) fn start(configured: usize, context: &Arc<Context>) -> Result<Workers, Fault> {
     let count = threads(configured);
     let (stop, stopping) = watch::channel(false);
-    let mut all = Vec::new();
-    let mut next_worker = || {
-        let worker = Worker::new(all.len(), Arc::clone(context));
-        all.push(Arc::clone(&worker));
-        worker
-    };
-    let mut ended = Vec::new();
-    let mut start_thread = |name: String, worker, targets| {
-        let (sender, accepted) = mpsc::channel(QUEUE);
-        let (moved_sender, moved) = mpsc::channel(QUEUE);
-        let (end, ending) = oneshot::channel();
-        let connections = Arc::<AtomicUsize>::default();
-        let stopping = stopping.clone();
-        let thread = Thread { worker, connections: Arc::clone(&connections), stopping, targets };
-        spawn_serving(name, context.admission.read_pools.threads, move |runtime| {
-            Arc::new(thread).run(runtime, (accepted, moved), end);
-        })?;
-        ended.push(ending);
-        let target = Target { connections: Arc::clone(&connections), sender: moved_sender };
-        Ok::<_, Fault>((Serving { connections, sender }, target))
-    };
+    let mut all_workers = Vec::new();
+    let grpc_workers: Vec<_> = (0..count).map(|_| add_worker(&mut all_workers, context)).collect();
 
-    let workers: Vec<_> = (0..count).map(|_| next_worker()).collect();
-    let numbered = workers.iter().cloned().enumerate();
-    let grpc = numbered
-        .map(|(number, worker)| start_thread(format!("serve-{number}"), worker, Vec::new()));
-    let (grpc, targets) = grpc.collect::<Result<(Vec<_>, Vec<_>), _>>()?;
-    let (http, _target) = start_thread("http".to_owned(), next_worker(), targets)?;
+    let mut grpc = Vec::new();
+    let mut move_queues = Vec::new();
+    let mut ended = Vec::new();
+    for (number, worker) in grpc_workers.iter().enumerate() {
+        let thread =
+            start_thread(format!("serve-{number}"), Arc::clone(worker), &stopping, Vec::new())?;
+        grpc.push(thread.accept_queue);
+        move_queues.push(thread.move_queue);
+        ended.push(thread.ended);
+    }
+    let http_worker = add_worker(&mut all_workers, context);
+    let http = start_thread("http".to_owned(), http_worker, &stopping, move_queues)?;
+    ended.push(http.ended);
+
     let unauthenticated = Arc::clone(&context.admission.unauthenticated);
-    let threads = ServingThreads { grpc, http, unauthenticated };
-    let admin = next_worker();
-    let peers = next_worker();
-    let mailboxes = Mailboxes::new(all, count);
-    Ok(Workers { threads, mailboxes, grpc: workers, admin, peers, ended, stop })
+    let threads = ServingThreads { grpc, http: http.accept_queue, unauthenticated };
+    let admin = add_worker(&mut all_workers, context);
+    let peers = add_worker(&mut all_workers, context);
+    let mailboxes = Mailboxes::new(all_workers, count);
+    Ok(Workers { threads, mailboxes, grpc: grpc_workers, admin, peers, ended, stop })
+}
+
+/// Creates a worker whose number is its position in `all_workers`.
+fn add_worker(all_workers: &mut Vec<Arc<Worker>>, context: &Arc<Context>) -> Arc<Worker> {
+    let worker = Worker::new(all_workers.len(), Arc::clone(context));
+    all_workers.push(Arc::clone(&worker));
+    worker
+}
+
+struct StartedThread {
+    accept_queue: AcceptQueue,
+    move_queue: MoveQueue,
+    ended: oneshot::Receiver<()>,
+}
+
+/// Starts one serving thread. `move_queues` is empty unless it is the thread `http`.
+fn start_thread(
+    name: String,
+    worker: Arc<Worker>,
+    stopping: &watch::Receiver<bool>,
+    move_queues: Vec<MoveQueue>,
+) -> Result<StartedThread, Fault> {
+    let (accepted_sender, accepted) = mpsc::channel(QUEUE);
+    let (moved_sender, moved) = mpsc::channel(QUEUE);
+    let (end, ended) = oneshot::channel();
+    let connections = Arc::<AtomicUsize>::default();
+    let pool_threads = worker.context.admission.read_pools.threads;
+    let thread = Thread {
+        worker,
+        connections: Arc::clone(&connections),
+        stopping: stopping.clone(),
+        move_queues,
+    };
+    spawn_serving(name, pool_threads, move |runtime| {
+        Arc::new(thread).run(runtime, Arrivals { accepted, moved }, end);
+    })?;
+    Ok(StartedThread {
+        accept_queue: AcceptQueue {
+            connections: Arc::clone(&connections),
+            sender: accepted_sender,
+        },
+        move_queue: MoveQueue { connections, sender: moved_sender },
+        ended,
+    })
 }
 
 /// Half of the cores: the others are for consensus and the disk. With two or three cores there are
@@ -216,10 +251,14 @@ struct Thread {
     connections: Arc<AtomicUsize>,
     stopping: watch::Receiver<bool>,
     /// The gRPC threads, if this is the thread `http`.
-    targets: Vec<Target>,
+    move_queues: Vec<MoveQueue>,
 }
 
-type Arrivals = (mpsc::Receiver<Accepted>, mpsc::Receiver<Moved>);
+/// The receiving ends of a thread's [`AcceptQueue`] and [`MoveQueue`].
+struct Arrivals {
+    accepted: mpsc::Receiver<Accepted>,
+    moved: mpsc::Receiver<Moved>,
+}
 
 impl Thread {
     fn run(self: Arc<Self>, runtime: Runtime, arrivals: Arrivals, end: oneshot::Sender<()>) {
@@ -229,7 +268,7 @@ impl Thread {
         let _late = end.send(());
     }
 
-    async fn serve(self: Arc<Self>, (mut accepted, mut moved): Arrivals) {
+    fn spawn_worker_tasks(&self) {
         let interval = self.worker.context.settings().watch.progress_notify_interval;
         tokio::spawn(Arc::clone(&self.worker).dispatch_mail());
         tokio::spawn(Arc::clone(&self.worker).deliver_waiting_events());
@@ -237,20 +276,24 @@ impl Thread {
         tokio::spawn(async move { worker.watching.catch_up().await });
         tokio::spawn(notify_progress(Arc::clone(&self.worker), interval));
         tokio::spawn(mark_lagging_clients(Arc::clone(&self.worker)));
-        let serves_grpc = self.targets.is_empty();
+        let serves_grpc = self.move_queues.is_empty();
         if serves_grpc {
             tokio::spawn(Arc::clone(&self.worker).probe_reads());
         }
+    }
+
+    async fn serve(self: Arc<Self>, arrivals: Arrivals) {
+        let Arrivals { mut accepted, mut moved } = arrivals;
+        self.spawn_worker_tasks();
         let thread = Arc::clone(&self);
         tokio::spawn(async move {
-            while let Some((connection, counted)) = moved.recv().await {
+            while let Some((connection, slots)) = moved.recv().await {
                 connection.arrive(&thread.worker);
-                tokio::spawn(Arc::clone(&thread).serve_http1(connection, counted));
+                tokio::spawn(Arc::clone(&thread).serve_http1(connection, slots));
             }
         });
 
-        while let Some(Accepted { stream, is_http2, serves, counted, memory }) =
-            accepted.recv().await
+        while let Some(Accepted { stream, is_http2, serves, slots, memory }) = accepted.recv().await
         {
             let client = stream.address();
             let common_name = stream.common_name();
@@ -258,46 +301,42 @@ impl Thread {
             let context = &self.worker.context;
             let mut remote = Remote::new(&context.admission.rates, client, common_name, memory);
             remote.note_certificate(&context.replica.status.auth());
-            remote.is_beyond_limit = counted.of_member.memory.is_none();
+            remote.is_beyond_limit = slots.of_member.memory.is_none();
             remote.has_tls = stream.has_tls();
             let thread = Arc::clone(&self);
             let remote = Arc::new(remote.served_only(serves));
             if is_http2 {
-                tokio::spawn(thread.serve_http2(stream, remote, counted));
+                tokio::spawn(thread.serve_http2(stream, remote, slots));
             } else {
                 let connection = Http1::new(stream, Arc::clone(&self.worker), remote);
-                tokio::spawn(thread.serve_http1(connection, counted));
+                tokio::spawn(thread.serve_http1(connection, slots));
             }
         }
         self.drain().await;
     }
 
-    async fn serve_http1(self: Arc<Self>, connection: Http1, counted: Counted) {
-        let Counted { of_member, of_thread: _of_this_thread } = counted;
+    async fn serve_http1(self: Arc<Self>, connection: Http1, slots: Slots) {
+        let Slots { of_member, of_thread: _of_this_thread } = slots;
         let remote = connection.remote();
-        let serving = self.unless_evicted(&remote, connection.serve(self.goes_away()));
+        let serving = self.unless_evicted(&remote, connection.serve(self.until_going_away()));
         let served = if remote.is_beyond_limit {
             Box::pin(tokio::time::timeout(PROBE_TIMEOUT, serving)).await.ok().flatten()
         } else {
             serving.await
         };
-        // A connection is returned only if it has to move to a gRPC thread.
+        // A connection is returned only if it has to move to a gRPC thread. Otherwise it has
+        // closed, timed out, or been evicted.
         let Some(connection) = served.flatten() else { return };
         let least_busy =
-            self.targets.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
-        if let Some(Target { connections, sender }) = least_busy {
-            let counted = Counted { of_member, of_thread: Open::count(connections) };
+            self.move_queues.iter().min_by_key(|it| it.connections.load(Ordering::Relaxed));
+        if let Some(MoveQueue { connections, sender }) = least_busy {
+            let slots = Slots { of_member, of_thread: ConnectionSlot::count(connections) };
             // Sending fails only if the thread has ended. The connection is then closed.
-            drop(sender.send((connection, counted)).await);
+            drop(sender.send((connection, slots)).await);
         }
     }
 
-    async fn serve_http2(
-        self: Arc<Self>,
-        stream: Connection,
-        remote: Arc<Remote>,
-        _counted: Counted,
-    ) {
+    async fn serve_http2(self: Arc<Self>, stream: Connection, remote: Arc<Remote>, _slots: Slots) {
         let worker = &self.worker;
         let streams_max = worker.context.settings().listen.max_concurrent_streams;
         let route = |request: Request<Http2Body>| {
@@ -306,7 +345,7 @@ impl Thread {
         let stream = BoundedWrites::new(stream, &worker.context, &remote);
         let accounting = accounting(Arc::clone(&worker.context), Arc::clone(&remote));
         let serving =
-            Box::pin(http2::serve(stream, streams_max, route, accounting, self.goes_away()));
+            Box::pin(http2::serve(stream, streams_max, route, accounting, self.until_going_away()));
         let ended = self.unless_evicted(&remote, serving).await;
         if let Some(Err(error)) = ended
             && http2::is_misuse(&error)
@@ -334,7 +373,7 @@ impl Thread {
 
     /// Returns when the connection should take no further request, because core is stopping or this
     /// member cannot serve.
-    async fn goes_away(&self) {
+    async fn until_going_away(&self) {
         let mut stopping = self.stopping.clone();
         tokio::select! {
             () = async { drop(stopping.wait_for(|it| *it).await) } => {}
@@ -350,7 +389,7 @@ impl Thread {
         self.worker.context.queues.stop();
         let mut rounds_left = QUIET_ROUNDS;
         while self.connections.load(Ordering::Relaxed) > 0 && rounds_left > 0 {
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(DRAIN_ROUND).await;
             let is_busy = self.worker.finite_calls.load(Ordering::Relaxed) > 0;
             rounds_left = if is_busy { SENDING_ROUNDS } else { rounds_left - 1 };
         }

@@ -113,7 +113,8 @@ pub(crate) fn bind(
     for url in urls {
         if let Some(path) = url.socket_path() {
             let place = Place::File(path.to_owned());
-            if !share_existing_socket(&mut bound, &place, url) {
+            let is_shared = share_existing_socket(&mut bound, &place, url);
+            if !is_shared {
                 let (socket, file) = bind_file(path).map_err(|why| {
                     Fault::in_use(format!("{}: {why}, or set {variable} to another path", url.text))
                 })?;
@@ -121,22 +122,25 @@ pub(crate) fn bind(
             }
             continue;
         }
-        bind_addresses(&mut bound, url, urls, settings).map_err(|(address, error)| {
-            let why = match error.kind() {
-                ErrorKind::AddrInUse => format!("another process listens on {address}"),
-                ErrorKind::PermissionDenied => {
-                    format!("core is not allowed to listen on port {}", address.port())
-                }
-                _ => format!("cannot listen on {address}: {error}"),
-            };
-            let remedy = match error.kind() {
-                ErrorKind::AddrInUse => format!("stop it, or set {variable} to another port"),
-                _ => format!("set {variable} to another address or port"),
-            };
-            Fault::in_use(format!("{}: {why}; {remedy}", url.text))
-        })?;
+        bind_addresses(&mut bound, url, urls, settings)
+            .map_err(|(address, error)| bind_fault(url, address, &error, variable))?;
     }
     Ok(bound)
+}
+
+fn bind_fault(url: &ListenUrl, address: SocketAddr, error: &io::Error, variable: &str) -> Fault {
+    let why = match error.kind() {
+        ErrorKind::AddrInUse => format!("another process listens on {address}"),
+        ErrorKind::PermissionDenied => {
+            format!("core is not allowed to listen on port {}", address.port())
+        }
+        _ => format!("cannot listen on {address}: {error}"),
+    };
+    let remedy = match error.kind() {
+        ErrorKind::AddrInUse => format!("stop it, or set {variable} to another port"),
+        _ => format!("set {variable} to another address or port"),
+    };
+    Fault::in_use(format!("{}: {why}; {remedy}", url.text))
 }
 
 /// Binds the addresses of `url`, which is one of `urls`.
@@ -151,19 +155,26 @@ fn bind_addresses(
     urls: &[ListenUrl],
     settings: &ListenSettings,
 ) -> Result<(), (SocketAddr, io::Error)> {
-    let on_port = || urls.iter().filter(|it| it.port == url.port && it.socket_path().is_none());
-    let has_one_scheme = on_port().all(|it| it.has_tls() == url.has_tls());
-    let all: Vec<_> = on_port().flat_map(ListenUrl::addresses).collect();
-    let is_covered = |address: &SocketAddr| {
-        all.iter().any(|wide| wide != address && covers(widened(*wide, settings), *address))
+    let urls_on_port =
+        || urls.iter().filter(|it| it.port == url.port && it.socket_path().is_none());
+    let has_one_scheme = urls_on_port().all(|it| it.has_tls() == url.has_tls());
+    let addresses_on_port: Vec<_> = urls_on_port().flat_map(ListenUrl::addresses).collect();
+    let is_covered_by_wildcard = |address: &SocketAddr| {
+        addresses_on_port
+            .iter()
+            .any(|wide| wide != address && covers(widened(*wide, settings), *address))
     };
-    let shares_port = !has_one_scheme && all.iter().any(is_covered);
-    let mut failed = None;
+    let shares_port = !has_one_scheme && addresses_on_port.iter().any(is_covered_by_wildcard);
+    let mut last_failure = None;
     let mut is_served = false;
     for address in url.addresses() {
         let place = Place::Address(address);
-        let is_served_by_wildcard = has_one_scheme && is_covered(&address);
-        if is_served_by_wildcard || share_existing_socket(bound, &place, url) {
+        if has_one_scheme && is_covered_by_wildcard(&address) {
+            is_served = true;
+            continue;
+        }
+        let is_shared = share_existing_socket(bound, &place, url);
+        if is_shared {
             is_served = true;
             continue;
         }
@@ -173,11 +184,11 @@ fn bind_addresses(
                 is_served = true;
             }
             Err(error) if error.kind() == ErrorKind::AddrInUse => return Err((address, error)),
-            Err(error) => failed = Some((address, error)),
+            Err(error) => last_failure = Some((address, error)),
         }
     }
     // One served address is enough: one of localhost's two addresses may not exist on this machine.
-    match failed {
+    match last_failure {
         Some(failure) if !is_served => Err(failure),
         _ => Ok(()),
     }
@@ -200,7 +211,7 @@ fn bind_one(
     if widened(address, settings).is_ipv6() && socket.local_addr()?.is_ipv4() {
         tracing::info!(%address, "IPv6 is not available on this port, so core serves only IPv4");
     }
-    // Accepted sockets inherit these.
+    // Accepted sockets inherit these options. Four probes fit into the second half of the timeout.
     let keepalive = TcpKeepalive::new()
         .with_time(DEAD_CLIENT_TIMEOUT / 2)
         .with_interval(DEAD_CLIENT_TIMEOUT / 8);

@@ -61,13 +61,17 @@ async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result
     for (scheme, name) in discovery.records() {
         let found = match timeout(TIMEOUT, resolver.srv_lookup(name.as_str())).await {
             Ok(Ok(found)) => found,
-            failed => {
-                let why = match failed {
-                    Ok(Err(error)) if error.is_no_records_found() => "no records".to_owned(),
-                    Ok(Err(error)) => error.to_string(),
-                    _ => "no response".to_owned(),
+            Ok(Err(error)) => {
+                let why = if error.is_no_records_found() {
+                    "no records".to_owned()
+                } else {
+                    error.to_string()
                 };
                 failures.push(format!("{name}: {why}"));
+                continue;
+            }
+            Err(_elapsed) => {
+                failures.push(format!("{name}: no response"));
                 continue;
             }
         };
@@ -102,21 +106,32 @@ async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result
 /// one of its addresses.
 async fn own_records(records: &Records, advertised: &[String]) -> Vec<String> {
     let mut candidates = Vec::new();
-    for (scheme, authority) in advertised.iter().filter_map(|url| url.split_once("://")) {
-        let of_scheme = records.iter().filter(|(_, it)| **it == scheme);
-        candidates.extend(of_scheme.map(|(record, _)| (record, authority)));
-    }
-    let equal = candidates.iter().filter(|(record, own)| record.eq_ignore_ascii_case(own));
-    let mut own: Vec<_> = equal.map(|(record, _)| (*record).clone()).collect();
-    if own.is_empty() {
-        for (record, authority) in candidates {
-            let (theirs, ours) = tokio::join!(addresses(record), addresses(authority));
-            if theirs.iter().any(|it| ours.contains(it)) && !own.contains(record) {
-                own.push(record.clone());
+    for (own_scheme, own_authority) in advertised.iter().filter_map(|url| url.split_once("://")) {
+        for (record, scheme) in records {
+            if *scheme == own_scheme {
+                candidates.push(Candidate { record, own_authority });
             }
         }
     }
-    own
+
+    let equal = candidates.iter().filter(|it| it.record.eq_ignore_ascii_case(it.own_authority));
+    let mut matches: Vec<_> = equal.map(|it| it.record.clone()).collect();
+    if !matches.is_empty() {
+        return matches;
+    }
+    for Candidate { record, own_authority } in candidates {
+        let (listed, own) = tokio::join!(addresses(record), addresses(own_authority));
+        if listed.iter().any(|it| own.contains(it)) && !matches.contains(record) {
+            matches.push(record.clone());
+        }
+    }
+    matches
+}
+
+/// The `host:port` of a record, and that of an advertised URL with the same scheme.
+struct Candidate<'a> {
+    record: &'a String,
+    own_authority: &'a str,
 }
 
 /// Resolves `host:port`. A failure gives an empty list, because that member may not be running yet.

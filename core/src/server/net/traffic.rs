@@ -34,7 +34,7 @@ const END_HEADERS: u8 = 0x4;
 const STREAM_BYTES: usize = 1 << 10;
 const DATA_BYTES: usize = 320;
 /// The most memory that an unfinished header block can hold, in its encoded and decoded forms.
-const HEADER_BLOCK_BYTES: usize = 3 << 19;
+const HEADER_BLOCK_BYTES: usize = 1536 << 10;
 /// An unfinished header block takes up to this multiple of its encoded length.
 const HEADER_GROWTH: usize = 6;
 /// The write buffers of HTTP, of `coalescing.rs` and of TLS when they are full.
@@ -56,18 +56,18 @@ pub(super) struct Traffic {
     /// Counts the reads from the socket.
     pub reads: AtomicUsize,
     /// The estimated memory for the frames that were read since all responses were last written.
-    bytes: AtomicUsize,
+    estimated_bytes: AtomicUsize,
     /// The estimated number of requests whose responses are not written yet.
     requests: AtomicUsize,
     /// The last write has not finished.
-    is_blocked: AtomicBool,
+    is_write_blocked: AtomicBool,
     /// The bytes that were read since the task last yielded.
-    burst: AtomicUsize,
+    burst_bytes: AtomicUsize,
     /// The current burst includes a DATA frame that is longer than `CALL_BYTES`, the amount that is
     /// charged for every call.
     pub has_long_data: AtomicBool,
     /// The length of the unfinished header block.
-    header_block: AtomicUsize,
+    header_block_bytes: AtomicUsize,
     has_settings_ack: AtomicBool,
 }
 
@@ -77,33 +77,33 @@ impl Traffic {
     /// those cases the flag stays set, so that the next call returns `true` again.
     pub(super) fn take_settings_ack(&self) -> bool {
         let has_ack = self.has_settings_ack.load(Relaxed);
-        let may_be_postponed = self.is_blocked.load(Relaxed) || !coop::has_budget_remaining();
+        let may_be_postponed = self.is_write_blocked.load(Relaxed) || !coop::has_budget_remaining();
         self.has_settings_ack.store(has_ack && may_be_postponed, Relaxed);
         has_ack
     }
 
     /// Ends the burst, and sets `memory` to what the library holds while the task yields.
     pub(super) fn charge(&self, cx: &Context<'_>, memory: &mut Share) {
-        let burst = self.burst.load(Relaxed).saturating_sub(SHORT_BURST_BYTES);
-        self.burst.store(0, Relaxed);
+        let excess_bytes = self.burst_bytes.load(Relaxed).saturating_sub(SHORT_BURST_BYTES);
+        self.burst_bytes.store(0, Relaxed);
         self.has_long_data.store(false, Relaxed);
-        if burst > 0 {
+        if excess_bytes > 0 {
             // The task then runs again after the handlers, and frees the charge.
             cx.waker().wake_by_ref();
         }
-        let headers = HEADER_BLOCK_BYTES.min(HEADER_GROWTH * self.header_block.load(Relaxed));
-        memory.resize(burst + headers + STREAM_BYTES * self.requests.load(Relaxed));
+        let headers = HEADER_BLOCK_BYTES.min(HEADER_GROWTH * self.header_block_bytes.load(Relaxed));
+        memory.resize(excess_bytes + headers + STREAM_BYTES * self.requests.load(Relaxed));
     }
 
     /// Returns the bytes that the library may hold. Unless a write is blocked, all responses are
     /// written, so the counters are reset. Call this each time that the library has run out of
     /// work.
     pub(super) fn take_estimate(&self) -> usize {
-        let bytes = self.bytes.load(Relaxed);
-        if self.is_blocked.load(Relaxed) {
+        let bytes = self.estimated_bytes.load(Relaxed);
+        if self.is_write_blocked.load(Relaxed) {
             return bytes.saturating_add(BLOCKED_BYTES);
         }
-        self.bytes.store(0, Relaxed);
+        self.estimated_bytes.store(0, Relaxed);
         self.requests.store(0, Relaxed);
         bytes
     }
@@ -117,7 +117,7 @@ fn add(counter: &AtomicUsize, more: usize) {
 #[derive(Default)]
 struct Frames {
     /// Bytes until the next head.
-    skip: usize,
+    bytes_to_skip: usize,
     /// A shift register for the frame header that is arriving, with the newest byte in the lowest
     /// position. `head_len` counts its bytes.
     head: u128,
@@ -133,10 +133,11 @@ impl Frames {
     fn scan(&mut self, mut bytes: &[u8], traffic: &Traffic) -> usize {
         let mut frames = 0;
         loop {
-            let skipped = self.skip.min(bytes.len());
-            self.skip -= skipped;
-            if self.skip == 0 && std::mem::take(&mut self.ends_headers) {
-                traffic.header_block.store(0, Relaxed);
+            let skipped = self.bytes_to_skip.min(bytes.len());
+            self.bytes_to_skip -= skipped;
+            if self.bytes_to_skip == 0 && self.ends_headers {
+                self.ends_headers = false;
+                traffic.header_block_bytes.store(0, Relaxed);
                 self.header_stall = StallTimer::default();
             }
             let Some([byte, rest @ ..]) = bytes.get(skipped..) else { return frames };
@@ -146,30 +147,37 @@ impl Frames {
             if self.head_len < FRAME_HEAD_LEN {
                 continue;
             }
+            // A header has 3 bytes of length, the type, the flags, and 4 bytes of stream id.
             let [.., high, middle, low, kind, flags, _, _, _, _] = self.head.to_be_bytes();
-            self.skip = u32::from_be_bytes([0, high, middle, low]) as usize;
+            let payload_len = u32::from_be_bytes([0, high, middle, low]) as usize;
+            self.bytes_to_skip = payload_len;
             self.head_len = 0;
-            match kind {
-                HEADERS | CONTINUATION => {
-                    add(&traffic.header_block, self.skip);
-                    self.ends_headers = flags & END_HEADERS != 0;
-                }
-                DATA if self.skip > CALL_BYTES => traffic.has_long_data.store(true, Relaxed),
-                SETTINGS if flags & ACK != 0 => traffic.has_settings_ack.store(true, Relaxed),
-                _ => {}
-            }
-            let state_bytes = match kind {
-                HEADERS if flags & END_HEADERS == 0 => HEADER_BLOCK_BYTES,
-                HEADERS => STREAM_BYTES,
-                DATA => DATA_BYTES,
-                _ => 0,
-            };
-            // The payload counts twice, because a read buffer grows by doubling.
-            add(&traffic.bytes, state_bytes + 2 * self.skip.min(PAYLOAD_MAX));
-            if kind == HEADERS {
-                add(&traffic.requests, 1);
-            }
+            self.count_frame(kind, flags, payload_len, traffic);
             frames += 1;
+        }
+    }
+
+    /// Adds a frame to `traffic` as soon as its header has arrived.
+    fn count_frame(&mut self, kind: u8, flags: u8, payload_len: usize, traffic: &Traffic) {
+        match kind {
+            HEADERS | CONTINUATION => {
+                add(&traffic.header_block_bytes, payload_len);
+                self.ends_headers = flags & END_HEADERS != 0;
+            }
+            DATA if payload_len > CALL_BYTES => traffic.has_long_data.store(true, Relaxed),
+            SETTINGS if flags & ACK != 0 => traffic.has_settings_ack.store(true, Relaxed),
+            _ => {}
+        }
+        let state_bytes = match kind {
+            HEADERS if flags & END_HEADERS == 0 => HEADER_BLOCK_BYTES,
+            HEADERS => STREAM_BYTES,
+            DATA => DATA_BYTES,
+            _ => 0,
+        };
+        // The payload counts twice, because a read buffer grows by doubling.
+        add(&traffic.estimated_bytes, state_bytes + 2 * payload_len.min(PAYLOAD_MAX));
+        if kind == HEADERS {
+            add(&traffic.requests, 1);
         }
     }
 }
@@ -182,23 +190,24 @@ pub(super) struct Metered<S> {
     /// Reading is paused until a write completes.
     is_paused: bool,
     /// A write has succeeded since the last read.
-    has_written: bool,
+    has_written_since_read: bool,
     /// An empty share of the memory budget for buffers. It shows how much memory is left.
     memory: Arc<Share>,
 }
 
 impl<S> Metered<S> {
     pub(super) fn new(stream: S, traffic: Arc<Traffic>, memory: Arc<Share>) -> Self {
-        let frames = Frames { skip: PREFACE_LEN, ..Frames::default() };
-        Self { stream, traffic, frames, is_paused: false, has_written: false, memory }
+        let frames = Frames { bytes_to_skip: PREFACE_LEN, ..Frames::default() };
+        Self { stream, traffic, frames, is_paused: false, has_written_since_read: false, memory }
     }
 
     /// Records whether a write is blocked, and resumes reading if it is not. Returns `outcome`
     /// unchanged.
     fn note_write<T>(&mut self, outcome: Poll<T>, cx: &Context<'_>) -> Poll<T> {
-        self.traffic.is_blocked.store(outcome.is_pending(), Relaxed);
-        self.has_written |= outcome.is_ready();
-        if outcome.is_ready() && std::mem::take(&mut self.is_paused) {
+        self.traffic.is_write_blocked.store(outcome.is_pending(), Relaxed);
+        self.has_written_since_read |= outcome.is_ready();
+        if outcome.is_ready() && self.is_paused {
+            self.is_paused = false;
             cx.waker().wake_by_ref();
         }
         outcome
@@ -211,11 +220,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, traffic, frames, is_paused, has_written, memory } = self.get_mut();
+        let Self { stream, traffic, frames, is_paused, has_written_since_read, memory } =
+            self.get_mut();
         let is_exhausted = || memory.supply() == Supply::Exhausted;
         let unanswered =
-            if traffic.is_blocked.load(Relaxed) { traffic.requests.load(Relaxed) } else { 0 };
-        let is_client_stuck = unanswered > UNANSWERED_WHEN_EXHAUSTED && !*has_written;
+            if traffic.is_write_blocked.load(Relaxed) { traffic.requests.load(Relaxed) } else { 0 };
+        let is_client_stuck = unanswered > UNANSWERED_WHEN_EXHAUSTED && !*has_written_since_read;
         if unanswered > UNANSWERED_MAX || (is_client_stuck && is_exhausted()) {
             // The blocked write wakes the task.
             *is_paused = true;
@@ -223,23 +233,23 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         }
 
         // While memory is exhausted, a large or stalled header block closes the connection.
-        let header_block = traffic.header_block.load(Relaxed);
+        let header_block_bytes = traffic.header_block_bytes.load(Relaxed);
         let has_timed_out = |stalled| stalled >= STALL_TIMEOUT && is_exhausted();
-        if (header_block > SMALL_MESSAGE_BYTES && is_exhausted())
-            || (header_block > 0 && frames.header_stall.poll(cx, has_timed_out).is_ready())
+        if (header_block_bytes > SMALL_MESSAGE_BYTES && is_exhausted())
+            || (header_block_bytes > 0 && frames.header_stall.poll(cx, has_timed_out).is_ready())
         {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
         }
-        if traffic.burst.load(Relaxed) > SHORT_BURST_BYTES && !memory.is_ample() {
+        if traffic.burst_bytes.load(Relaxed) > SHORT_BURST_BYTES && !memory.is_ample() {
             // `Traffic::charge` wakes the task.
             return Poll::Pending;
         }
 
         let before = buffer.filled().len();
         ready!(Pin::new(stream).poll_read(cx, buffer))?;
-        *has_written = false;
+        *has_written_since_read = false;
         add(&traffic.reads, 1);
-        add(&traffic.burst, buffer.filled().len() - before);
+        add(&traffic.burst_bytes, buffer.filled().len() - before);
         let frame_count = frames.scan(buffer.filled().get(before..).unwrap_or_default(), traffic);
         spend_steps(cx, frame_count);
         Poll::Ready(Ok(()))
@@ -267,6 +277,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
         cx: &mut Context<'_>,
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // Unlike `poll_write`, this counts no answered requests. `coalescing.rs`, through which the
+        // library writes, makes no vectored writes.
         let outcome = poll_unconstrained(cx, |cx| {
             Pin::new(&mut self.stream).poll_write_vectored(cx, buffers)
         });
@@ -370,7 +382,7 @@ mod tests {
                 let mut bytes = Vec::new();
                 let read = tokio::time::timeout(2 * STALL_TIMEOUT, metered.read_to_end(&mut bytes));
                 assert_eq!(read.await.is_ok_and(|read| read.is_err()), is_closed);
-                assert_eq!(metered.traffic.header_block.load(Relaxed) > 0, is_unfinished);
+                assert_eq!(metered.traffic.header_block_bytes.load(Relaxed) > 0, is_unfinished);
             }
         }
     }

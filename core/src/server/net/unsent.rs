@@ -62,8 +62,8 @@ impl BoundedWrites {
         let budget = &context.admission.memory;
         if memory.bytes() == 0 {
             // The kernel, HTTP and TLS each keep a write.
-            let buffers = if stream.has_tls() { 3 } else { 2 };
-            memory.resize(Socket::UNSENT_BYTES + buffers * write_bytes_max(memory));
+            let buffered_writes = if stream.has_tls() { 3 } else { 2 };
+            memory.resize(Socket::UNSENT_BYTES + buffered_writes * write_bytes_max(memory));
         }
         // An overdrawn budget skips the timeout, because thousands of sockets can fill up long
         // before it expires.
@@ -104,9 +104,11 @@ impl AsyncWrite for BoundedWrites {
             ready!(self.as_mut().poll_flush(cx))?;
         }
         let len: usize = parts.iter().map(|part| part.len()).sum();
+        // The limit is never below `SCARCE_WRITE_BYTES`, so a shorter write needs no new list.
         let shortened =
             (len > SCARCE_WRITE_BYTES).then(|| first_bytes(parts, write_bytes_max(&self.memory)));
         let written = match shortened.as_deref().unwrap_or(parts) {
+            // The kernel may join such a short write with later ones in one segment.
             [bytes] if len <= Socket::JOINED_WRITE_MAX => {
                 Pin::new(&mut self.stream).poll_write(cx, bytes)
             }

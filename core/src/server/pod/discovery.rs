@@ -47,11 +47,11 @@ pub(crate) fn first_members(
         Replicas::Known(count) | Replicas::Configured(count) => siblings::first_pods(*count),
         Replicas::Unknown(_) => 0,
     };
-    let own = FirstMembers::of(settings);
+    let configured = FirstMembers::of(settings);
     if pod.ordinal < count {
-        FirstMembers { members: pod.first_members(count), ..own }
+        FirstMembers { members: pod.first_members(count), ..configured }
     } else {
-        own
+        configured
     }
 }
 
@@ -70,20 +70,20 @@ pub(crate) fn with_replicas(why: String, pod: &PodSettings, replicas: &Replicas)
 /// Lists the pods with these ordinals for a message, each with the reason why it gave no usable
 /// answer.
 pub(crate) fn described(pod: &PodSettings, ordinals: &[u32], siblings: &Siblings) -> String {
-    let describe_pod = |at: &u32| {
-        let state = match siblings.get(at) {
+    let describe_pod = |ordinal: &u32| {
+        let state = match siblings.get(ordinal) {
             Some(Sibling::Unreachable(why) | Sibling::Unresolved(why)) => why,
             Some(Sibling::Starting) => "it is starting",
             _ => "its name does not resolve yet",
         };
-        format!("{} ({state})", pod.name_of(*at))
+        format!("{} ({state})", pod.name_of(*ordinal))
     };
     let pods = ordinals.iter().map(describe_pod).collect::<Vec<_>>().join(", ");
-    match ordinals.iter().find(|at| siblings.get(at) == Some(&Sibling::Absent)) {
-        Some(at) => format!(
+    match ordinals.iter().find(|ordinal| siblings.get(ordinal) == Some(&Sibling::Absent)) {
+        Some(ordinal) => format!(
             "{pods}; if that pod runs, {} has the wrong DNS domain: correct the chart's \
              clusterDomain",
-            pod.url_of(*at)
+            pod.url_of(*ordinal)
         ),
         None => pods,
     }
@@ -113,7 +113,11 @@ pub(crate) async fn refuse_second_cluster(
     loop {
         match survey(pod, SURVEY_TIMEOUT).await.get(&leader) {
             Some(Sibling::Empty) => break,
-            Some(Sibling::Member { cluster_id: its, .. }) if *its == cluster_id => break,
+            Some(Sibling::Member { cluster_id: its_cluster_id, .. })
+                if *its_cluster_id == cluster_id =>
+            {
+                break;
+            }
             _ => sleep(ROUND).await,
         }
     }
@@ -128,23 +132,25 @@ const REST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks the pod of every other ordinal, and waits at most `limit` for the responses.
 pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
-    let others = (0..ORDINALS).filter(|ordinal| *ordinal != pod.ordinal);
-    let ask = |at| {
-        let name = pod.name_of(at);
-        let url = pod.url_of(at);
-        async move {
-            (at, classify_response(&name, &url, handshake(&url, Introduction::default()).await))
-        }
-    };
-    let mut calls: JoinSet<_> = others.clone().map(ask).collect();
-    let silent = |at| (at, Sibling::Unreachable("no response in time".to_owned()));
-    let mut siblings = others.map(silent).collect::<Siblings>();
-    let mut until = Instant::now() + limit;
-    while let Ok(Some(Ok((at, sibling)))) = timeout_at(until, calls.join_next()).await {
+    let mut calls = JoinSet::new();
+    let mut siblings = Siblings::new();
+    for ordinal in (0..ORDINALS).filter(|ordinal| *ordinal != pod.ordinal) {
+        let name = pod.name_of(ordinal);
+        let url = pod.url_of(ordinal);
+        calls.spawn(async move {
+            let response = handshake(&url, Introduction::default()).await;
+            (ordinal, classify_response(&name, &url, response))
+        });
+        // The pod's response replaces this entry.
+        siblings.insert(ordinal, Sibling::Unreachable("no response in time".to_owned()));
+    }
+    let mut deadline = Instant::now() + limit;
+    // The loop ends at the deadline, when all pods have responded, or if a task has panicked.
+    while let Ok(Some(Ok((ordinal, sibling)))) = timeout_at(deadline, calls.join_next()).await {
         if matches!(sibling, Sibling::Member { .. }) {
-            until = until.min(Instant::now() + REST_TIMEOUT);
+            deadline = deadline.min(Instant::now() + REST_TIMEOUT);
         }
-        siblings.insert(at, sibling);
+        siblings.insert(ordinal, sibling);
     }
     siblings
 }

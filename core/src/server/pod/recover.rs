@@ -41,14 +41,15 @@ const REQUEST_LIFETIME: Duration = Duration::from_secs(30);
 pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
     let data_dir = &context.settings().member.data_dir.clone();
     let status = &context.replica.status;
-    let record = Record::of(data_dir, Name::Recovered);
-    let mut used = record.number();
+    let recovered_file = Record::of(data_dir, Name::Recovered);
+    let mut recorded_number = recovered_file.number();
     let mut leaderless_since = Instant::now();
     let mut has_warned = false;
     loop {
         sleep(POLL_INTERVAL).await;
         let settings = context.settings().clone();
         let has_leader = status.leader() != 0;
+        // Only a pod can be recovered in this way.
         let Some(pod) = &settings.pod else { return pending().await };
         if has_leader {
             leaderless_since = Instant::now();
@@ -62,7 +63,7 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
         let is_leaderless_too_long =
             leaderless_since.elapsed() > LEADERLESS_TIMEOUTS * settings.raft.election_timeout;
         // If `RECOVERED` cannot be read, the current number counts as used.
-        let highest_used = *used.get_or_insert(number);
+        let highest_used = *recorded_number.get_or_insert(number);
         if number <= highest_used {
             if is_leaderless_too_long && !has_warned {
                 has_warned = true;
@@ -78,8 +79,9 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
 
         let siblings = survey(pod, SURVEY_TIMEOUT).await;
         if has_leader || siblings::leader(&siblings).is_some() {
-            used = Some(number);
-            let error = record.write_number(number).err().map(|fault| fault.to_string());
+            // The number is used up, so that it cannot start a recovery in a later outage.
+            recorded_number = Some(number);
+            let error = recovered_file.write_number(number).err().map(|fault| fault.to_string());
             tracing::warn!(
                 error,
                 "METASTORE_RECOVER_FROM has no effect, because the cluster has a leader; remove it"
@@ -98,13 +100,13 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
 /// Whether a majority of the voters run with their data, so that the cluster only needs an
 /// election.
 fn has_majority(context: &Context, pod: &PodSettings, siblings: &Siblings) -> bool {
-    let runs = |voter: &&Member| {
+    let runs_with_data = |voter: &&Member| {
         let sibling = pod.ordinal_at(&voter.peer_urls).and_then(|at| siblings.get(&at));
         voter.id == context.identity.member_id || matches!(sibling, Some(Sibling::Member { .. }))
     };
     let members = context.replica.status.members();
     let voters = || members.iter().filter(|member| !member.is_learner);
-    2 * voters().filter(runs).count() > voters().count()
+    2 * voters().filter(runs_with_data).count() > voters().count()
 }
 
 /// Whether [`due`] has asked for a recovery. If the request has expired and the variable is still

@@ -32,19 +32,22 @@ const SPACE_INTERVAL: Duration = Duration::from_secs(2);
 /// Handles a fault that stops a pod. If rejoining would help, this records the request on disk and
 /// returns `Ok`, and the caller restarts the process. Otherwise it returns the fault.
 ///
-/// `has_tried` means that this start already wanted to replace damaged data, but found that the
-/// other members have no quorum.
+/// `found_no_quorum` means that this start already wanted to replace damaged data, but found that
+/// the other members have no quorum.
 pub(crate) fn after(
     fault: Fault,
     Opening { settings, status, .. }: &Opening,
-    has_tried: bool,
+    found_no_quorum: bool,
 ) -> Result<(), Fault> {
     let reason = match &settings.pod {
         Some(_) if status.state().is_removed => Rejoin::Removed,
-        Some(pod) if pod.auto_rejoin && fault.needs_restore() && !has_tried => Rejoin::Damaged,
+        Some(pod) if pod.auto_rejoin && fault.needs_restore() && !found_no_quorum => {
+            Rejoin::Damaged
+        }
         _ => return Err(fault),
     };
-    if Aside::of(&settings.member.data_dir).request(reason).is_err() {
+    let requested = Aside::of(&settings.member.data_dir).request(reason);
+    if requested.is_err() {
         return Err(fault);
     }
     match reason {
@@ -83,22 +86,25 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
     status.set_waiting("the data of this pod is damaged, and it waits for a quorum of the others");
     let own_cluster = directory::cluster_id(&settings.member.data_dir);
     let proof_time = 3 * settings.raft.election_timeout;
-    let until = Instant::now() + QUORUM_TIMEOUT + proof_time;
-    let mut leads_since = None;
+    let deadline = Instant::now() + QUORUM_TIMEOUT + proof_time;
+    let mut leader_seen_since = None;
     let has_quorum = loop {
         let asked_at = Instant::now();
         let siblings = survey(pod, SURVEY_TIMEOUT).await;
         let has_leader = siblings::leader(&siblings)
             .is_some_and(|(_ordinal, cluster)| own_cluster.is_none_or(|own| own == cluster));
         if !has_leader {
-            leads_since = None;
-        } else if leads_since.is_none() {
-            leads_since = Some(Instant::now());
+            leader_seen_since = None;
+        } else if leader_seen_since.is_none() {
+            leader_seen_since = Some(Instant::now());
         }
-        if leads_since.is_some_and(|since| asked_at >= since + proof_time) {
+        // The time runs from the end of the first survey to the start of this one, so that slow
+        // surveys do not count as time with a leader.
+        if leader_seen_since.is_some_and(|since| asked_at >= since + proof_time) {
             break true;
         }
-        if Instant::now() > until || siblings.values().all(|it| *it == Sibling::Absent) {
+        // The wait also ends if no other pod exists.
+        if Instant::now() > deadline || siblings.values().all(|it| *it == Sibling::Absent) {
             break false;
         }
         sleep(POLL_INTERVAL).await;
@@ -121,6 +127,7 @@ pub(crate) async fn keep_for_a_while(aside: Aside, cluster_id: u64, status: Arc<
     // If the member left this same cluster in a scale-down, the cluster has all of its data, so the
     // old copy is deleted at once.
     let is_redundant = reason == Some(Rejoin::Left) && !is_foreign;
+    // A lack of space deletes only the data. Its record stays until `KEPT_FOR` has passed.
     let mut has_data = true;
     while !is_redundant && at.elapsed().unwrap_or_default() < KEPT_FOR {
         sleep(SPACE_INTERVAL).await;

@@ -58,8 +58,15 @@ async fn record_with_retries(settings: Arc<Settings>) {
     let mut pause = PAUSE_MIN;
     loop {
         let settings = Arc::clone(&settings);
-        let failure = spawn_blocking(move || Token::of(&settings)?.record().err());
-        let Ok(Some(error)) = failure.await else { return };
+        let attempt = spawn_blocking(move || match Token::of(&settings) {
+            Some(token) => token.mark_used(),
+            None => Ok(()),
+        });
+        let error = match attempt.await {
+            Ok(Err(error)) => error,
+            Ok(Ok(())) => return,
+            Err(_panicked_or_cancelled) => return,
+        };
         tracing::warn!(%error, "the restore token cannot be recorded as used");
         sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);
@@ -78,13 +85,14 @@ impl<'a> Token<'a> {
     }
 
     fn claim(&self, directory: &Directory) -> Result<(), Waiting> {
-        let unrecorded = |error| self.cannot_record_error(&error);
-        let repository = self.repository().map_err(unrecorded)?;
-        let claim = directory.record(Name::RestoreToken);
-        let is_claimed = claim.text().is_some_and(|text| text == self.restore.token);
-        match repository.used_token(&self.restore.token).map_err(unrecorded)? {
+        let cannot_record = |error| self.cannot_record_error(&error);
+        let repository = self.repository().map_err(cannot_record)?;
+        let claim_file = directory.record(Name::RestoreToken);
+        let is_claimed_by_this_volume =
+            claim_file.text().is_some_and(|text| text == self.restore.token);
+        match repository.used_token(&self.restore.token).map_err(cannot_record)? {
             // This volume claimed the token, and its restore was interrupted.
-            Some(_) if is_claimed => Ok(()),
+            Some(_) if is_claimed_by_this_volume => Ok(()),
             Some(UsedToken { used_ms, used_by }) => Err(Waiting::no_pod_has_data(&format!(
                 "the restore token {:?} has been used by {used_by} at {}; to \
                  restore, check the source and set a new token; to begin with an empty store, remove \
@@ -93,14 +101,14 @@ impl<'a> Token<'a> {
                 shown_time(used_ms)
             ))),
             None => {
-                claim.write(&self.restore.token).map_err(|fault| fault.to_string())?;
-                self.write_marker(&repository).map_err(unrecorded)
+                claim_file.write(&self.restore.token).map_err(|fault| fault.to_string())?;
+                self.write_marker(&repository).map_err(cannot_record)
             }
         }
     }
 
     /// Uses the token up without a restore.
-    fn record(&self) -> metastore_backups::Result<()> {
+    fn mark_used(&self) -> metastore_backups::Result<()> {
         let repository = self.repository()?;
         match repository.used_token(&self.restore.token)? {
             Some(_) => Ok(()),
@@ -113,10 +121,13 @@ impl<'a> Token<'a> {
         repository.put_used_token(&self.restore.token, &used)
     }
 
-    /// Opens the location of the marker. If this cluster has a backup URL, the marker is stored
-    /// there. Otherwise it is stored at the restore source if that is a prefix with archives below
-    /// it, or else in the source's parent. So the marker is the same whether the source names a
-    /// prefix or one cluster below that prefix.
+    /// Opens the location of the marker, which is the first of these that applies:
+    ///
+    /// 1. This cluster's backup URL, if it has one.
+    /// 2. The restore source, if that is a prefix with archives below it.
+    /// 3. The parent of the restore source, or the source itself if it has no parent.
+    ///
+    /// So the marker is the same whether the source names a prefix or one cluster below it.
     fn repository(&self) -> metastore_backups::Result<Repository> {
         if let Some(backups) = &self.settings.backup.url {
             return Repository::open(backups);

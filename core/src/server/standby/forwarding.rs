@@ -20,9 +20,11 @@ use crate::api::{Context, Worker};
 use crate::source::{AuthStatus, Connected, Link, SourceClient, SourceError};
 
 /// How often the connection is checked. A request that fails causes an earlier check.
-const INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between checks of a connection that only lease renewals use.
+const RENEWAL_CHECK_PAUSE: Duration = Duration::from_millis(250);
 /// The shortest pause between two checks, however many requests fail.
-const INTERVAL_MIN: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// How often the source is asked for its auth status. etcd appends a log entry for each such call.
 const RIGHTS_INTERVAL: Duration = Duration::from_secs(2);
 /// Forwarding stops if a change of users is not copied within this time. It is long, because each
@@ -55,13 +57,13 @@ pub(super) async fn connect(worker: &Worker, urls: &[String]) {
 /// Gives up a connection that only renewals use, if its member no longer responds.
 async fn check_renewal_connection(link: &Link) -> Infallible {
     loop {
-        sleep(INTERVAL / 4).await;
+        sleep(RENEWAL_CHECK_PAUSE).await;
         let Some(source) = link.for_renewals() else { continue };
         // `keep_connection` checks a connection that all requests use.
         if link.is_connected() {
             continue;
         }
-        let has_failed = within(INTERVAL, &source.url, source.status()).await.is_err();
+        let has_failed = within(CHECK_INTERVAL, &source.url, source.status()).await.is_err();
         // Renewals may have moved to another connection during the call.
         if has_failed && link.renews_at(&source) {
             link.set_for_renewals(None);
@@ -125,7 +127,8 @@ async fn keep_connection(
     }
     link.set_for_renewals(Some(Arc::clone(&source)));
 
-    // All other requests require a recent check of the rights, and a verified history.
+    // All other requests require a recent check of the rights, and a verified history. If the
+    // rights were just checked above, this call reuses that result.
     check_rights(context, &source, rights).await?;
     let given_up = link.until_renewals_leave(&source);
     Session::verify(worker, SourceClient::clone(&source), given_up).await?;
@@ -133,8 +136,8 @@ async fn keep_connection(
 
     loop {
         context.following.succeed(Task::Forwarding);
-        sleep(INTERVAL_MIN).await;
-        let _failed_request_or_timeout = timeout(INTERVAL, link.suspected.notified()).await;
+        sleep(CHECK_INTERVAL_MIN).await;
+        let _failed_request_or_timeout = timeout(CHECK_INTERVAL, link.suspected.notified()).await;
         check_rights(context, &source, rights).await?;
         revision_with_timeout(&source).await?;
     }
@@ -166,7 +169,8 @@ async fn check_rights(
     // etcd 3.4 reports no status, and is supported only without users.
     let at_source = response?.unwrap_or_default();
     let at_standby = AuthStatus::of(&context.replica.status.auth());
-    if !rights.record_check(at_standby, at_source, Instant::now()) {
+    let is_usable = rights.record_check(at_standby, at_source, Instant::now());
+    if !is_usable {
         let why = format!("the users of the source {} are not copied yet", source.url);
         return Err(SourceError::Unavailable(why));
     }
@@ -178,9 +182,9 @@ async fn check_rights(
 /// are copied from that member, so the usual timeouts would be too long.
 pub(super) async fn detect_hang(session: &Session<'_>) -> Failure {
     loop {
-        let before = session.revision();
-        let is_idle = || session.revision() == before;
-        sleep(INTERVAL).await;
+        let revision_before = session.revision();
+        let is_idle = || session.revision() == revision_before;
+        sleep(CHECK_INTERVAL).await;
         if !session.context.settings().follow.forward || !is_idle() {
             continue;
         }
@@ -199,11 +203,11 @@ impl Rights {
     /// source whose disks hang does not report its auth status, but it still renews leases.
     fn allow_renewals(&self) -> bool {
         let Some(usable_at) = self.usable_at else { return false };
-        let current_at = match self.missing {
+        let up_to_date_at = match self.missing {
             Some(change) => change.noticed_at,
             None => usable_at,
         };
-        current_at.elapsed() < RIGHTS_LAG_MAX
+        up_to_date_at.elapsed() < RIGHTS_LAG_MAX
     }
 
     /// Compares the auth status of the standby with that of the source, and records the result.

@@ -20,7 +20,7 @@ use crate::source::{ANY_KEY, Past};
 /// How often the leader polls for a compaction. Compactions produce no watch event.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a comparison is repeated, because it had no result or an unconfirmed one.
-const REPEAT: Duration = Duration::from_secs(5);
+const REPEAT_PAUSE: Duration = Duration::from_secs(5);
 /// The pause after a comparison is at least this many times as long as it took.
 const PAUSE_FACTOR: u32 = 19;
 /// After a new connection, the pause before the next comparison is divided by this factor.
@@ -35,10 +35,10 @@ const LAG_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// A comparison holds this lock, because the standby must not compact meanwhile.
-    compacting: Mutex<()>,
+    compaction_lock: Mutex<()>,
     next_comparison: Cell<Option<Instant>>,
     /// The time of the next comparison after a new connection.
-    earliest_comparison: Cell<Option<Instant>>,
+    hastened_comparison: Cell<Option<Instant>>,
     /// The previous comparison found a difference.
     has_differed: Cell<bool>,
 }
@@ -55,7 +55,7 @@ impl History {
             if session.source.get(ANY_KEY, oldest).await? == Past::Compacted {
                 let revision = session.source.compacted().await?;
                 session.reach(revision).await;
-                let _exclusive = self.compacting.lock().await;
+                let _exclusive = self.compaction_lock.lock().await;
                 session.compact(revision).await?;
             }
             sleep(INTERVAL).await;
@@ -64,11 +64,12 @@ impl History {
 
     /// Brings the next comparison forward. A new connection may have reached a restored source.
     pub(super) fn hasten(&self) {
-        self.next_comparison.set(self.earliest_comparison.get());
+        self.next_comparison.set(self.hastened_comparison.get());
     }
 
     /// Waits until the next comparison is due, performs it, and records a new result through raft.
-    /// Returns the pause before the next call, which is zero unless comparisons are disabled.
+    /// Returns the pause before the next call, which is zero because that call waits by itself. If
+    /// comparisons are disabled, the pause is endless.
     pub(super) async fn compare(&self, session: &Session<'_>) -> Result<Duration, Failure> {
         let interval = session.context.settings().follow.check_interval;
         if interval.is_zero() {
@@ -78,25 +79,18 @@ impl History {
             tokio::time::sleep_until(at).await;
         }
         let began = Instant::now();
-        let mut confirmed = None;
-        if let Some(comparison) = self.compare_hashes(session).await? {
-            // A compaction that runs at the source may disturb one comparison, so a difference
-            // counts only when it is seen twice in a row.
-            let has_differed_before = self.has_differed.replace(!comparison.is_equal);
-            if comparison.is_equal || has_differed_before {
-                confirmed = Some(comparison);
-            }
-        }
+        let comparison = self.compare_hashes(session).await?;
+        let confirmed = match comparison {
+            Some(comparison) => self.record_and_confirm(comparison),
+            None => None,
+        };
+        let pause = if confirmed.is_some() { interval } else { REPEAT_PAUSE.min(interval) };
+        self.schedule_next(pause, began);
 
-        let pause = if confirmed.is_some() { interval } else { REPEAT.min(interval) };
-        let due_after =
-            |pause: Duration| Instant::now().checked_add(pause.max(PAUSE_FACTOR * began.elapsed()));
-        self.next_comparison.set(due_after(pause));
-        self.earliest_comparison.set(due_after(pause / HASTEN_FACTOR));
-
-        let last = session.context.replica.status.standby().and_then(|standby| standby.comparison);
+        let recorded =
+            session.context.replica.status.standby().and_then(|standby| standby.comparison);
         if let Some(comparison) = confirmed
-            && confirmed != last
+            && confirmed != recorded
         {
             if !comparison.is_equal {
                 let revision = comparison.revision;
@@ -110,13 +104,30 @@ impl History {
         Ok(Duration::ZERO)
     }
 
+    /// Remembers whether `comparison` has found a difference, and returns it if it counts. A
+    /// compaction that runs at the source may disturb one comparison, so a difference counts only
+    /// when it is seen twice in a row.
+    fn record_and_confirm(&self, comparison: Comparison) -> Option<Comparison> {
+        let has_differed_before = self.has_differed.replace(!comparison.is_equal);
+        (comparison.is_equal || has_differed_before).then_some(comparison)
+    }
+
+    /// Schedules the comparison that follows the one that started at `began`.
+    fn schedule_next(&self, pause: Duration, began: Instant) {
+        let due_after =
+            |pause: Duration| Instant::now().checked_add(pause.max(PAUSE_FACTOR * began.elapsed()));
+        self.next_comparison.set(due_after(pause));
+        self.hastened_comparison.set(due_after(pause / HASTEN_FACTOR));
+    }
+
     /// Compares the hashes now, regardless of the schedule. Returns `true` as soon as one of a few
     /// tries finds them equal.
     pub(super) async fn is_equal(&self, session: &Session<'_>) -> Result<bool, Failure> {
         /// A compaction at either side may disturb a comparison.
         const TRIES: usize = 3;
-        let lags = "the standby lags too far behind for a comparison; run the command again later";
-        let mut outcome = Err(Failure::Local(lags.to_owned()));
+        let lag_message =
+            "the standby lags too far behind for a comparison; run the command again later";
+        let mut outcome = Err(Failure::Local(lag_message.to_owned()));
         for _ in 0..TRIES {
             match self.compare_hashes(session).await {
                 Ok(Some(Comparison { is_equal: true, .. })) => return Ok(true),
@@ -142,26 +153,27 @@ impl History {
         if session.source.revision().await?.saturating_sub(session.revision()) > LAG_MAX {
             return Ok(None);
         }
-        let _exclusive = self.compacting.lock().await;
-        let theirs = session.source.hash().await?;
-        if timeout(LAG_TIMEOUT, session.reach(theirs.revision)).await.is_err() {
+        let _exclusive = self.compaction_lock.lock().await;
+        let at_source = session.source.hash().await?;
+        if timeout(LAG_TIMEOUT, session.reach(at_source.revision)).await.is_err() {
             return Ok(None);
         }
-        session.compact(theirs.compacted).await?;
+        session.compact(at_source.compacted).await?;
         let context = session.context;
-        let revision = theirs.revision;
+        let revision = at_source.revision;
         // The standby may be compacted further than this member of the source, if that member has
         // not applied the last compaction yet.
-        if context.replica.status.compacted().max(0) != theirs.compacted.max(0) {
+        // `max(0)` treats -1 and 0 alike, which both mean that nothing is compacted.
+        if context.replica.status.compacted().max(0) != at_source.compacted.max(0) {
             return Ok(None);
         }
         let reader = context.replica.reader.clone();
         let hashing =
             context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
-        let (own, _newest) = hashing.await.map_err(RequestError::from)?;
-        let is_equal = own.hash == theirs.hash;
+        let (at_standby, _newest) = hashing.await.map_err(RequestError::from)?;
+        let is_equal = at_standby.hash == at_source.hash;
         // A difference is inconclusive if there is no live key: the hash then depends on which
         // compacted rows each side still contains.
-        Ok((is_equal || own.has_live_keys).then_some(Comparison { revision, is_equal }))
+        Ok((is_equal || at_standby.has_live_keys).then_some(Comparison { revision, is_equal }))
     }
 }

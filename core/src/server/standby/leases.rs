@@ -40,7 +40,7 @@ pub(super) struct Leases {
 struct Round {
     listed: BTreeSet<i64>,
     /// How long the list took.
-    took: Duration,
+    listing_time: Duration,
     /// The time to live of every listed lease is known.
     is_complete: bool,
 }
@@ -48,7 +48,8 @@ struct Round {
 impl Leases {
     /// Runs one round, and returns the pause before the next.
     pub(super) async fn copy(&mut self, session: &Session<'_>) -> Result<Duration, Failure> {
-        Ok(INTERVAL.max(PAUSE_FACTOR * self.run_round(session).await?.took))
+        let round = self.run_round(session).await?;
+        Ok(INTERVAL.max(PAUSE_FACTOR * round.listing_time))
     }
 
     /// Copies every lease that the source lists, and returns their ids.
@@ -57,7 +58,8 @@ impl Leases {
         session: &Session<'_>,
     ) -> Result<BTreeSet<i64>, Failure> {
         loop {
-            if let Round { listed, is_complete: true, .. } = self.run_round(session).await? {
+            let Round { listed, is_complete, .. } = self.run_round(session).await?;
+            if is_complete {
                 return Ok(listed);
             }
         }
@@ -81,11 +83,11 @@ impl Leases {
         }
         // Read the standby's leases before the source's. A lease that is missing from the source's
         // list has then really ended, and was not merely granted after the list was made.
-        let mut ended = keeper.by_deadline();
+        let at_standby = keeper.by_deadline();
         let began = Instant::now();
         let listed = BTreeSet::from_iter(source.leases().await?);
-        let took = began.elapsed();
-        ended.retain(|id| !listed.contains(id));
+        let listing_time = began.elapsed();
+        let ended: Vec<_> = at_standby.into_iter().filter(|id| !listed.contains(id)).collect();
         propose(session, &[], &ended).await?;
 
         let due = self.choose_lookups(&listed, |id| keeper.granted_ttl(id).is_some());
@@ -102,7 +104,9 @@ impl Leases {
         }
         propose(session, &granted, &[]).await?;
         self.looked_up.extend(due);
-        Ok(Round { is_complete: self.looked_up.len() == listed.len(), listed, took })
+        // `choose_lookups` has left only listed leases in `looked_up`, so the sizes can be
+        // compared.
+        Ok(Round { is_complete: self.looked_up.len() == listed.len(), listed, listing_time })
     }
 
     /// Chooses the leases to look up in this round, in this order: leases that the standby lacks,
@@ -111,12 +115,13 @@ impl Leases {
     fn choose_lookups(
         &mut self,
         listed: &BTreeSet<i64>,
-        is_known: impl Fn(i64) -> bool,
+        standby_has: impl Fn(i64) -> bool,
     ) -> Vec<i64> {
-        self.looked_up.retain(|id| listed.contains(id) && is_known(*id));
-        let (known, mut due): (Vec<_>, Vec<_>) =
-            listed.difference(&self.looked_up).partition(|id| is_known(**id));
-        due.extend(known);
+        self.looked_up.retain(|id| listed.contains(id) && standby_has(*id));
+        let (unconfirmed, missing): (Vec<_>, Vec<_>) =
+            listed.difference(&self.looked_up).partition(|id| standby_has(**id));
+        let mut due = missing;
+        due.extend(unconfirmed);
         due.truncate(LOOKUPS_MAX);
         let mut repeated = self.looked_up.range(self.repeat_from.unwrap_or(i64::MIN)..);
         due.extend(repeated.by_ref().take(REPEATED_LOOKUPS));

@@ -57,16 +57,20 @@ struct Intake<'s> {
     window: &'s Semaphore,
     /// The leases whose TTL an earlier revision already looks up. The set is cleared when it grows
     /// large, which only causes repeated lookups.
-    asked: BTreeSet<i64>,
+    looked_up_leases: BTreeSet<i64>,
 }
 
 /// Copies revisions until something fails.
 pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
     wait_for_alarms(session).await?;
-    let first = session.revision() + 1;
+    let first_to_copy = session.revision() + 1;
     let window = Semaphore::new(WINDOW_BYTES);
-    let intake =
-        Intake { session, watches: Watches::new(session), window: &window, asked: BTreeSet::new() };
+    let intake = Intake {
+        session,
+        watches: Watches::new(session),
+        window: &window,
+        looked_up_leases: BTreeSet::new(),
+    };
     // An error passes the same queues, so all revisions that have arrived before it are applied.
     let admitted = stream::unfold(Some(intake), async |intake| {
         let mut intake = intake?;
@@ -86,12 +90,14 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Infallible, Failure> {
     let reporting_health = async {
         sleep(HEALTHY_AFTER).await;
         // If this call fails, assume that the source has a revision to copy.
-        let at_source = session.source.revision().await.unwrap_or(first);
-        session.reach(at_source.min(first)).await;
+        let at_source = session.source.revision().await.unwrap_or(first_to_copy);
+        // Wait for the first copied revision, unless the source has no newer one.
+        session.reach(at_source.min(first_to_copy)).await;
         session.context.following.succeed(Task::Revisions);
         Ok(())
     };
     tokio::try_join!(proposing, reporting_health)?;
+    // The stream ends only after an error, which the line above has returned.
     Err(Failure::Outdated)
 }
 
@@ -114,9 +120,9 @@ async fn wait_for_alarms(session: &Session<'_>) -> Result<(), Failure> {
 
 impl<'s> Intake<'s> {
     async fn next(&mut self) -> Result<Admitted<'s>, Failure> {
-        let first = self.watches.next().await?;
-        let number = first.revision;
-        let changes = if first.is_last { first.changes } else { self.condense(first).await? };
+        let part = self.watches.next().await?;
+        let number = part.revision;
+        let changes = if part.is_last { part.changes } else { self.condense(part).await? };
         // A large delete takes the whole window. It may have to wait before it is queued, and no
         // later revision may overtake it.
         let bytes = if changes.iter().any(KeyChange::may_delete_many) {
@@ -125,20 +131,29 @@ impl<'s> Intake<'s> {
             changes.iter().map(KeyChange::bytes).sum::<usize>().min(WINDOW_BYTES)
         };
         let permit = self.window.acquire_many(bytes as u32).await.ok();
-        if self.asked.len() > ENTRIES_MAX {
-            self.asked.clear();
-        }
-        let known = &self.session.context.replica.leases;
-        let named = changes.iter().filter_map(KeyChange::as_put).map(|put| put.lease);
-        let new = named.filter(|id| *id != 0 && known.granted_ttl(*id).is_none());
-        let mut new_leases = Vec::new();
-        for id in new {
-            if self.asked.insert(id) {
-                new_leases.push(id);
-            }
-        }
+        let new_leases = self.claim_lookups(&changes);
         let revision = SourceRevision { number, changes, leases: Vec::new() };
         Ok(Admitted { revision, new_leases, _permit: permit })
+    }
+
+    /// Returns the leases in `changes` that the standby lacks and that no earlier revision looks
+    /// up, and remembers them.
+    fn claim_lookups(&mut self, changes: &[KeyChange]) -> Vec<i64> {
+        if self.looked_up_leases.len() > ENTRIES_MAX {
+            self.looked_up_leases.clear();
+        }
+        let standby_leases = &self.session.context.replica.leases;
+        let mut new_leases = Vec::new();
+        for put in changes.iter().filter_map(KeyChange::as_put) {
+            let has_lease = put.lease != 0;
+            if has_lease && standby_leases.granted_ttl(put.lease).is_none() {
+                let is_first_use = self.looked_up_leases.insert(put.lease);
+                if is_first_use {
+                    new_leases.push(put.lease);
+                }
+            }
+        }
+        new_leases
     }
 
     /// Reads the remaining parts of a large revision, and condenses their changes. That reads the
@@ -210,7 +225,7 @@ enum Ended {
 struct Watches<'s> {
     session: &'s Session<'s>,
     /// The revision of the next part.
-    next: i64,
+    next_revision: i64,
     queues: VecDeque<mpsc::Receiver<Received>>,
     /// Dropping them cancels the watchers.
     tasks: JoinSet<()>,
@@ -218,8 +233,8 @@ struct Watches<'s> {
 
 impl<'s> Watches<'s> {
     fn new(session: &'s Session<'s>) -> Self {
-        let next = session.revision() + 1;
-        Self { session, next, queues: VecDeque::new(), tasks: JoinSet::new() }
+        let next_revision = session.revision() + 1;
+        Self { session, next_revision, queues: VecDeque::new(), tasks: JoinSet::new() }
     }
 
     async fn next(&mut self) -> Result<Part, Failure> {
@@ -232,21 +247,27 @@ impl<'s> Watches<'s> {
             };
             match timeout(SILENCE, queue.recv()).await {
                 Ok(Some(Ok((part, _memory)))) => {
-                    self.next = if part.is_last { part.revision + 1 } else { part.revision };
+                    self.next_revision =
+                        if part.is_last { part.revision + 1 } else { part.revision };
                     return Ok(part);
                 }
                 Ok(Some(Err(Ended::Compacted))) => {
-                    return Err(Failure::Stop { revision: self.next - 1, reason: Stop::Compacted });
+                    return Err(Failure::Stop {
+                        revision: self.next_revision - 1,
+                        reason: Stop::Compacted,
+                    });
                 }
                 Ok(Some(Err(Ended::Failed(error)))) => return Err(error.into()),
                 // This segment is complete.
                 Ok(None) => drop(self.queues.pop_front()),
                 Err(_silent) if is_overdue => {
-                    let why =
-                        format!("the source {} does not send revision {}", source.url, self.next);
+                    let why = format!(
+                        "the source {} does not send revision {}",
+                        source.url, self.next_revision
+                    );
                     return Err(SourceError::Unavailable(why).into());
                 }
-                Err(_silent) => is_overdue = source.revision().await? >= self.next,
+                Err(_silent) => is_overdue = source.revision().await? >= self.next_revision,
             }
         }
     }
@@ -258,8 +279,10 @@ impl<'s> Watches<'s> {
         let status = &self.session.context.replica.status;
         let logical_bytes = status.logical_bytes();
         let live_bytes = logical_bytes - status.kept_history_bytes();
+        // The average size of a key and its value is the estimate for one revision.
         let revision_bytes = usize::try_from(live_bytes / status.keys().max(1)).unwrap_or(0);
-        let segments = catch_up::segments(self.next, source.revision().await?, revision_bytes);
+        let segments =
+            catch_up::segments(self.next_revision, source.revision().await?, revision_bytes);
         let watches =
             try_join_all(segments.iter().map(|segment| source.watch(segment.first))).await?;
         let memory_bytes = BUFFER_BYTES / segments.len().max(1);
@@ -297,19 +320,21 @@ async fn receive(
                     let why = format!("the source {url} fails: {gap}");
                     Ended::Failed(SourceError::Unavailable(why))
                 })?;
+                // A change does not report the source's revision. With 0, no lag is found below.
                 (part, 0)
             }
             Watched::End { newest } => (assembler.end(), newest),
             Watched::Compacted { .. } => return Err(Ended::Compacted),
         };
         let Some(part) = part else { continue };
-        let is_over = match segment.last {
+        let is_watch_done = match segment.last {
             Some(last) => part.is_last && part.revision == last,
             None => catch_up::has_fallen_behind(part.revision, newest),
         };
         let bytes = part.changes.iter().map(KeyChange::bytes).sum::<usize>().min(memory_bytes);
         let Ok(permit) = Arc::clone(&memory).acquire_many_owned(bytes as u32).await else { break };
-        if parts.send(Ok((part, permit))).await.is_err() || is_over {
+        let is_receiver_gone = parts.send(Ok((part, permit))).await.is_err();
+        if is_receiver_gone || is_watch_done {
             break;
         }
     }

@@ -147,8 +147,8 @@ pub struct DataRole {
 /// `METASTORE_FOLLOW` is set. Returns `None` if the setting fits the data, or if the role cannot be
 /// determined.
 ///
-/// `running` asks a running core for the role. If there is none, the files are read. This function
-/// blocks for up to 3 seconds.
+/// `running` asks a running core for the role. If there is none, the files are read. Besides the
+/// time that `running` takes, this function blocks for up to 3 seconds.
 pub fn follow_warnings(
     settings: &Settings,
     running: impl FnOnce() -> Option<DataRole>,

@@ -131,6 +131,7 @@ pub(super) async fn connect_with(
     source.check_supported()?;
     let expected = match status.standby() {
         Some(standby) => standby.source_cluster_id,
+        // After a take-over, the former source is expected.
         None => status.state().take_over.map_or(0, |take_over| take_over.source_cluster_id),
     };
     match source.cluster_id {
@@ -238,8 +239,8 @@ impl<'w> Session<'w> {
         if is_done() {
             return Ok(());
         }
-        let compacted = self.propose(Follow::Compact { revision }).await;
-        if is_done() { Ok(()) } else { compacted }
+        let outcome = self.propose(Follow::Compact { revision }).await;
+        if is_done() { Ok(()) } else { outcome }
     }
 
     pub(super) async fn propose(&self, follow: Follow) -> Result<(), Failure> {
@@ -266,6 +267,8 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MAX_LOCAL: Duration = Duration::from_secs(20);
 /// The pause after a failure that an operator must fix. Each login costs the source a bcrypt hash.
 const PAUSE_REFUSED: Duration = Duration::from_secs(10);
+/// This many doublings exceed both maximum pauses. The limit prevents an overflow.
+const DOUBLINGS_MAX: u32 = 8;
 /// A single URL may be a Service, at which the next connection reaches another member.
 const TRIES_OF_ONE_URL: usize = 3;
 
@@ -276,7 +279,7 @@ pub(super) struct Retry {
     reasons: Vec<String>,
     /// The command that stops following, if a member's failure in this round calls for that.
     stop: Option<Follow>,
-    rounds: u32,
+    failed_rounds: u32,
     /// The task's count of successes at the last failure. If it has changed, this state is reset.
     successes: u64,
 }
@@ -307,26 +310,31 @@ impl Retry {
         if let Failure::Stop { revision, reason } = *failure {
             self.stop = Some(Follow::Stop { revision, reason });
         }
+        // An outdated proposal is not the member's fault, and does not count towards the round.
         if !matches!(failure, Failure::Outdated) {
             self.reasons.push(failure.to_string());
         }
         let is_local = matches!(failure, Failure::Local(_));
         let is_refused = matches!(failure, Failure::Source(SourceError::Refused(_)));
-        let tries = if url_count == 1 && !is_refused { TRIES_OF_ONE_URL } else { url_count };
-        if self.reasons.len() < tries && !is_local {
+        let failures_per_round =
+            if url_count == 1 && !is_refused { TRIES_OF_ONE_URL } else { url_count };
+        if self.reasons.len() < failures_per_round && !is_local {
             return Next { stop: None, pause: PAUSE_MIN };
         }
 
+        // The round is over, so the next failure begins a new one.
         let mut reasons = std::mem::take(&mut self.reasons);
         let found_stop = self.stop.take();
         reasons.sort();
         reasons.dedup();
+        // A local failure can end the round before all members were tried, so it never stops
+        // following.
         let stop = if is_local { None } else { found_stop };
         if stop.is_none() {
             context.following.fail(task, &reasons.join("; "));
         }
-        let doubled = PAUSE_MIN * 2_u32.pow(self.rounds.min(8));
-        self.rounds += 1;
+        let doubled = PAUSE_MIN * 2_u32.pow(self.failed_rounds.min(DOUBLINGS_MAX));
+        self.failed_rounds += 1;
         let pause = doubled.min(if is_local { PAUSE_MAX_LOCAL } else { PAUSE_MAX });
         Next { stop, pause: if is_refused { PAUSE_REFUSED } else { pause } }
     }

@@ -89,7 +89,7 @@ impl Table {
 
     /// Applies the size updates with which a block may begin.
     fn apply_size_updates(&mut self, block: &mut &[u8]) -> Option<()> {
-        // A size update begins with the bits 001.
+        // A size update begins with the bits 001, and the other 5 bits begin the size.
         while let Some(0x20..0x40) = block.first() {
             let size = take_integer(block, 5).filter(|size| *size <= TABLE_BYTES_MAX)?;
             self.0.set_max_table_size(size);
@@ -100,22 +100,26 @@ impl Table {
     /// Removes the next field from `block` and decodes it, which may update the table. Returns
     /// `None` at the end of the block, or if the field is malformed.
     fn take_field(&mut self, block: &mut &[u8]) -> Option<Field> {
+        // The high bits of the first byte give the kind of the field (RFC 7541, section 6). The
+        // remaining `prefix_bits` begin the index into the table.
         let first = *block.first()?;
-        let (prefix_bits, has_value) = match first {
+        let prefix_bits = match first {
             // An indexed field: the table contains its name and its value.
-            0x80.. => (7, false),
+            0x80.. => 7,
             // A literal that enters the table.
-            0x40.. => (6, true),
+            0x40.. => 6,
             // A size update, which is not allowed after a field.
             0x20.. => return None,
             // A literal that does not enter the table.
-            _ => (4, true),
+            _ => 4,
         };
         let index = take_integer(block, prefix_bits)?;
         // The field is encoded again without Huffman code, for the library.
         let mut plain = Vec::new();
+        // The encoder takes the bits above the prefix from `first`.
         encode_integer_into(index, prefix_bits, first, &mut plain).ok()?;
-        if has_value {
+        let is_literal = first < 0x80;
+        if is_literal {
             // The index 0 means that the name is a literal too.
             if index == 0 {
                 put_string(&take_string(block)?, &mut plain)?;
@@ -135,6 +139,7 @@ fn take_integer(block: &mut &[u8], prefix_bits: u8) -> Option<usize> {
     if value < mask {
         return Some(value);
     }
+    // Each further byte adds 7 bits. Its highest bit is set if another byte follows.
     for shift in [0, 7, 14, 21] {
         let byte = block.try_get_u8().ok()?;
         value += usize::from(byte & 0x7f) << shift;
@@ -145,6 +150,8 @@ fn take_integer(block: &mut &[u8], prefix_bits: u8) -> Option<usize> {
     None
 }
 
+/// Removes a string from `block` (RFC 7541, section 5.2). Its first bit is the Huffman flag, and
+/// the other 7 bits of that byte begin its length.
 fn take_string<'b>(block: &mut &'b [u8]) -> Option<Cow<'b, [u8]>> {
     let is_huffman = block.first()? & HUFFMAN_FLAG != 0;
     let length = take_integer(block, 7)?;
@@ -156,6 +163,7 @@ fn take_string<'b>(block: &mut &'b [u8]) -> Option<Cow<'b, [u8]>> {
     }
 }
 
+/// Appends a string without Huffman code.
 fn put_string(bytes: &[u8], output: &mut Vec<u8>) -> Option<()> {
     encode_integer_into(bytes.len(), 7, 0, output).ok()?;
     output.extend_from_slice(bytes);

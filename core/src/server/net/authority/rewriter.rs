@@ -80,7 +80,7 @@ impl Rewriter {
         }
     }
 
-    /// The next bytes for h2. `None`: it needs more input.
+    /// Returns the next bytes for h2, or `None` if the rewriter needs more input.
     pub fn pull(&mut self) -> Option<Bytes> {
         if self.input.is_empty() {
             // Frees the memory that a large block took.
@@ -105,6 +105,7 @@ impl Rewriter {
         self.mode = match missing.strip_prefix(&*bytes) {
             Some([]) => Mode::Undecided,
             Some(rest) => Mode::Preface(rest),
+            // This is not HTTP/2, and h2 will refuse it.
             None => Mode::Transparent,
         };
         bytes
@@ -140,14 +141,17 @@ impl Rewriter {
             }
             self.held_bytes = end;
             if head.flags & END_HEADERS != 0 {
-                return Some(self.rewrite().unwrap_or_else(|| self.stop_rewriting()));
+                return match self.rewrite_held_block() {
+                    Some(frames) => Some(frames),
+                    None => Some(self.stop_rewriting()),
+                };
             }
         }
     }
 
     /// Removes the complete block from the input, and returns its rewritten frames. Returns `None`
     /// if the block is malformed or too large, or if the connection needs no rewriting.
-    fn rewrite(&mut self) -> Option<Bytes> {
+    fn rewrite_held_block(&mut self) -> Option<Bytes> {
         let block = Block::read(self.input.get(..self.held_bytes)?)?;
         if matches!(self.mode, Mode::Undecided) && has_bad_authority(&block.fields) {
             self.mode = Mode::Rewriting(Table::new());
@@ -156,7 +160,8 @@ impl Rewriter {
         let mut payload = block.priority.to_vec();
         table.rewrite(&block.fields, self.header_bytes_max, &mut payload)?;
         let frames = encode_frames(block.first, &payload);
-        self.input.advance(std::mem::take(&mut self.held_bytes));
+        self.input.advance(self.held_bytes);
+        self.held_bytes = 0;
         Some(frames)
     }
 
@@ -201,7 +206,7 @@ impl Head {
 }
 
 impl<'f> Block<'f> {
-    /// `None`: the first frame is shorter than its padding and priority.
+    /// Returns `None` if the first frame is shorter than its padding and priority.
     fn read(mut frames: &'f [u8]) -> Option<Self> {
         let (first, mut payload) = take_frame(&mut frames)?;
         if first.flags & PADDED != 0 {

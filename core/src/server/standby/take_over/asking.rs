@@ -30,7 +30,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The leader's own watch gets this time for the last revisions, before another one is opened.
 const WATCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// The pause after a step that has failed or waited.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 const WAITING: &str = "waiting for the source, which may have handed over; start its members";
 
@@ -43,45 +43,48 @@ struct SourceReply<'w> {
     response: Option<HandOverResponse>,
 }
 
-/// Runs until the attempt has ended. `begun` is the source's state from the preceding checks, or
-/// `None` if this leader continues an interrupted attempt.
+/// Runs until the attempt has ended. `checked_source` is the source's state from the preceding
+/// checks, or `None` if this leader continues an interrupted attempt.
 pub(super) async fn run<'w>(
     members: &mut Members<'w>,
     notes: Notes<'w>,
-    begun: Option<Survey<'w>>,
+    checked_source: Option<Survey<'w>>,
 ) {
     let context = &notes.worker.context;
     let began = Instant::now();
     let status = &context.replica.status;
-    let own = Successor::of(context.identity.cluster_id, status.state().hand_over);
-    let mut reply = begun.and_then(|Survey { session, description, .. }| {
+    let successor = Successor::of(context.identity.cluster_id, status.state().hand_over);
+    let mut reply = checked_source.and_then(|Survey { session, description, .. }| {
         Some(SourceReply { session, description: description?, response: None })
     });
     // If the attempt was interrupted, the previous leader may already have asked.
     let mut asking = if reply.is_some() { Asking::NotYet } else { Asking::Asked };
     let mut is_overdue = false;
+    // This is the value from the newest reply; see `finish`.
     let mut renewal_ms = None;
     while notes.is_in(Phase::Fencing) {
-        let source = reply.as_ref().map(|reply| standing(&reply.description, own));
+        let source = reply.as_ref().map(|reply| standing(&reply.description, successor));
         if let Some(reply) = &reply {
             renewal_ms = Some(reply.description.renewal_ms);
         }
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
         let step = asking.next(&AskingFacts { source, is_stopped, is_overdue });
-        let done = match (step, reply.take()) {
-            (AskingStep::Ask, Some(before)) => {
-                let (outcome, after) = ask(before, own, notes).await;
-                reply = after;
+        // Each step consumes the reply. After a failed step, the source is asked for a new one.
+        let step_result = match (step, reply.take()) {
+            (AskingStep::Ask, Some(last_reply)) => {
+                let (outcome, new_reply) = ask(last_reply, successor, notes).await;
+                reply = new_reply;
                 asking = Asking::after(outcome);
                 continue;
             }
-            (AskingStep::Serve, Some(reply)) => catch_up_and_serve(reply, own, notes).await,
+            (AskingStep::Serve, Some(reply)) => catch_up_and_serve(reply, successor, notes).await,
             (AskingStep::Undo(cause), _) => notes.undo(cause).await,
+            // The step is to wait, or it needs a reply that is missing.
             _ => Err(Failure::Local(WAITING.to_owned())),
         };
-        if let Err(failure) = done {
+        if let Err(failure) = step_result {
             notes.fail(&failure.to_string());
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
             is_overdue = began.elapsed() > OVERDUE;
             reply = fetch_description(members).await;
         }
@@ -92,14 +95,17 @@ pub(super) async fn run<'w>(
 /// Requests the hand-over. Returns the outcome, and the source's response if there was one.
 async fn ask<'w>(
     SourceReply { session, description, .. }: SourceReply<'w>,
-    own: Successor,
+    successor: Successor,
     notes: Notes<'_>,
 ) -> (Outcome, Option<SourceReply<'w>>) {
-    match session.source.hand_over(build_claim(&session, &description, own), ASK_TIMEOUT).await {
+    let claim = build_claim(&session, &description, successor);
+    match session.source.hand_over(claim, ASK_TIMEOUT).await {
         Ok(mut response) => {
             let description = response.description.take().unwrap_or_default();
-            let is_done = standing(&description, own) == Standing::HandedOver;
-            checks::sanitized(&description.obstacles).iter().for_each(|why| notes.fail(why));
+            let is_done = standing(&description, successor) == Standing::HandedOver;
+            for obstacle in &checks::sanitized(&description.obstacles) {
+                notes.fail(obstacle);
+            }
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
             (outcome, Some(SourceReply { session, description, response: Some(response) }))
         }
@@ -130,14 +136,15 @@ async fn fetch_description<'w>(members: &mut Members<'w>) -> Option<SourceReply<
 /// Copies the last state of a source that has handed over, and makes this cluster accept writes.
 async fn catch_up_and_serve(
     reply: SourceReply<'_>,
-    own: Successor,
+    successor: Successor,
     notes: Notes<'_>,
 ) -> Result<(), Failure> {
     let SourceReply { mut session, description, response } = reply;
     let HandOverResponse { revision, compacted, lease_ids, lease_ttls, .. } = match response {
         Some(response) => response,
         None => {
-            let claim = build_claim(&session, &description, own);
+            // The source has already handed over, so this call only fetches its last state.
+            let claim = build_claim(&session, &description, successor);
             session.source.hand_over(claim, FETCH_TIMEOUT).await.map_err(|failed| failed.error)?
         }
     };
@@ -170,14 +177,18 @@ async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut renewal_ms: Opt
     let waiting = async {
         while renewal_ms.is_none() {
             notes.done("waiting up to 100 seconds for the source to report its election timeout");
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
             renewal_ms = fetch_description(members).await.map(|reply| reply.description.renewal_ms);
         }
         sleep(Duration::from_millis(renewal_ms.unwrap_or_default())).await;
     };
     let _is_silent = timeout(settle::STEP_DOWN_MAX, waiting).await;
-    let finish = || Change::Finish { leases: Vec::new(), may_renew: false };
-    while notes.is_in(Phase::Settling) && notes.propose(finish()).await.is_err() {
-        sleep(PAUSE).await;
+    let finish_change = || Change::Finish { leases: Vec::new(), may_renew: false };
+    while notes.is_in(Phase::Settling) {
+        let proposed = notes.propose(finish_change()).await;
+        if proposed.is_ok() {
+            break;
+        }
+        sleep(RETRY_PAUSE).await;
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn execute() -> ExitCode {
     let Review { mut settings, mut errors, warnings } = environment::review(None);
     log::init(&settings);
     errors.extend(metastore_settings::data_dir_errors(&settings));
-    // A start that is refused anyway does not wait for a name to resolve.
+    // A start that is refused anyway does not retry a name that fails to resolve.
     let resolve_timeout = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
     errors.extend(metastore_settings::peer_address_mismatch(&settings, resolve_timeout));
     let secrets = Secrets::load(&settings);

@@ -96,7 +96,8 @@ fn write_rows(
     let Loaded { store, origin, mut warnings } = sources::load(&request.source, purpose, scratch)?;
     let Origin { unix_ms, cluster_id: source_cluster_id, bump: source_bump, etcd_members, .. } =
         origin;
-    // If the source is itself a standby, `renew` promotes the copy.
+    // If the source is itself a standby, `renew` promotes the copy, unless the request makes it a
+    // standby again.
     let Machine { revision: source_revision, standby: promoted, .. } = store.recover()?.machine;
 
     let now_ms = crate::clock::unix_ms();

@@ -63,7 +63,7 @@ impl AddressCheck {
             }
         }
         Err(format!(
-            "its certificate names neither the address {address} nor a host that resolves_to_address to it; \
+            "its certificate names neither the address {address} nor a host that resolves to it; \
              add one, or set METASTORE_PEER_SKIP_CLIENT_SAN_VERIFICATION"
         ))
     }

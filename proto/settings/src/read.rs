@@ -359,7 +359,7 @@ impl Environment {
             // Older releases refuse flags, so a flag cannot be left over from one of them.
             ValueSource::Flag | ValueSource::Installation => None,
             ValueSource::ConfigFile if source_of(CONFIG_FILE) == ValueSource::Flag => None,
-            // `given` contains only METASTORE_DATA_DIR itself, and none of etcd's spellings.
+            // This finds only METASTORE_DATA_DIR itself, and none of etcd's spellings.
             _ => match self.given.get(DATA_DIR).map(|it| it.source) {
                 // In an older image, the image's directory overrode the one in the settings file.
                 Some(ValueSource::File) => installed,

@@ -92,7 +92,8 @@ impl OwnMember {
     /// waits for the sum of:
     ///
     /// * `grace`, if the uploader is still a voter;
-    /// * `stagger` for each voter, except the uploader, that comes before this member.
+    /// * `stagger` for each voter, except the uploader, that comes before this member, but at most
+    ///   [`RANK_MAX`] times.
     fn delay(&self, uploader: Option<u64>, grace: Duration, stagger: Duration) -> Duration {
         if uploader == Some(self.id) {
             return Duration::ZERO;

@@ -160,8 +160,7 @@ impl Sampler {
     }
 
     fn record_events(&mut self) {
-        // Copy the values instead of keeping them borrowed. A report locks the same channels in
-        // another order, so holding several locks here could deadlock.
+        // Copy the values, so that the backup threads do not wait for these borrows.
         let latest = self.observed.borrow_and_update().latest.clone();
         let backup = self.backup.borrow().clone();
         self.publish.send_modify(|hour| {

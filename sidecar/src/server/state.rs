@@ -18,6 +18,9 @@ use crate::report::{Facts, LastHour, Report, compose};
 use crate::tunable::Tunable;
 use crate::wall_clock::{WallClock, unix_ms};
 
+/// The methods hold several borrows at once, in no fixed order. That is safe because they, and all
+/// writers except those of `backup`, run on one thread. `backup` must not be borrowed twice at
+/// once.
 #[derive(Clone)]
 pub struct AppState {
     pub observed: watch::Receiver<Observation>,

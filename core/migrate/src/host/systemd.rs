@@ -147,7 +147,7 @@ impl Unit {
     }
 
     /// The text of a drop-in that makes this unit run the program `core` with the same arguments.
-    /// The exit codes 64 and 65 mean wrong settings and damaged data, which a restart cannot fix.
+    /// The exit codes 64 and 65 mean wrong settings and unusable data, which a restart cannot fix.
     pub(crate) fn drop_in(&self, core: &Path) -> String {
         let words = [core.display().to_string()].into_iter().chain(self.arguments.iter().cloned());
         let line = words.map(|word| unit_quoted(&word)).collect::<Vec<_>>().join(" ");

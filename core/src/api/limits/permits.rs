@@ -248,8 +248,8 @@ impl Permits {
         for counts in Lane::ALL.map(|lane| self.lanes.of(lane)) {
             let served = counts.served.swap(0, Relaxed);
             let had_space = counts.had_space.swap(false, Relaxed);
-            // One second with a slow sync says little about the next, so the estimate falls by at
-            // most a quarter in each second.
+            // One second with a slow sync says little about the next, so while the lane stays full,
+            // the estimate falls by at most a quarter in each second.
             let peak = served.max(counts.throughput.load(Relaxed) / 4 * 3);
             counts.throughput.store(if had_space { 0 } else { peak }, Relaxed);
         }

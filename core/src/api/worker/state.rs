@@ -453,7 +453,7 @@ impl Worker {
         let AdmissionControl { permits, rates, .. } = &self.context.admission;
         let client = &call.connection.client;
         let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
-        // Calls of this class keep leases alive or free space, and are never rate-limited.
+        // Calls of this class are never rate-limited.
         if call.rpc.rpc.class == Class::Free {
             return self.urgent_permit(call, bytes).await;
         }

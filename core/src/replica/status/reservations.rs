@@ -146,8 +146,9 @@ impl SpaceReservations {
     ///
     /// Only the reservations of deletes outlast a measurement. Those for growth and for catching up
     /// are not tracked by proposal, and are forgotten. The measurement includes their bytes if they
-    /// are written, and otherwise a later measurement does. Both kinds of writes stop at a margin
-    /// before the disk is full, and the writes that are still in flight use that margin.
+    /// are written, and otherwise a later measurement does. Growth, and catching up by more than
+    /// `SMALL_BYTES` at a time, stop at a margin before the disk is full, and the writes that are
+    /// still in flight use that margin.
     pub fn measure(&self, read_disk: impl FnOnce() -> Measured) {
         let ended_before = self.account.lock().ended_deletes_total;
         let measured = read_disk();

@@ -31,7 +31,8 @@ pub struct Pruned {
 struct Deletion {
     /// The numbers of deleted manifests and segments. They are valid only if there is no `failure`.
     counts: Pruned,
-    /// The first failure to delete objects. It does not prevent the deletion of pieces.
+    /// The first failure to delete objects. A run that holds the lock still deletes pieces before
+    /// it reports this.
     failure: Option<Error>,
     /// The pieces that the remaining manifests refer to.
     referenced: BTreeSet<PieceKey>,

@@ -20,7 +20,7 @@ use crate::backup::scheduled::Backup;
 use crate::backup::state::{BackupStep, age};
 
 /// While nothing is due or unstored, the object store is listed once in this many log intervals, or
-/// after [`IDLE_POLL`] if that is sooner.
+/// after [`IDLE_POLL`] or the backup interval, if one of those is sooner.
 const IDLE_LOG_INTERVALS: u32 = 6;
 
 impl Task {

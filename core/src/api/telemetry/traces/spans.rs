@@ -51,8 +51,8 @@ impl Spans {
     pub(super) fn add(&self, part: Part, out: &mut Vec<SpanData>) {
         match part {
             Part::Call { record, code, is_slow } => {
-                // A call has no ids if it began while tracing was off. It is here because it was
-                // slow.
+                // A call has no ids only if it began while tracing was off and its client sent
+                // none. It is here because it was slow.
                 let is_sampled = false;
                 let ids = record.trace.unwrap_or_else(|| TraceIds::new(is_sampled));
                 let ended_us = record.spans().last().map_or(record.received_at, |span| span.to);

@@ -100,7 +100,7 @@ async fn metastore_plan(
         (Standing::HandedOver, _) => {}
         (Standing::Primary, _) => obstacles.extend(sanitized(&source.obstacles)),
         (Standing::Standby, id) if id == successor.cluster_id => {
-            obstacles.push(UNFINISHED.to_owned())
+            obstacles.push(UNFINISHED.to_owned());
         }
         (Standing::Standby, id) => obstacles.push(taken_over_by(id)),
     }

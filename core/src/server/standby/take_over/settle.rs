@@ -46,7 +46,8 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
             sleep(PAUSE).await;
         }
     }
-    // The source has not stepped down, or its snapshot cannot be read. End the attempt anyway.
+    // The source has not stepped down, or every try has failed. End the attempt anyway, unless it
+    // has ended meanwhile.
     let may_renew = !has_stepped_down;
     while notes.is_in(Phase::Settling) {
         match give_up(notes, may_renew).await {

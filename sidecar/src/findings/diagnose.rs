@@ -26,7 +26,25 @@ impl Diagnosis {
 }
 
 pub fn diagnose(facts: &Facts<'_>) -> Diagnosis {
-    let others = [
+    let order = |finding: &Finding| (!finding.is_problem(), finding.kind);
+    // `warnings` must not contain the finding about a failing probe, so that is added afterwards.
+    let mut findings = findings_except_probe(facts);
+    findings.sort_by_key(order);
+    let advice = settings::advice(facts);
+    let warning = |finding: &Finding| match finding.member.as_deref() {
+        Some(member) if member == facts.own_name() => finding.evidence.clone(),
+        Some(_) | None => finding.sentence(),
+    };
+    let warnings = findings.iter().map(warning).chain(advice.iter().cloned()).collect();
+    if let Some(finding) = probes::finding(facts) {
+        findings.push(finding);
+    }
+    findings.sort_by_key(order);
+    Diagnosis { findings, advice, warnings }
+}
+
+fn findings_except_probe(facts: &Facts<'_>) -> Vec<Finding> {
+    let by_subject = [
         links::findings(facts),
         speed::findings(facts),
         sidecars::findings(facts),
@@ -37,21 +55,7 @@ pub fn diagnose(facts: &Facts<'_>) -> Diagnosis {
         backups::findings(facts),
         facts.kubernetes.iter().map(|text| of_kubernetes(text).about(facts.own_name())).collect(),
     ];
-    let mut findings = others.concat();
-    let order = |finding: &Finding| (!finding.is_problem(), finding.kind);
-    findings.sort_by_key(order);
-    let advice = settings::advice(facts);
-    let warning = |finding: &Finding| match finding.member.as_deref() {
-        Some(member) if member == facts.own_name() => finding.evidence.clone(),
-        Some(_) | None => finding.sentence(),
-    };
-    let warnings = findings.iter().map(warning).chain(advice.iter().cloned()).collect();
-    // The finding about a failing probe is added last, because `warnings` must not contain it.
-    if let Some(finding) = probes::finding(facts) {
-        findings.push(finding);
-    }
-    findings.sort_by_key(order);
-    Diagnosis { findings, advice, warnings }
+    by_subject.concat()
 }
 
 fn of_kubernetes(text: &str) -> Finding {

@@ -39,7 +39,7 @@ pub(crate) struct Reading {
     /// pods stop and remain members.
     pub replicas: u32,
     /// When the watch began. The state is at least as new as this time.
-    pub since: Instant,
+    pub read_began_at: Instant,
 }
 
 impl Knowledge {
@@ -142,7 +142,7 @@ async fn watch_once(
     name: &str,
     publish: &watch::Sender<Knowledge>,
 ) -> Result<(), ApiError> {
-    let since = Instant::now();
+    let read_began_at = Instant::now();
     // A Role for one object allows a watch only with this selector.
     let resource = format!(
         "statefulsets?fieldSelector=metadata.name%3D{name}&watch=true&timeoutSeconds={WATCH_SECONDS}"
@@ -158,7 +158,7 @@ async fn watch_once(
         }
         while let Some(end) = unparsed.iter().position(|byte| *byte == b'\n') {
             let line: Vec<_> = unparsed.drain(..=end).collect();
-            if let Some(known) = parse(&line, since)? {
+            if let Some(known) = parse(&line, read_began_at)? {
                 is_found = true;
                 publish.send_replace(known);
             }
@@ -173,7 +173,7 @@ async fn watch_once(
 
 /// Parses one watch event. Returns `None` for an event without a number of replicas, such as a
 /// bookmark.
-fn parse(line: &[u8], since: Instant) -> Result<Option<Knowledge>, ApiError> {
+fn parse(line: &[u8], read_began_at: Instant) -> Result<Option<Knowledge>, ApiError> {
     let Event { kind, object } = serde_json::from_slice(line).map_err(failed)?;
     let is_deleted = kind == "DELETED" || object.metadata.deletion_timestamp.is_some();
     let replicas = match (kind.as_str(), object.spec.replicas) {
@@ -188,7 +188,7 @@ fn parse(line: &[u8], since: Instant) -> Result<Option<Knowledge>, ApiError> {
         Status::Observed(status) => status.revision(object.metadata.generation).map(str::to_owned),
         Status::Other(_) => None,
     };
-    Ok(Some(Knowledge { last: Some(Reading { replicas, since }), revision, error: None }))
+    Ok(Some(Knowledge { last: Some(Reading { replicas, read_began_at }), revision, error: None }))
 }
 
 #[cfg(test)]

@@ -44,14 +44,14 @@ pub struct Reloader<H> {
     pub read: ReadEnvironment,
     pub hangup: H,
     /// Publishes the reloadable settings to the sidecar's other tasks.
-    pub tune: watch::Sender<Tunable>,
+    pub tunable_sender: watch::Sender<Tunable>,
     /// Changes the level of the sidecar's log.
     pub log_level: Box<dyn Fn(LogLevel) + Send>,
     pub warnings: Warnings,
     /// Publishes the warnings that the status page shows, one sentence each.
-    pub warn: watch::Sender<Arc<[String]>>,
+    pub warnings_sender: watch::Sender<Arc<[String]>>,
     /// Publishes core's variables to the task that sends them to core.
-    pub for_core: watch::Sender<Option<ForCore>>,
+    pub core_settings_sender: watch::Sender<Option<ForCore>>,
     pub metrics: ReloadMetrics,
 }
 
@@ -143,8 +143,9 @@ impl<H: Hangup> Reloader<H> {
         let Change { settings, now: mut applied, later: mut needs_restart, lost } =
             self.current.change_to(fresh);
         self.warnings.of_settings = warnings;
-        // A change of any variable ends its warning, so core's variables are left out only below.
+        // A warning about the machine ends when its variable changes, even a variable of core.
         self.warnings.of_machine.retain(|it| !applied.contains(&it.variable.as_str()));
+        // Core reports its own variables, so only the sidecar's are reported as changed here.
         applied.retain(|name| is_of_the_sidecar(name));
         needs_restart.retain(|name| is_of_the_sidecar(name));
         info!(cause, now = ?applied, at_next_start = ?needs_restart, "settings were reloaded");
@@ -152,7 +153,7 @@ impl<H: Hangup> Reloader<H> {
         for warning in &lost {
             warn!("{warning}");
         }
-        self.tune.send_replace(Tunable::from(&settings));
+        self.tunable_sender.send_replace(Tunable::from(&settings));
         self.current = settings;
         self.metrics.count_applied();
         let restart_warnings = needs_restart.iter().map(|name| {
@@ -168,7 +169,7 @@ impl<H: Hangup> Reloader<H> {
     /// Publishes core's variables from the file, if the file could be read.
     fn publish_for_core(&self, file: Option<&Content>) {
         if let Some(Content::Text(content)) = file {
-            self.for_core.send_replace(Some(of_core(content)));
+            self.core_settings_sender.send_replace(Some(of_core(content)));
         }
     }
 
@@ -183,7 +184,7 @@ impl<H: Hangup> Reloader<H> {
 
     /// Publishes the lasting warnings, followed by those that this reload has `found`.
     fn publish_warnings(&self, found: impl IntoIterator<Item = String>) {
-        self.warn.send_replace(self.warnings.texts().chain(found).collect());
+        self.warnings_sender.send_replace(self.warnings.texts().chain(found).collect());
     }
 }
 
@@ -317,15 +318,15 @@ mod tests {
         let mut current = read().unwrap().0;
         current.env_file = env_file;
         let (hangup, signals) = mpsc::channel(1);
-        let (tune, tunable) = watch::channel(Tunable::from(&current));
-        let (warn, warnings) = watch::channel(Arc::from([]));
-        let (hand_on, for_core) = watch::channel(None);
+        let (tunable_sender, tunable) = watch::channel(Tunable::from(&current));
+        let (warnings_sender, warnings) = watch::channel(Arc::from([]));
+        let (core_settings_sender, for_core) = watch::channel(None);
         let metrics = ReloadMetrics::default();
         let reloader = Reloader {
             current,
             read,
             hangup: signals,
-            tune,
+            tunable_sender,
             log_level: Box::new(|_| {}),
             warnings: Warnings {
                 of_settings: vec![Warning::of_name(
@@ -335,8 +336,8 @@ mod tests {
                 )],
                 of_machine: vec![Warning::of_name("METASTORE_DISK_WARN_FREE", "high", "lower it")],
             },
-            warn,
-            for_core: hand_on,
+            warnings_sender,
+            core_settings_sender,
             metrics: metrics.clone(),
         };
         tokio::spawn(reloader.run());

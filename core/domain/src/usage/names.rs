@@ -7,18 +7,21 @@ pub const DEPTH_MAX: usize = 6;
 /// The maximum length of a prefix, and of the part of a key that is shown.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The prefixes of `key` that are longer than `below`, shortest first: `/registry/` and
-/// `/registry/pods/` for `/registry/pods/a`.
-///
+/// The prefixes of `key` below `parent`, shortest first. For `/registry/pods/a` and an empty
+/// `parent`, they are `/registry/` and `/registry/pods/`. The key is assumed to begin with
+/// `parent`, so only the length of `parent` is used.
+pub fn prefixes<'k>(key: &'k [u8], parent: &[u8]) -> impl Iterator<Item = &'k [u8]> + use<'k> {
+    let shortest = parent.len() + 1;
+    let longest = key.len().min(NAME_BYTES_MAX);
+    let candidates = (shortest..=longest).filter_map(|length| key.get(..length));
+    candidates.filter(|it| is_whole_prefix(it)).take(DEPTH_MAX)
+}
+
 /// A prefix ends at each `/` or `:` that follows a byte other than these two. The rule does not
 /// look ahead, so a prefix has the same level in all keys that begin with it.
-pub fn prefixes<'k>(key: &'k [u8], below: &[u8]) -> impl Iterator<Item = &'k [u8]> + use<'k> {
+fn is_whole_prefix(candidate: &[u8]) -> bool {
     let is_separator = |byte: &u8| matches!(byte, b'/' | b':');
-    let pairs = key.windows(2).take(NAME_BYTES_MAX - 1).enumerate();
-    let pairs = pairs.skip(below.len().saturating_sub(1));
-    let ends =
-        pairs.filter(move |(_, it)| matches!(it, [a, b] if !is_separator(a) && is_separator(b)));
-    ends.filter_map(|(at, _)| key.get(..at + 2)).take(DEPTH_MAX)
+    matches!(candidate, [.., previous, last] if !is_separator(previous) && is_separator(last))
 }
 
 /// Truncates a long key to the name under which it is counted. It keeps one byte more than

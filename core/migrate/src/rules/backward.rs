@@ -209,7 +209,7 @@ fn require_same_etcd(facts: &Facts) -> Result<(), Refusal> {
 /// still copying cannot tell. It may continue once etcd runs on another member, because that member
 /// has passed this check.
 fn require_no_writes(record: &Record, facts: &Facts, resume: Step) -> Result<(), Refusal> {
-    if facts.has_served {
+    if facts.has_metastore_served {
         return Err(Refusal::new(
             "metastore has served clients, and etcd's data lacks their writes. To continue without \
              those writes, run `metastore-migrate undo start --discard-writes` on every host. To \

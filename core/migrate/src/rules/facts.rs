@@ -12,13 +12,13 @@ pub(crate) struct Facts {
     pub etcd: Local,
     pub metastore: Local,
     /// metastore's data may contain writes that etcd's data lacks.
-    pub has_served: bool,
+    pub has_metastore_served: bool,
     /// metastore has run on this host, but has not yet received the data from another member.
     pub has_begun_to_join: bool,
     /// etcd has stored an entry since a move out restored its data.
     pub has_etcd_served: bool,
-    /// Whether another member runs etcd with the cluster id of this host's etcd data, which proves
-    /// an undo there. It is `None` unless both cluster ids were read.
+    /// Whether another host has already undone the move. The evidence is that its etcd runs with
+    /// the cluster id of this host's etcd data. It is `None` unless both cluster ids were read.
     pub is_undone_elsewhere: Option<bool>,
     /// The exported snapshot is on this host.
     pub has_export: bool,

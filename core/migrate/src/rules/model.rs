@@ -19,7 +19,7 @@ struct Host {
     record: Option<Record>,
     etcd: Store,
     metastore: Store,
-    has_served: bool,
+    has_metastore_served: bool,
     has_etcd_served: bool,
     /// metastore's data after a switch to etcd.
     set_aside: Option<u32>,
@@ -133,7 +133,7 @@ impl Cluster {
             let copied = self.newest(Server::Metastore);
             for host in &mut self.hosts {
                 host.metastore.writes = copied;
-                host.has_served = true;
+                host.has_metastore_served = true;
             }
         }
         for server in SERVERS {
@@ -202,7 +202,7 @@ impl Cluster {
             record: own.record.clone(),
             etcd: local(own.etcd),
             metastore: local(own.metastore),
-            has_served: own.has_served,
+            has_metastore_served: own.has_metastore_served,
             has_begun_to_join: false,
             has_etcd_served: own.has_etcd_served,
             is_undone_elsewhere: Some(self.hosts.iter().any(Host::runs_old_etcd)),
@@ -280,7 +280,7 @@ impl Cluster {
             Action::Switch(Direction::Out) => {
                 own.etcd.writes = own.restored.take();
                 own.set_aside = own.metastore.writes.take().or(own.set_aside);
-                own.has_served = false;
+                own.has_metastore_served = false;
             }
             Action::RequireUnusedEtcd if own.has_etcd_served => {
                 let refusal = Refusal::new("etcd has had a quorum");
@@ -290,11 +290,11 @@ impl Cluster {
             Action::SwitchBack => {
                 own.metastore.writes = own.set_aside.take().or(own.metastore.writes);
                 own.etcd.writes = None;
-                own.has_served = true;
+                own.has_metastore_served = true;
             }
             Action::Revert => {
                 own.metastore.writes = None;
-                own.has_served = false;
+                own.has_metastore_served = false;
             }
             Action::StopApiServer => own.has_api_server = false,
             Action::StartApiServer => own.has_api_server = true,
@@ -334,7 +334,7 @@ impl Cluster {
         let converter = self.converter();
         for host in (0..self.size()).filter(|host| *host != converter) {
             self.hosts[host].metastore.writes = None;
-            self.hosts[host].has_served = false;
+            self.hosts[host].has_metastore_served = false;
         }
         self.has_formed = false;
     }

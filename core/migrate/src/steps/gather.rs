@@ -30,14 +30,14 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
     let metastore = host.local(Server::Metastore)?;
     let etcd = host.local(Server::Etcd)?;
     let service = host.service(Server::Metastore).ok();
-    let has_served = metastore.has_data && !service.is_some_and(is_unused);
+    let has_metastore_served = metastore.has_data && !service.is_some_and(is_unused);
     let has_begun_to_join = !metastore.has_data && service.is_some_and(has_run);
     let mut facts = Facts {
         route: host.route,
         record: None,
         etcd,
         metastore,
-        has_served,
+        has_metastore_served,
         has_begun_to_join,
         has_etcd_served: stored.as_ref().is_some_and(|record| has_etcd_served(host, record)),
         is_undone_elsewhere: None,

@@ -231,27 +231,34 @@ pub(in crate::restore) fn refuse_inside(
     source: &RestoreSource,
     target: &Path,
 ) -> Result<(), Fault> {
-    let Some(source) = local(source)?.and_then(|path| path.canonicalize().ok()) else {
+    let Some(protected) = local(source)?.and_then(|path| protected_path(&path)) else {
         return Ok(());
     };
-    // If the data directory is one level below the given path, only that directory is protected.
-    let source = match find_etcd_below(&source) {
-        Ok(Some(member)) if etcd_member::find(&source).is_none() => {
-            member.parent().map_or(source, Path::to_owned)
-        }
-        _ => source,
-    };
-    // The target may not exist yet, so its nearest existing ancestor is compared. A path that
-    // cannot be made absolute passes this check.
-    let absolute = std::path::absolute(target).unwrap_or_default();
-    let existing = absolute.ancestors().find_map(|it| it.canonicalize().ok());
-    let is_data =
-        source.is_file() || stopped::is_at(&source) || etcd_member::find(&source).is_some();
-    if is_data && existing.is_some_and(|it| it.starts_with(&source)) {
+    // A target that cannot be made absolute is not checked.
+    let Ok(absolute_target) = std::path::absolute(target) else { return Ok(()) };
+    // The target may not exist yet, so its nearest existing ancestor is compared.
+    let existing = absolute_target.ancestors().find_map(|it| it.canonicalize().ok());
+    if existing.is_some_and(|it| it.starts_with(&protected)) {
         return Err(Fault::setting(format!(
             "{} is inside the source, which must stay as it is; choose another place",
             target.display()
         )));
     }
     Ok(())
+}
+
+/// The canonical path of the snapshot file or data directory that `source_path` names. Returns
+/// `None` if the path cannot be resolved, or names something else, such as backups.
+fn protected_path(source_path: &Path) -> Option<PathBuf> {
+    let given = source_path.canonicalize().ok()?;
+    let path = match find_etcd_below(&given) {
+        // If etcd's data directory is one level below the given path, only that is protected.
+        Ok(Some(member)) if etcd_member::find(&given).is_none() => {
+            member.parent().map_or(given, Path::to_owned)
+        }
+        // An error is left to `load`, which repeats the search if it needs the result.
+        Ok(_) | Err(_) => given,
+    };
+    let is_data = path.is_file() || stopped::is_at(&path) || etcd_member::find(&path).is_some();
+    is_data.then_some(path)
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::session::{
-    CHECK_TIMEOUT, Failure, Retry, Session, reconnect, revision_with_timeout, within,
+    CHECK_TIMEOUT, Failure, Retry, Session, connect_with_last_token, revision_with_timeout, within,
 };
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
@@ -118,7 +118,7 @@ async fn keep_connection(
 ) -> Result<Infallible, Failure> {
     let context = &worker.context;
     let link = &context.following.link;
-    let source = Arc::new(reconnect(context, url).await?);
+    let source = Arc::new(connect_with_last_token(context, url).await?);
 
     // Renewals get the connection first. They wait for a check of the rights only if the last check
     // is too old.

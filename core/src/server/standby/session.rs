@@ -35,6 +35,7 @@ pub(super) enum Failure {
     #[error("{}", crate::api::standby::stopped(*.reason, *.revision))]
     Stop { revision: i64, reason: Stop },
     /// An earlier proposal, or one of another leader, has changed the standby meanwhile.
+    /// [`Retry`] neither counts nor reports this failure.
     #[error("another proposal has changed the standby meanwhile")]
     Outdated,
     #[error("{0}")]
@@ -44,9 +45,10 @@ pub(super) enum Failure {
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Self {
         match error {
-            // A member that is stopping ends this thread in a moment.
-            RequestError::Rejected(Rejection::OutOfOrder)
-            | RequestError::Unavailable(Unavailable::Stopping) => Self::Outdated,
+            RequestError::Rejected(Rejection::OutOfOrder) => Self::Outdated,
+            // This member is stopping, and ends this thread in a moment. Nothing is outdated, but
+            // with that variant, `Retry` does not report the failure.
+            RequestError::Unavailable(Unavailable::Stopping) => Self::Outdated,
             other => Self::Local(format!("the standby cannot apply a change: {other}")),
         }
     }
@@ -76,24 +78,26 @@ pub(super) async fn revision_with_timeout(source: &SourceClient) -> Result<i64, 
     within(CHECK_TIMEOUT, &source.url, source.revision()).await
 }
 
-/// Connects to a member of the source. If `token` is given, this logs in only if the source refuses
-/// the token. If this cluster has handed over, which means that it has swapped roles with its
-/// former standby, this also waits until that successor accepts writes.
+/// Calls [`connect_without_waiting`]. If this cluster has handed over, which means that it has
+/// swapped roles with its former standby, this then waits until that successor accepts writes.
 pub(super) async fn connect(
     context: &Context,
     url: &str,
     token: Option<Token>,
 ) -> Result<SourceClient, SourceError> {
-    let source = connect_with(context, url, token).await?;
+    let source = connect_without_waiting(context, url, token).await?;
     if context.replica.status.state().hand_over.is_some() {
         wait_for_successor(context, &source).await?;
     }
     Ok(source)
 }
 
-/// Connects with the most recent auth token. This avoids a login, which would block until its
-/// timeout at a member whose disk hangs.
-pub(super) async fn reconnect(context: &Context, url: &str) -> Result<SourceClient, SourceError> {
+/// Calls [`connect`] with the most recent auth token. This avoids a login, which would block until
+/// its timeout at a member whose disk hangs.
+pub(super) async fn connect_with_last_token(
+    context: &Context,
+    url: &str,
+) -> Result<SourceClient, SourceError> {
     let token = context.following.token.lock().clone();
     connect(context, url, token).await
 }
@@ -119,8 +123,10 @@ async fn wait_for_successor(context: &Context, source: &SourceClient) -> Result<
     Ok(())
 }
 
-/// Connects to `url`, and verifies that the member there belongs to the source.
-pub(super) async fn connect_with(
+/// Connects to `url`, and verifies that the member there belongs to the source. If `token` is
+/// given, this logs in only if the source refuses the token. Unlike [`connect`], this does not wait
+/// for a successor after a hand-over.
+pub(super) async fn connect_without_waiting(
     context: &Context,
     url: &str,
     token: Option<Token>,
@@ -148,7 +154,7 @@ pub(super) async fn connect_with(
 
 impl<'w> Session<'w> {
     pub(super) async fn open(worker: &'w Worker, url: &str) -> Result<Self, Failure> {
-        Self::verify(worker, reconnect(&worker.context, url).await?, pending()).await
+        Self::verify(worker, connect_with_last_token(&worker.context, url).await?, pending()).await
     }
 
     /// Opens a session after verifying the source's history. That needs a linearizable read of the
@@ -190,32 +196,41 @@ impl<'w> Session<'w> {
         let source = &self.source;
         let (version, revision) = self.context.replica.reader.get(&key)?;
         let expected = version.map(|version| key_value(key.clone(), &version));
-        let reason = match source.get(key.clone(), revision).await? {
-            Past::Read(found) if found == expected => return Ok(()),
+        match source.get(key.clone(), revision).await? {
+            Past::Read(found) if found == expected => Ok(()),
             // An empty source is not treated as diverged: its volume may only be missing for now.
             Past::Future if source.revision().await? == Revision::FIRST => {
                 let why =
                     format!("the source {} is empty; check its data, or, {NEW_COPY}", source.url);
-                return Err(SourceError::Unavailable(why).into());
+                Err(SourceError::Unavailable(why).into())
             }
-            Past::Read(_) | Past::Future => Stop::Diverged,
-            // The standby's revision is compacted. If the next revision is not, a watch can still
-            // begin there, so compare the key at that revision instead. The key must be equal
-            // unless that revision has changed it.
-            Past::Compacted if source.keeps_compacted_deletes() => {
-                match source.get(key, revision + 1).await? {
-                    Past::Read(Some(found))
-                        if found.mod_revision <= revision && Some(&found) != expected.as_ref() =>
-                    {
-                        Stop::Diverged
-                    }
-                    Past::Read(_) => return Ok(()),
-                    Past::Compacted | Past::Future => Stop::Compacted,
-                }
-            }
-            Past::Compacted => Stop::Compacted,
-        };
-        Err(Failure::Stop { revision, reason })
+            Past::Read(_) | Past::Future => Err(Failure::Stop { revision, reason: Stop::Diverged }),
+            Past::Compacted => self.verify_after_compaction(key, revision, expected.as_ref()).await,
+        }
+    }
+
+    /// Verifies a key after the source has compacted the standby's `revision`. If the next revision
+    /// is not compacted, a watch can still begin there, so the key is compared at that revision.
+    async fn verify_after_compaction(
+        &self,
+        key: Bytes,
+        revision: i64,
+        expected: Option<&KeyValue>,
+    ) -> Result<(), Failure> {
+        let stop = |reason| Err(Failure::Stop { revision, reason });
+        // At an older source, that watch would miss the deletes of its first revision.
+        if !self.source.keeps_compacted_deletes() {
+            return stop(Stop::Compacted);
+        }
+        match self.source.get(key, revision + 1).await? {
+            Past::Compacted | Past::Future => stop(Stop::Compacted),
+            // The next revision may have deleted the key.
+            Past::Read(None) => Ok(()),
+            // The next revision has written the key, so it cannot be compared.
+            Past::Read(Some(found)) if found.mod_revision > revision => Ok(()),
+            Past::Read(Some(found)) if Some(&found) == expected => Ok(()),
+            Past::Read(Some(_)) => stop(Stop::Diverged),
+        }
     }
 
     /// The standby's newest revision.
@@ -272,6 +287,45 @@ const DOUBLINGS_MAX: u32 = 8;
 /// A single URL may be a Service, at which the next connection reaches another member.
 const TRIES_OF_ONE_URL: usize = 3;
 
+/// The kinds of failure that [`Retry`] treats differently.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FailureKind {
+    /// The standby itself has failed, so another member of the source would not help.
+    Local,
+    /// The source refuses the standby until an operator intervenes.
+    Refused,
+    Other,
+}
+
+impl FailureKind {
+    fn of(failure: &Failure) -> Self {
+        match failure {
+            Failure::Local(_) => Self::Local,
+            Failure::Source(SourceError::Refused(_)) => Self::Refused,
+            Failure::Source(_) | Failure::Stop { .. } | Failure::Outdated => Self::Other,
+        }
+    }
+
+    /// Whether a failure of this kind ends a round that now has `failure_count` failures.
+    fn ends_round(self, failure_count: usize, url_count: usize) -> bool {
+        match self {
+            Self::Local => true,
+            Self::Other if url_count == 1 => failure_count >= TRIES_OF_ONE_URL,
+            Self::Refused | Self::Other => failure_count >= url_count,
+        }
+    }
+
+    /// The pause after a failure of this kind has ended a round.
+    fn pause(self, earlier_failed_rounds: u32) -> Duration {
+        let doubled = PAUSE_MIN * 2_u32.pow(earlier_failed_rounds.min(DOUBLINGS_MAX));
+        match self {
+            Self::Local => doubled.min(PAUSE_MAX_LOCAL),
+            Self::Refused => PAUSE_REFUSED,
+            Self::Other => doubled.min(PAUSE_MAX),
+        }
+    }
+}
+
 /// The failures since the task last worked.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
@@ -314,11 +368,8 @@ impl Retry {
         if !matches!(failure, Failure::Outdated) {
             self.reasons.push(failure.to_string());
         }
-        let is_local = matches!(failure, Failure::Local(_));
-        let is_refused = matches!(failure, Failure::Source(SourceError::Refused(_)));
-        let failures_per_round =
-            if url_count == 1 && !is_refused { TRIES_OF_ONE_URL } else { url_count };
-        if self.reasons.len() < failures_per_round && !is_local {
+        let kind = FailureKind::of(failure);
+        if !kind.ends_round(self.reasons.len(), url_count) {
             return Next { stop: None, pause: PAUSE_MIN };
         }
 
@@ -329,13 +380,12 @@ impl Retry {
         reasons.dedup();
         // A local failure can end the round before all members were tried, so it never stops
         // following.
-        let stop = if is_local { None } else { found_stop };
+        let stop = if kind == FailureKind::Local { None } else { found_stop };
         if stop.is_none() {
             context.following.fail(task, &reasons.join("; "));
         }
-        let doubled = PAUSE_MIN * 2_u32.pow(self.failed_rounds.min(DOUBLINGS_MAX));
+        let pause = kind.pause(self.failed_rounds);
         self.failed_rounds += 1;
-        let pause = doubled.min(if is_local { PAUSE_MAX_LOCAL } else { PAUSE_MAX });
-        Next { stop, pause: if is_refused { PAUSE_REFUSED } else { pause } }
+        Next { stop, pause }
     }
 }

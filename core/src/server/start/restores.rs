@@ -25,11 +25,6 @@ use crate::store::directory::Aside;
 /// download the whole source.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// After a standby's first copy has failed, the pause is at most `PAUSE_FACTOR` times the duration
-/// of that attempt, or `PAUSE_MAX_CHEAP` if that is longer. An attempt that fails at once costs the
-/// source little, and a source that is down may start at any moment.
-const PAUSE_MAX_CHEAP: Duration = Duration::from_secs(8);
-const PAUSE_FACTOR: u32 = 9;
 
 /// Spaces out the restore attempts of this process.
 #[derive(Default)]
@@ -80,12 +75,20 @@ impl Attempts {
     fn begin_pause(&mut self, step: &StartStep, began: Instant, waiting: Waiting) {
         self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
         if *step == StartStep::Copy {
-            let by_cost = PAUSE_MAX_CHEAP.max(PAUSE_FACTOR * began.elapsed());
-            self.pause = self.pause.min(by_cost);
+            self.pause = self.pause.min(copy_pause_limit(began.elapsed()));
         }
         tracing::error!(retry_seconds = self.pause.as_secs(), "{}", waiting.reason);
         self.last_failure = Some(Failure { at: Instant::now(), waiting });
     }
+}
+
+/// The longest pause after a standby's first copy has failed. It grows with the duration of the
+/// attempt: one that fails at once costs the source little, and a source that is down may start at
+/// any moment.
+fn copy_pause_limit(attempt_duration: Duration) -> Duration {
+    const PAUSE_FACTOR: u32 = 9;
+    const LIMIT_AFTER_QUICK_FAILURE: Duration = Duration::from_secs(8);
+    LIMIT_AFTER_QUICK_FAILURE.max(PAUSE_FACTOR * attempt_duration)
 }
 
 fn report_success(Opening { status, .. }: &Opening, restored: Restored) {
@@ -105,6 +108,9 @@ fn report_success(Opening { status, .. }: &Opening, restored: Restored) {
 
 // The next three functions block. Their error is the reason that the start shows while it waits.
 
+/// Restores from `METASTORE_RESTORE_FROM`. This first claims the *restore token*, the value of
+/// `METASTORE_RESTORE_TOKEN`. Each value allows only one restore, so that a forgotten setting does
+/// not silently restore old data after a later loss of all volumes.
 fn restore_from(opening: &Opening) -> Result<Restored, Waiting> {
     let waiting = Waiting::no_pod_has_data("this one records the restore token");
     opening.status.update(|state| state.waiting = waiting);
@@ -114,7 +120,8 @@ fn restore_from(opening: &Opening) -> Result<Restored, Waiting> {
     tracing::info!(from, to = until.to_string(), "no pod has data, so this one restores it");
     let identity_file = opening.settings.backup.identity_file.clone();
     let source = RestoreSource { until, identity_file, ..source(opening, from) };
-    // The default value is passed as `None`.
+    // `Some` adds exactly that amount to the revision. The default becomes `None`, with which the
+    // restore chooses an amount that also exceeds the revisions of earlier restores.
     let bump_revision = Some(restore.bump_revision).filter(|it| *it != restore::BUMP_REVISION);
     run(opening, &Request { source, bump_revision, follows: false })
         .map_err(|fault| format!("the restore has failed: {fault}").into())

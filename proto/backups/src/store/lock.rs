@@ -96,7 +96,7 @@ impl Lock {
         // The value is built before the listing, so that each early return releases the lock.
         let mut lock = Self { archive, holder, kind, name, renewed_at, taken_ms: 0, expired_locks };
 
-        let locks = lock.archive.objects.list(LOCKS, None, Some)?;
+        let locks = list_locks(&lock.archive)?;
         // The time of the lock just written is the current time by the object store's clock.
         let Some(now_ms) = locks.iter().find(|it| it.name == lock.name).map(|it| it.modified_ms)
         else {
@@ -118,6 +118,9 @@ impl Lock {
 
     /// Renews the lock if that is due, and fails if the lock may have expired. Call it before each
     /// step that relies on the lock.
+    ///
+    /// After an expiry, every later call fails too, because `renewed_at` no longer advances. Each
+    /// such call still writes the lock object first, and [`ReadLock::renew`] relies on that.
     pub(super) fn renew(&mut self) -> Result<()> {
         let clocks = self.archive.clocks();
         let now = clocks.monotonic();
@@ -145,12 +148,21 @@ impl Lock {
 /// without a lock.
 #[derive(Default)]
 pub(super) struct ReadLock {
-    lock: Option<Lock>,
-    /// Set if retention was running when the restore began. Retention can take minutes, so the
-    /// restore proceeds, and [`Self::renew`] takes the lock later.
-    postponed: Option<(Archive, Id)>,
+    state: ReadLockState,
     /// When an attempt to take or renew the lock last failed.
     failed_at: Option<Instant>,
+}
+
+#[derive(Default)]
+enum ReadLockState {
+    /// The restore runs without a lock, and does not try to take one.
+    #[default]
+    Unlocked,
+    /// Retention was running when the restore began. Retention can take minutes, so the restore
+    /// proceeds, and [`ReadLock::renew`] takes the lock later.
+    Postponed { archive: Archive, holder: Id },
+    /// The lock was taken, and may have expired since.
+    Taken(Lock),
 }
 
 impl ReadLock {
@@ -161,25 +173,33 @@ impl ReadLock {
         if !may_write {
             return Self::default();
         }
-        match Lock::take_after_retention(archive, holder, READ) {
-            Ok(None) => Self { postponed: Some((archive.clone(), holder)), ..Self::default() },
-            Ok(lock) => Self { lock, ..Self::default() },
-            Err(_) => Self::default(),
-        }
+        let state = match Lock::take_after_retention(archive, holder, READ) {
+            Ok(Some(lock)) => ReadLockState::Taken(lock),
+            Ok(None) => ReadLockState::Postponed { archive: archive.clone(), holder },
+            Err(_) => ReadLockState::Unlocked,
+        };
+        Self { state, failed_at: None }
     }
 
     /// Takes a postponed lock, or renews the current one. A failure does not stop the restore, and
-    /// is retried after [`RETRY_AFTER`]. After an outage, the lock again protects the objects that
-    /// retention has not deleted meanwhile.
+    /// is retried after [`RETRY_AFTER`].
+    ///
+    /// After an outage in which the lock has expired, [`Lock::renew`] keeps failing, but it writes
+    /// the lock object before it fails. Later retention runs therefore see a valid lock again,
+    /// which protects the objects that were not deleted meanwhile.
     pub(super) fn renew(&mut self) {
-        if self.lock.is_none()
-            && let Some((archive, holder)) = &self.postponed
+        if let ReadLockState::Postponed { archive, holder } = &self.state
             && self.failed_at.is_none_or(|at| archive.clocks().elapsed(at) > RETRY_AFTER)
         {
-            self.lock = Lock::take(archive, *holder, READ, &[PRUNE]).ok().flatten();
-            self.failed_at = self.lock.is_none().then(|| archive.clocks().monotonic());
+            match Lock::take(archive, *holder, READ, &[PRUNE]) {
+                Ok(Some(lock)) => {
+                    self.state = ReadLockState::Taken(lock);
+                    self.failed_at = None;
+                }
+                Ok(None) | Err(_) => self.failed_at = Some(archive.clocks().monotonic()),
+            }
         }
-        let Some(lock) = &mut self.lock else { return };
+        let ReadLockState::Taken(lock) = &mut self.state else { return };
         let clocks = Arc::clone(lock.archive.clocks());
         if self.failed_at.is_none_or(|at| clocks.elapsed(at) > RETRY_AFTER) {
             self.failed_at = match lock.renew() {
@@ -194,6 +214,13 @@ fn new_name(archive: &Archive, holder: Id, kind: &str) -> String {
     let unix_ms = archive.clocks().now().unix_ms;
     let serial = archive.objects.next_serial();
     format!("{LOCKS}/{holder}-{unix_ms}-{serial}{kind}")
+}
+
+/// Lists all lock objects, including expired locks and the markers of released ones.
+fn list_locks(archive: &Archive) -> Result<Vec<Listed>> {
+    let start_after = None;
+    let keep_all = Some;
+    archive.objects.list(LOCKS, start_after, keep_all)
 }
 
 fn write(archive: &Archive, name: &str) -> Result<()> {
@@ -232,10 +259,11 @@ impl Archive {
     /// When a holder other than `own` last renewed its lock for an upload, by the object store's
     /// clock. The value changes while a backup is being uploaded.
     pub fn last_upload_activity(&self, own: Id) -> Result<Option<i64>> {
-        let locks = self.objects.list(LOCKS, None, Some)?;
+        let locks = list_locks(self)?;
         let uploads = held_by_others(&locks, own).filter(|it| it.name.ends_with(UPLOAD));
-        let now_ms = self.clocks().now().other_ms();
-        let is_recent = |unix_ms: &i64| now_ms.abs_diff(*unix_ms) <= EXPIRED_AFTER_MS;
+        // The "other" clock is the object store's, which also dates the locks.
+        let store_now_ms = self.clocks().now().other_ms();
+        let is_recent = |unix_ms: &i64| store_now_ms.abs_diff(*unix_ms) <= EXPIRED_AFTER_MS;
         Ok(uploads.map(|it| it.modified_ms).filter(is_recent).max())
     }
 }

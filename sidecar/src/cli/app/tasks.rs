@@ -89,7 +89,7 @@ fn spawn(
     let hour = spawner.spawn_sampler(&disk, &backups.state);
     let core_metrics = spawner.spawn_core_metrics();
     let compaction = spawner.spawn_compaction();
-    let (for_core, settings_for_core) = watch::channel(None);
+    let (core_settings_sender, settings_for_core) = watch::channel(None);
     let core_settings = spawner.spawn_core_settings(&settings_for_core);
     let scaling = spawner.spawn_scaling(settings.pod.as_ref());
     let pod = spawner.spawn_pod_watch(&settings);
@@ -102,11 +102,11 @@ fn spawn(
         current: settings,
         read,
         hangup,
-        tune: tunable_sender,
+        tunable_sender,
         log_level,
         warnings: warnings_at_start,
-        warn: warnings_sender,
-        for_core,
+        warnings_sender,
+        core_settings_sender,
         metrics: reloads,
     };
     // The reloader owns the receiver of SIGHUP, so `spawn_supervised` cannot restart it.

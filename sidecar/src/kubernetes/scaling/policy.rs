@@ -5,6 +5,9 @@
 //! Otherwise the leader's sidecar removes the member, or the sidecar of another leaving pod does.
 //! Disconnected members are removed first, because they raise the quorum without voting.
 //!
+//! Core reports `may_leave` when its pod is stopping and its clients are gone. It then waits until
+//! its member is removed, or until [`may_stop`] lets it exit as a member.
+//!
 //! If the StatefulSet is scaled to zero, no member is removed, because the same members come back.
 
 use metastore_messages::admin::{PodMember, ScaleResponse};
@@ -15,18 +18,18 @@ use crate::kubernetes::stateful_set::Knowledge;
 /// Returns the member that this sidecar should remove now. The leader refuses the removal if it
 /// would cost the quorum.
 pub(super) fn removal(known: &Knowledge, core: &ScaleResponse) -> Option<PodMember> {
-    // A pod that is already stopping (`may_leave`) acts on the last known number of replicas, even
-    // if the Kubernetes API no longer answers. Any other pod requires a current number.
+    // A pod that may leave acts on the last known number of replicas, even if the Kubernetes API no
+    // longer answers. Any other pod requires a current number.
     let reading = if core.may_leave { known.last } else { known.current() };
     let replicas = reading.map(|it| it.replicas).filter(|replicas| *replicas > 0)?;
-    let unwanted = || core.members.iter().filter(|member| member.ordinal >= replicas);
-    let own = unwanted().find(|member| member.is_own && core.may_leave);
-    let is_responsible = own.is_some() || (core.is_leader && known.current().is_some());
+    let scaled_away = || core.members.iter().filter(|member| member.ordinal >= replicas);
+    let own_leaving = scaled_away().find(|member| member.is_own && core.may_leave);
+    let is_responsible = own_leaving.is_some() || (core.is_leader && known.current().is_some());
     if !is_responsible {
         return None;
     }
-    let absent = unwanted().filter(|member| !member.is_connected).max_by_key(|it| it.ordinal);
-    absent.or(own).copied()
+    let disconnected = scaled_away().filter(|member| !member.is_connected);
+    disconnected.max_by_key(|member| member.ordinal).or(own_leaving).copied()
 }
 
 /// Whether the stopping pod may exit now and remain a member.
@@ -41,38 +44,43 @@ pub(super) fn may_stop(
     stopping_since: Option<Instant>,
 ) -> bool {
     let (Some(reading), Some(stopping_since)) = (known.last, stopping_since) else { return false };
-    let is_needed = members.iter().any(|it| it.ordinal >= reading.replicas && it.is_connected);
-    let stays = ordinal < reading.replicas && reading.since >= stopping_since;
+    let is_vote_needed = members.iter().any(|it| it.ordinal >= reading.replicas && it.is_connected);
+    let stays = ordinal < reading.replicas && reading.read_began_at >= stopping_since;
     // With no replicas, an older state is enough: an uninstall also deletes the Role, so no later
     // state could be read.
-    reading.replicas == 0 || (stays && !is_needed)
+    reading.replicas == 0 || (stays && !is_vote_needed)
 }
 
-/// Whether the stopping pod's revision, `own`, differs from the StatefulSet's revision. Returns
-/// `None` if the pod is not stopping, or if the answer is not known yet.
+/// Whether the stopping pod was created from another template than the StatefulSet now has.
+/// Kubernetes calls the hash of a template its *revision*, which is unrelated to the store's.
 ///
-/// Equal revisions count only if they were read after `stopping_since`, because the StatefulSet
-/// controller deletes a pod before it records the new revision.
+/// * `Some(true)`: the hashes differ.
+/// * `Some(false)`: the hashes are equal, or the pod has no hash to compare.
+/// * `None`: the pod is not stopping, or the answer is not known yet.
+///
+/// Equal hashes count only if the StatefulSet was read after `stopping_since`, because its
+/// controller deletes a pod before it records the new hash.
 pub(super) fn is_outdated(
     known: &Knowledge,
-    own: Option<&String>,
+    own_template_hash: Option<&String>,
     stopping_since: Option<Instant>,
 ) -> Option<bool> {
     let stopping_since = stopping_since?;
-    let Some(own) = own else { return Some(false) };
-    if known.revision.as_ref()? != own {
+    let Some(own_template_hash) = own_template_hash else { return Some(false) };
+    let current_template_hash = known.revision.as_ref()?;
+    if current_template_hash != own_template_hash {
         return Some(true);
     }
-    let is_read_after_stop = known.last?.since >= stopping_since;
+    let is_read_after_stop = known.last?.read_began_at >= stopping_since;
     if is_read_after_stop { Some(false) } else { None }
 }
 
 /// Advice if the cluster has no leader because too many of its pods are scaled away.
 pub(super) fn lost_by_scaling(known: &Knowledge, core: &ScaleResponse) -> Option<String> {
     let replicas = known.current()?.replicas;
-    let wanted = core.members.iter().filter(|member| member.ordinal < replicas).count();
+    let remaining = core.members.iter().filter(|member| member.ordinal < replicas).count();
     let needed = core.members.iter().map(|member| member.ordinal + 1).max()?;
-    let is_majority = 2 * wanted > core.members.len();
+    let is_majority = 2 * remaining > core.members.len();
     (!core.has_leader && replicas > 0 && !is_majority).then(|| {
         format!(
             "the StatefulSet has {replicas} of the cluster's {needed} pods, which is no majority; scale it to \
@@ -90,7 +98,7 @@ mod tests {
     use crate::kubernetes::stateful_set::Reading;
 
     fn known(replicas: u32) -> Knowledge {
-        let reading = Reading { replicas, since: Instant::now() };
+        let reading = Reading { replicas, read_began_at: Instant::now() };
         Knowledge { last: Some(reading), revision: Some("new".to_owned()), error: None }
     }
 

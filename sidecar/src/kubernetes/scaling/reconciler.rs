@@ -65,7 +65,7 @@ impl Reconciler {
             "KUBERNETES_SERVICE_HOST is not set, so the sidecar relies on METASTORE_REPLICAS"
         );
         loop {
-            let reading = Reading { replicas, since: Instant::now() };
+            let reading = Reading { replicas, read_began_at: Instant::now() };
             shared.known.send_replace(Knowledge { last: Some(reading), ..Knowledge::default() });
             shared.refresh.notified().await;
         }

@@ -169,7 +169,8 @@ impl Endpoint {
         let client = match self.client.take() {
             Some(client) => client,
             None => {
-                within(connect_timeout, url, session::connect_with(context, url, token)).await?
+                within(connect_timeout, url, session::connect_without_waiting(context, url, token))
+                    .await?
             }
         };
         let report = within(REPORT_TIMEOUT, url, client.report()).await?;

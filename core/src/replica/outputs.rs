@@ -35,7 +35,7 @@ pub struct Outputs {
     /// Members whose packets are not accepted: their connections are to be closed.
     pub refused: Vec<u64>,
     /// The data of this member differs from the data of the majority.
-    pub is_different: bool,
+    pub differs_from_majority: bool,
     /// Whether the log was synced.
     pub synced: bool,
     /// Whether the store was written.

@@ -41,12 +41,9 @@ impl pb::usage_server::Usage for AdminService {
 async fn measure_shared(usage: &Usage, wait: Duration) -> Result<pb::MeasureResponse, Status> {
     let mut scanned_percent = None;
     if !wait.is_zero() {
-        match tokio::time::timeout(wait, usage.measure()).await {
-            Ok(scan_failure) => {
-                if let Some(reason) = scan_failure {
-                    return Err(Status::data_loss(reason));
-                }
-            }
+        match tokio::time::timeout(wait, usage.refresh()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(reason)) => return Err(Status::data_loss(reason)),
             Err(_elapsed) => scanned_percent = Some(usage.scanned_percent.load(Ordering::Relaxed)),
         }
     }
@@ -60,7 +57,7 @@ async fn measure_alone(
     query: Query,
     wait: Duration,
 ) -> Result<pb::UsageReport, Status> {
-    let Some(reply) = usage.query(query) else {
+    let Some(reply) = usage.queue_query(query) else {
         return Err(Status::resource_exhausted("too many scans are waiting"));
     };
     match tokio::time::timeout(wait, reply).await {

@@ -56,6 +56,13 @@ impl InUse {
         Arc::clone(self.0.lock().entry(hash).or_default())
     }
 
+    /// Makes the next [`Self::take`] return these tokens again, as if each had been used once more.
+    pub fn requeue(&self, hashes: &[TokenHash]) {
+        for hash in hashes {
+            drop(self.note(*hash));
+        }
+    }
+
     /// Returns the tokens to report, and forgets those that no stream holds any longer.
     pub fn take(&self) -> Vec<TokenHash> {
         let mut all = self.0.lock();

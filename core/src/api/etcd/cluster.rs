@@ -113,26 +113,31 @@ async fn change_members(call: &Call, mut request: MembersRequest) -> Result<u64,
     let kind = request.kind();
     let requested_id = request.id;
     let changed = members::change(&call.worker, request, call.record.deadline).await;
-    let id = audit_line.finish(changed)?.id;
+    let changed_id = audit_line.finish(changed)?.id;
 
-    let until = Instant::now() + call.worker.context.request_timeout();
     let status = &call.worker.context.replica.status;
-    let is_there = |id| status.members().iter().any(|member| member.id == id);
-    let is_applied = || match kind {
-        Kind::Add => is_there(id),
-        Kind::Remove => !is_there(requested_id),
-        _ => true,
-    };
-    if matches!(kind, Kind::Update | Kind::Promote) {
-        // The change is committed, so the call succeeds even if this read fails. An addition or a
-        // removal may leave no quorum for a linearizable read, so those poll the member list
-        // instead.
-        drop(call.linearize().await);
+    let is_listed = |id| status.members().iter().any(|member| member.id == id);
+    // An addition or a removal may leave no quorum for a linearizable read, so those poll the
+    // member list instead.
+    match kind {
+        // The request has no id for a new member, so only the response identifies it.
+        Kind::Add => poll_until(call, || is_listed(changed_id)).await,
+        // The client has named the member that must disappear. The response only repeats that id.
+        Kind::Remove => poll_until(call, || !is_listed(requested_id)).await,
+        // The change is committed, so the call succeeds even if this read fails.
+        Kind::Update | Kind::Promote => drop(call.linearize().await),
+        // This service makes no such requests.
+        Kind::Join | Kind::Unspecified => {}
     }
+    Ok(changed_id)
+}
+
+/// Waits until `is_applied` returns `true`, but at most for the request timeout.
+async fn poll_until(call: &Call, is_applied: impl Fn() -> bool) {
+    let until = Instant::now() + call.worker.context.request_timeout();
     while !is_applied() && Instant::now() < until {
         sleep(Duration::from_millis(1)).await;
     }
-    Ok(id)
 }
 
 /// Validates the peer URLs of a request: there must be at least one, and each must be

@@ -9,4 +9,4 @@ mod shared;
 
 pub(crate) use metrics::metrics_text;
 pub use report::{Activity, report};
-pub use shared::{OwnScan, Pending, Usage};
+pub use shared::{QueuedQuery, Signals, Usage};

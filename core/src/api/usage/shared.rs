@@ -1,8 +1,8 @@
 //! The state that the thread `usage`, which scans the store for its usage by key prefix, shares
 //! with other threads: the sample of writes, the requests for scans, and the newest report.
 //!
-//! A *request* asks for a refresh of the shared report, and concurrent requests share one scan. A
-//! *query* has its own parameters, and gets its own scan.
+//! A caller can ask for two kinds of scans. A *refresh* renews the shared report, and concurrent
+//! refreshes share one scan. A *query* has its own parameters, and gets its own scan.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,18 +22,23 @@ use crate::replica::EventBatch;
 /// The limit of queries that wait for the thread.
 const QUERIES_MAX: usize = 16;
 
-/// A query of one caller, and where its report goes.
-pub type OwnScan = (Query, oneshot::Sender<Result<pb::UsageReport, Fault>>);
+/// A query that waits for its scan.
+#[derive(Debug)]
+pub struct QueuedQuery {
+    pub query: Query,
+    /// Sends the result to the caller. It is closed if the caller no longer waits.
+    pub reply: oneshot::Sender<Result<pb::UsageReport, Fault>>,
+}
 
 #[derive(Debug, Default)]
 pub struct Usage {
     /// `None` while writes are not sampled.
     writes: Mutex<Option<WriteSample>>,
-    pending: Mutex<Pending>,
-    queries: Mutex<VecDeque<OwnScan>>,
-    /// Notified when `pending` changes.
-    pending_changed: Condvar,
-    served: watch::Sender<Served>,
+    signals: Mutex<Signals>,
+    queries: Mutex<VecDeque<QueuedQuery>>,
+    /// Notified when `signals` changes.
+    signals_changed: Condvar,
+    refreshed: watch::Sender<Refreshed>,
     newest: Mutex<Option<MeasuredReport>>,
     pub scanned_percent: AtomicU32,
 }
@@ -45,22 +50,23 @@ struct MeasuredReport {
     measured_at: Instant,
 }
 
-/// The result of the last finished scan that served requests.
+/// The end of the last scan for the shared report.
 #[derive(Debug, Default)]
-struct Served {
-    /// The requests up to this number have been served.
-    request: u64,
-    /// Why its scan has failed.
+struct Refreshed {
+    /// The refreshes up to this number have ended.
+    last_refresh: u64,
+    /// The reason, if the scan has failed.
     failure: Option<String>,
 }
 
-/// The counters by which the thread notices new work.
+/// What other threads have signalled to the thread `usage` since the start. The counters never
+/// decrease: the thread notices new work by comparing them with the values that it saw last.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Pending {
-    /// The number of the last request for a scan.
-    pub request: u64,
-    /// The number of changes of the quotas.
-    pub quotas: u64,
+pub struct Signals {
+    /// The number of refreshes so far, which is also the sequence number of the newest one.
+    pub refreshes: u64,
+    /// The number of changes of the quotas so far.
+    pub quota_changes: u64,
     /// The number of queries so far.
     pub queries: u64,
     pub is_stopped: bool,
@@ -91,70 +97,75 @@ impl Usage {
         self.writes.lock().clone()
     }
 
-    /// Requests a scan that begins after this call, and waits for it. Returns the reason if the
-    /// scan fails.
-    pub(crate) async fn measure(&self) -> Option<String> {
-        let request = self.update_and_wake(|it| it.request += 1).request;
-        let mut served = self.served.subscribe();
-        let ended = served.wait_for(|it| it.request >= request).await.ok()?;
-        ended.failure.clone()
+    /// Requests a scan for the shared report that begins after this call, and waits for it. The
+    /// error is the reason why the scan has failed.
+    pub(crate) async fn refresh(&self) -> Result<(), String> {
+        let number = self.update_and_wake(|it| it.refreshes += 1).refreshes;
+        let mut refreshed = self.refreshed.subscribe();
+        let Ok(ended) = refreshed.wait_for(|it| it.last_refresh >= number).await else {
+            // This cannot happen, because `self` owns the sender.
+            return Ok(());
+        };
+        match &ended.failure {
+            Some(reason) => Err(reason.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Queues a scan for this caller alone. Dropping the receiver cancels the scan. Returns `None`
     /// if too many queries are waiting.
-    pub(crate) fn query(
+    pub(crate) fn queue_query(
         &self,
         query: Query,
     ) -> Option<oneshot::Receiver<Result<pb::UsageReport, Fault>>> {
         let mut queries = self.queries.lock();
-        queries.retain(|(_, caller)| !caller.is_closed());
+        queries.retain(|it| !it.reply.is_closed());
         if queries.len() == QUERIES_MAX {
             return None;
         }
-        let (caller, report) = oneshot::channel();
-        queries.push_back((query, caller));
+        let (reply, report) = oneshot::channel();
+        queries.push_back(QueuedQuery { query, reply });
         drop(queries);
         self.update_and_wake(|it| it.queries += 1);
         Some(report)
     }
 
-    pub fn next_query(&self) -> Option<OwnScan> {
+    pub fn next_query(&self) -> Option<QueuedQuery> {
         self.queries.lock().pop_front()
     }
 
     /// Wakes the thread, so that it measures new prefixes.
     pub(crate) fn quotas_changed(&self) {
-        self.update_and_wake(|it| it.quotas += 1);
+        self.update_and_wake(|it| it.quota_changes += 1);
     }
 
     pub fn stop(&self) {
         self.update_and_wake(|it| it.is_stopped = true);
     }
 
-    /// Updates the counters, wakes the thread, and returns the new counters.
-    fn update_and_wake(&self, update: impl FnOnce(&mut Pending)) -> Pending {
-        let mut pending = self.pending.lock();
-        update(&mut pending);
-        self.pending_changed.notify_one();
-        *pending
+    /// Updates the signals, wakes the thread, and returns the new signals.
+    fn update_and_wake(&self, update: impl FnOnce(&mut Signals)) -> Signals {
+        let mut signals = self.signals.lock();
+        update(&mut signals);
+        self.signals_changed.notify_one();
+        *signals
     }
 
-    /// Blocks until the counters differ from `known`, but at most for `pause`. Returns the
-    /// counters.
-    pub fn wait(&self, known: Pending, pause: Duration) -> Pending {
-        let mut pending = self.pending.lock();
-        self.pending_changed.wait_while_for(&mut pending, |it| *it == known, pause);
-        *pending
+    /// Blocks until the signals differ from `known`, but at most for `pause`. Returns the signals.
+    pub fn wait(&self, known: Signals, pause: Duration) -> Signals {
+        let mut signals = self.signals.lock();
+        self.signals_changed.wait_while_for(&mut signals, |it| *it == known, pause);
+        *signals
     }
 
     pub fn publish(&self, report: pb::UsageReport, measured_at: Instant) {
         *self.newest.lock() = Some(MeasuredReport { report, measured_at });
     }
 
-    /// Wakes the callers of [`Self::measure`] whose request numbers are at most `last`.
-    pub fn end_requests(&self, last: u64, failure: Option<String>) {
+    /// Ends the calls of [`Self::refresh`] up to the number `last_refresh` with `result`.
+    pub fn end_refreshes(&self, last_refresh: u64, result: Result<(), String>) {
         self.scanned_percent.store(0, Ordering::Relaxed);
-        self.served.send_replace(Served { request: last, failure });
+        self.refreshed.send_replace(Refreshed { last_refresh, failure: result.err() });
     }
 
     /// The newest report, including the names of keys. Only the admin socket may return it.

@@ -90,7 +90,9 @@ impl Replica {
         let last = self.driver.last_index();
         match leadership.consistency.next_remedy(own, &self.driver.followers(), last) {
             None => {}
-            Some(Remedy::Tell { member, .. }) if member == own => outputs.is_different = true,
+            Some(Remedy::Tell { member, .. }) if member == own => {
+                outputs.differs_from_majority = true;
+            }
             Some(Remedy::Tell { member, at }) => outputs.packet_to(member).different_at = at,
             Some(Remedy::RefuseWrites { member }) => {
                 tracing::error!(
@@ -110,7 +112,7 @@ impl Replica {
         if self.status.state().was_different && at <= self.applied_at_open {
             outputs.packet_to(leader).different_at = at;
         } else {
-            outputs.is_different = true;
+            outputs.differs_from_majority = true;
         }
     }
 
@@ -217,7 +219,7 @@ mod tests {
             let packet = Packet { different_at, ..Packet::default() };
             let mut outputs = Outputs::default();
             replica.step(Input::Packet { from: leader, packet }, &mut outputs).unwrap();
-            (outputs.is_different, outputs.packet_to(leader).different_at)
+            (outputs.differs_from_majority, outputs.packet_to(leader).different_at)
         };
         assert_eq!(
             receive(&mut replica, last),

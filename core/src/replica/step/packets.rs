@@ -3,7 +3,8 @@
 //!
 //! Every program that reaches the peer port can claim to be a member. So this member checks the
 //! role of the sender: a follower obeys only the leader, and the leader takes proposals and
-//! ReadIndex requests only from members.
+//! ReadIndex requests only from members. A ReadIndex response is the exception: it is recognized by
+//! the number of its request, and not by its sender.
 
 use std::fmt::Display;
 
@@ -78,17 +79,16 @@ impl Replica {
         packet: Packet,
         outputs: &mut Outputs,
     ) {
-        if let Some(ReadIndex { question, index }) = packet.read_index {
-            // This member sent the request as a follower, so only its own reads wait for the
-            // response.
-            self.read_index.complete(question, index);
+        if let Some(response) = packet.read_index {
+            self.handle_read_index_response(response);
         }
         let raft_status = self.driver.raft_status();
         let is_leader = raft_status.role == Role::Leader;
         let is_from_leader = raft_status.leader == from;
         if is_member {
-            let first = packet.keep_for_snapshot;
-            self.status.sent_snapshots.record_report(from, is_from_leader, first, self.now_ms);
+            let first_needed = packet.keep_for_snapshot;
+            let sent_snapshots = &self.status.sent_snapshots;
+            sent_snapshots.record_report(from, is_from_leader, first_needed, self.now_ms);
         }
         if is_leader {
             if is_member {
@@ -99,15 +99,20 @@ impl Replica {
                 refuse(from, "proposal", "the sender is not a member yet", outputs);
             }
         } else if is_from_leader {
-            // The leader may be missing from the member list of a follower that lags.
-            if packet.different_at > 0 && is_member {
-                self.handle_difference(from, packet.different_at, outputs);
-            }
-            if let Some(is_spare) = packet.is_spare {
-                self.spares.record_verdict(raft_status.term, is_spare);
-            }
-            self.handle_leader_packet(from, packet, outputs);
+            self.handle_leader_packet(is_member, packet, &raft_status, outputs);
         }
+    }
+
+    /// Handles the response to a ReadIndex request that this member sent as a follower.
+    ///
+    /// The current roles do not matter. The request went only to the leader of that time, and the
+    /// queue ignores a number that this process has not issued; the numbers begin at a random
+    /// value. The index covers every write that was acknowledged before the request was sent, and
+    /// that remains true if another member leads by now.
+    fn handle_read_index_response(&mut self, response: ReadIndex) {
+        let ReadIndex { question: request_number, index } = response;
+        // A follower's request covers only its own reads, so there are no responses to pass on.
+        self.read_index.complete(request_number, index);
     }
 
     /// Notes the reading of the leader's clock that has come with a message of `term`.
@@ -125,7 +130,7 @@ impl Replica {
     fn handle_other_history(&mut self, from: u64, has_majority: bool, outputs: &mut Outputs) {
         if has_majority {
             self.status.update(|state| state.has_diverged = true);
-            outputs.is_different = true;
+            outputs.differs_from_majority = true;
         }
         let is_first_report = self.other_histories.insert(from);
         if is_first_report {
@@ -137,12 +142,29 @@ impl Replica {
         }
     }
 
-    /// On a follower: handles what the leader reports and requests.
-    fn handle_leader_packet(&mut self, leader: u64, packet: Packet, outputs: &mut Outputs) {
+    /// On a follower: handles what the leader reports and requests. The leader is obeyed even if it
+    /// is not in the member list, because the list of a follower that lags may be outdated.
+    fn handle_leader_packet(
+        &mut self,
+        is_leader_listed: bool,
+        packet: Packet,
+        raft_status: &RaftStatus,
+        outputs: &mut Outputs,
+    ) {
+        let RaftStatus { leader, term, .. } = *raft_status;
         let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
+        // From the leader, `different_at` is an entry at which this member's data was wrong, or 0.
+        // That report makes this member replace its data, so it alone requires a listed leader. The
+        // leader repeats it until this member confirms the repair.
+        if packet.different_at > 0 && is_leader_listed {
+            self.handle_difference(leader, packet.different_at, outputs);
+        }
+        if let Some(is_spare) = packet.is_spare {
+            self.spares.record_verdict(term, is_spare);
+        }
         self.status.set_leader_commit(commit);
-        if let Some(first) = packet.resend_from {
-            self.own.resend(first);
+        if let Some(first_missing) = packet.resend_from {
+            self.own.resend(first_missing);
         }
         if !progress.is_empty() {
             // The sender must not decide how much memory the list takes.
@@ -183,10 +205,13 @@ impl Replica {
         let Packet {
             forwarded,
             forwarded_until,
-            question,
+            // The number of the follower's ReadIndex request, or 0 if there is none.
+            question: request_number,
             boot,
             section_sums,
-            different_at,
+            // A follower sends the leader's `different_at` back to confirm that it has replaced the
+            // data that was wrong at that entry. It is 0 otherwise.
+            different_at: repaired_at,
             origin,
             ..
         } = packet;
@@ -201,27 +226,27 @@ impl Replica {
 
         let leadership = self.leadership.get_or_insert_default();
         if !forwarded.is_empty() || forwarded_until.is_some() {
-            leadership.foreign.add(from, boot, forwarded, raft_status.term);
+            leadership.forwarded.add(from, boot, forwarded, raft_status.term);
         }
         if let Some(newest) = forwarded_until
-            && let Some(first) = leadership.foreign.missing(from, newest)
+            && let Some(first_missing) = leadership.forwarded.missing(from, newest)
         {
-            outputs.packet_to(from).resend_from = Some(first);
+            outputs.packet_to(from).resend_from = Some(first_missing);
         }
 
-        // `question` is the number of the follower's ReadIndex request, or 0 if there is none.
-        if question > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from) {
+        if request_number > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from)
+        {
             // When the follower sent the request, it had voted in no later term. The follower and
             // this leader are a majority, so there was no later leader, and this member knows every
             // entry that was committed until then.
             outputs.packet_to(from).read_index =
-                Some(ReadIndex { question, index: raft_status.commit });
-        } else if question > 0 {
-            self.read_index.add(Requester::Member { id: from, request: question });
+                Some(ReadIndex { question: request_number, index: raft_status.commit });
+        } else if request_number > 0 {
+            self.read_index.add(Requester::Member { id: from, request: request_number });
         }
 
-        if different_at > 0 {
-            leadership.consistency.record_repaired(from, different_at);
+        if repaired_at > 0 {
+            leadership.consistency.record_repaired(from, repaired_at);
         }
         for section in section_sums.into_iter().take(SECTIONS_MAX) {
             self.compare(from, origin, section, outputs);

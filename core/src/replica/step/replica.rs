@@ -38,7 +38,7 @@ use crate::replica::timing::stages::{ReadyTimes, ReplicationTimes, WriteTimes};
 use crate::replica::timing::steady_time::SteadyTime;
 use crate::replica::write::groups::Backlog;
 use crate::replica::write::prefetch::NextGroup;
-use crate::replica::write::proposals::{ForeignProposals, OwnProposals};
+use crate::replica::write::proposals::{ForwardedProposals, OwnProposals};
 use crate::replica::write::proposer::InternalCounters;
 use crate::store::{Applied, Store};
 
@@ -504,7 +504,7 @@ pub(super) struct Leadership {
     /// The term of this leadership, once an entry of that term is committed and all committed
     /// entries are applied. Until then the leader appends no proposals and renews no leases.
     pub(super) caught_up_in: Option<u64>,
-    pub(super) foreign: ForeignProposals,
+    pub(super) forwarded: ForwardedProposals,
     pub(super) consistency: ConsistencyCheck,
     pub(super) slow_leader: SlowLeader,
     /// `None` until the leader has first determined the spare members.

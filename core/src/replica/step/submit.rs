@@ -4,26 +4,26 @@
 use std::time::Duration;
 
 use metastore_domain::Command;
-use metastore_messages::peer::Forwarded;
 
 use super::replica::Replica;
 use crate::raft::{Driver, EntryData, NotAppended, Proposal, RaftStatus, Role, payload};
 use crate::replica::deadline::{CallTimes, Timeout};
 use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::outputs::{Outcome, Outputs, ProposalOutcome, Unavailable};
-use crate::replica::write::proposals::{Arrival, OwnProposal, entry_of};
+use crate::replica::write::proposals::{Arrival, entry_of};
 use crate::replica::write::proposer::Proposer;
 
-/// A proposal may enter the log for 5 seconds plus 1.5 election timeouts. That is half an election
-/// timeout less than the request timeout, so no proposal enters the log after its client was told
-/// "timed out".
-const TIMEOUT_MS: i64 = 5000;
-/// The leader appends forwarded proposals in batches of at most 500.
+/// The part of a proposal's timeout that does not depend on the election timeout.
+const BASE_TIMEOUT_MS: i64 = 5000;
+/// The leader appends forwarded proposals in parts of at most this many entries.
 const PART_ENTRIES: usize = 500;
 
 impl Replica {
+    /// A proposal may enter the log for 5 seconds plus 1.5 election timeouts. That is half an
+    /// election timeout less than the request timeout, so no proposal enters the log after its
+    /// client was told "timed out".
     pub(super) fn timeout(&self) -> Timeout {
-        let length_ms = TIMEOUT_MS + 3 * self.config.election_timeout_ms / 2;
+        let length_ms = BASE_TIMEOUT_MS + 3 * self.config.election_timeout_ms / 2;
         Timeout { now_ms: self.now_ms, length_ms, progress_ms: self.status.large_change_at() }
     }
 
@@ -126,65 +126,76 @@ impl Replica {
     /// (This resembles Nagle's algorithm, RFC 896.)
     fn is_worth_a_group(&self, raft_status: &RaftStatus) -> bool {
         let uncommitted = self.driver.last_index().saturating_sub(raft_status.commit);
-        let foreign = self.leadership.as_ref().map_or(0, |it| it.foreign.waiting());
-        let waiting = self.own.waiting() + foreign;
+        let forwarded = self.leadership.as_ref().map_or(0, |it| it.forwarded.waiting());
+        let waiting = self.own.waiting() + forwarded;
         2 * waiting as u64 >= uncommitted
     }
 
     /// On the leader: appends the waiting proposals of this member, and then the forwarded
     /// proposals. Proposals that the log does not accept are put back.
     fn append_proposals(&mut self, raft_status: &RaftStatus) {
-        let Self { leadership: Some(leadership), driver, leases, .. } = self else { return };
-        let proposed_at = self.time.now_ms();
-        let time_of_day = self.time_of_day;
-        let stamped = |data: &EntryData| {
-            // A change of members makes no revision, so it needs no time.
-            if data.changes_members {
-                return data.clone();
-            }
-            let payload = payload::stamp(&data.payload, proposed_at);
-            payload::with_time_of_day(EntryData { payload, ..*data }, time_of_day)
-        };
-
+        if self.leadership.is_none() {
+            return;
+        }
+        let stamp = Stamp { proposed_at: self.time.now_ms(), time_of_day: self.time_of_day };
         // The log takes one change of members at a time.
-        let mut may_change_members = !driver.is_changing_members();
-        let own = self.own.take_waiting(&mut may_change_members);
-        if !own.is_empty() {
-            // Most proposals got the leader's timestamp when they arrived.
-            let entry = |own: &OwnProposal| {
-                if own.is_stamped_in(raft_status.term) {
-                    own.data.clone()
-                } else {
-                    stamped(&own.data)
-                }
-            };
-            match append(driver, leases, own.iter().map(entry).collect()) {
-                // A sole voter never loses an entry to another leader, so it keeps no copy to
-                // resend.
-                Ok(()) if raft_status.is_sole_voter => {}
-                Ok(()) => self.own.mark_given(own, raft_status.term),
-                // The forwarded proposals wait too, because they must not overtake this member's
-                // revocation of an expired lease.
-                Err(NotAppended) => {
-                    self.own.put_back(own);
-                    return;
-                }
+        let mut may_change_members = !self.driver.is_changing_members();
+        let appended = self.append_own(raft_status, stamp, &mut may_change_members);
+        if appended == Err(NotAppended) {
+            // The forwarded proposals wait too, because they must not overtake this member's
+            // revocation of an expired lease.
+            return;
+        }
+        self.append_forwarded(raft_status.term, stamp, &mut may_change_members);
+    }
+
+    /// Appends the waiting proposals of this member, or puts them back if the log refuses them.
+    fn append_own(
+        &mut self,
+        raft_status: &RaftStatus,
+        stamp: Stamp,
+        may_change_members: &mut bool,
+    ) -> Result<(), NotAppended> {
+        let proposals = self.own.take_waiting(may_change_members);
+        if proposals.is_empty() {
+            return Ok(());
+        }
+        // Most proposals got the leader's timestamp when they arrived.
+        let entries = proposals.iter().map(|proposal| {
+            if proposal.is_stamped_in(raft_status.term) {
+                proposal.data.clone()
+            } else {
+                stamp.applied_to(&proposal.data)
+            }
+        });
+        let appended = append(&mut self.driver, &self.leases, entries.collect());
+        match appended {
+            // A sole voter never loses an entry to another leader, so it keeps no copy to resend.
+            Ok(()) if raft_status.is_sole_voter => {}
+            // The leader is this member. It keeps copies, in case a later leader drops the entries.
+            Ok(()) => self.own.mark_given_to_leader(proposals, raft_status.term),
+            Err(NotAppended) => self.own.put_back(proposals),
+        }
+        appended
+    }
+
+    /// Appends the proposals that followers have forwarded. It does so in parts, because the log
+    /// may never have space for all of them at once. If the log refuses a part, that part and the
+    /// later ones are put back.
+    fn append_forwarded(&mut self, term: u64, stamp: Stamp, may_change_members: &mut bool) {
+        let Some(leadership) = &mut self.leadership else { return };
+        let mut proposals = leadership.forwarded.take(term, may_change_members);
+        let mut appended_count = 0;
+        for part in proposals.chunks(PART_ENTRIES) {
+            let entries = part.iter().map(|it| stamp.applied_to(&entry_of(it, self.now_ms)));
+            match append(&mut self.driver, &self.leases, entries.collect()) {
+                Ok(()) => appended_count += part.len(),
+                Err(NotAppended) => break,
             }
         }
-
-        let mut foreign = leadership.foreign.take(raft_status.term, &mut may_change_members);
-        let entry = |proposal: &Forwarded| stamped(&entry_of(proposal, self.now_ms));
-        // Appends the forwarded proposals in parts, because the log may never have space for all of
-        // them at once.
-        while !foreign.is_empty() {
-            let rest = foreign.split_off(foreign.len().min(PART_ENTRIES));
-            let appended = append(driver, leases, foreign.iter().map(entry).collect());
-            if appended == Err(NotAppended) {
-                foreign.extend(rest);
-                leadership.foreign.put_back(foreign);
-                break;
-            }
-            foreign = rest;
+        if appended_count < proposals.len() {
+            proposals.drain(..appended_count);
+            leadership.forwarded.put_back(proposals);
         }
     }
 
@@ -208,6 +219,25 @@ impl Replica {
         let time_of_day = if arrival.stamped_in.is_some() { self.time_of_day } else { None };
         let entry = payload::dated_entry(&proposal, time_of_day);
         self.own.add(proposal.id.counter, entry, arrival);
+    }
+}
+
+/// The times that the leader writes into the entries that it appends.
+#[derive(Debug, Clone, Copy)]
+struct Stamp {
+    proposed_at: i64,
+    time_of_day: Option<metastore_backups::Reading>,
+}
+
+impl Stamp {
+    /// Returns a copy of `entry` that contains these times.
+    fn applied_to(self, entry: &EntryData) -> EntryData {
+        // A change of members makes no revision, so it needs no time.
+        if entry.changes_members {
+            return entry.clone();
+        }
+        let payload = payload::stamp(&entry.payload, self.proposed_at);
+        payload::with_time_of_day(EntryData { payload, ..*entry }, self.time_of_day)
     }
 }
 

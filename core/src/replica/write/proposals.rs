@@ -158,7 +158,7 @@ impl OwnProposals {
     }
 
     /// Marks proposals as given to the leader of `term`. Numbers start at 1 per term, without gaps.
-    pub(crate) fn mark_given(
+    pub(crate) fn mark_given_to_leader(
         &mut self,
         proposals: impl IntoIterator<Item = OwnProposal>,
         term: u64,
@@ -190,7 +190,7 @@ impl OwnProposals {
         let lacking = self.resend_from.take().filter(|first| first.term == term);
         let first_to_send = lacking.map_or(first_new, |first| first.number.min(first_new));
         let waiting = std::mem::take(&mut self.waiting);
-        self.mark_given(waiting, term);
+        self.mark_given_to_leader(waiting, term);
 
         let start =
             self.given.partition_point(|own| (own.term, own.number) < (term, first_to_send));
@@ -283,7 +283,7 @@ impl OwnProposals {
 
 /// Proposals that other members have sent to this one as the leader of a term.
 #[derive(Debug, Default)]
-pub(crate) struct ForeignProposals {
+pub(crate) struct ForwardedProposals {
     term: u64,
     /// By member id.
     accepted: BTreeMap<u64, Accepted>,
@@ -298,7 +298,7 @@ struct Accepted {
     number: u64,
 }
 
-impl ForeignProposals {
+impl ForwardedProposals {
     /// The number of forwarded proposals that wait to be appended to the log.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()

@@ -109,7 +109,7 @@ fn a_former_leader_ends_no_leases() {
 #[test]
 fn what_comes_after_a_lost_proposal_waits_until_that_is_sent_again() {
     let own = &mut OwnProposals::default();
-    let mut leader = ForeignProposals::default();
+    let mut leader = ForwardedProposals::default();
     add(own, 1, 0);
     forward(own, 5);
     add(own, 2, 0);
@@ -122,7 +122,7 @@ fn what_comes_after_a_lost_proposal_waits_until_that_is_sent_again() {
 #[test]
 fn a_leader_takes_each_proposal_once_and_only_in_its_term() {
     let own = &mut OwnProposals::default();
-    let mut leader = ForeignProposals::default();
+    let mut leader = ForwardedProposals::default();
     add(own, 1, 0);
     let first = forward(own, 5);
     leader.add(2, 7, first.clone(), 5);

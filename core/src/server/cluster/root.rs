@@ -14,10 +14,12 @@ use tonic::Status;
 
 use crate::api::auth::audit::Actor;
 use crate::api::peer::inspection::ROOT_PASSWORD_LOCKS_OUT;
-use crate::api::worker::users::Unready;
+use crate::api::worker::level_check::Unready;
 use crate::api::{AS_MEMBER, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
+/// What messages call the features of [`LEVEL_AUTH`].
+const AUTH_FEATURES: &str = "users and roles";
 
 /// Creates the user root unless it exists, and waits until that has succeeded. It does nothing in a
 /// standby, which copies its users from another cluster.
@@ -36,12 +38,13 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
     while !has_root(worker) {
         let why = match worker.check_level(LEVEL_AUTH).await {
             Err(older @ Unready::Older(_)) => {
-                tracing::warn!("METASTORE_ROOT_PASSWORD takes effect later: {older}");
+                let why = older.explain(AUTH_FEATURES);
+                tracing::warn!("METASTORE_ROOT_PASSWORD takes effect later: {why}");
                 tokio::spawn(add_root_after_upgrade(Arc::clone(worker), password));
                 status.set_waiting("");
                 return;
             }
-            Err(unknown) => unknown.to_string(),
+            Err(unknown) => unknown.explain(AUTH_FEATURES),
             Ok(()) => match add_root(worker, &password).await {
                 Ok(()) => break,
                 Err(status) => status.message().to_owned(),

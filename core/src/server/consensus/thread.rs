@@ -171,7 +171,7 @@ impl Consensus {
         }
         peers.send(std::mem::take(&mut outputs.packets));
         outputs.refused.drain(..).for_each(|member| peers.refuse(member));
-        if std::mem::take(&mut outputs.is_different) {
+        if std::mem::take(&mut outputs.differs_from_majority) {
             status.update(|state| state.is_different = true);
         }
         self.mailboxes.deliver(&self.context, outputs);

@@ -16,7 +16,7 @@ use metastore_domain::alarm::AlarmKind;
 use metastore_domain::usage::Query;
 use metastore_messages::admin::UsageReport;
 
-use crate::api::usage::{Activity, OwnScan, Pending, report};
+use crate::api::usage::{Activity, QueuedQuery, Signals, report};
 use crate::api::{Context, Worker};
 use crate::clock;
 use crate::replica::{Phase, PrefixUsage};
@@ -42,8 +42,8 @@ struct Scanner {
     workers: Vec<Arc<Worker>>,
     running: Option<RunningScan>,
     last_finished: Option<FinishedScan>,
-    /// The sequence number of the last request for a new report that a scan has covered.
-    covered_request: u64,
+    /// The sequence number of the last refresh of the report that a scan has covered.
+    covered_refresh: u64,
     /// When the last scan has ended or failed.
     last_scan_ended_at: Option<Instant>,
     has_failed: bool,
@@ -74,7 +74,7 @@ pub(crate) fn start(
         workers,
         running: None,
         last_finished: None,
-        covered_request: 0,
+        covered_refresh: 0,
         last_scan_ended_at: None,
         has_failed: false,
         next_publish_at: Instant::now(),
@@ -85,13 +85,13 @@ pub(crate) fn start(
 
 impl Scanner {
     fn run(mut self) {
-        let mut pending = Pending::default();
-        while !pending.is_stopped {
+        let mut signals = Signals::default();
+        while !signals.is_stopped {
             self.quotas.measure_new_quotas(&self.context, &self.store);
             while let Some(query) = self.context.usage.next_query() {
                 self.answer_query(query);
             }
-            let pause = match self.advance_report_scan(pending.request) {
+            let pause = match self.advance_report_scan(signals.refreshes) {
                 Ok(pause) => pause,
                 Err(fault) => {
                     self.record_failure(&fault);
@@ -101,15 +101,16 @@ impl Scanner {
             if self.next_publish_at <= Instant::now() {
                 self.publish();
             }
-            pending = self.context.usage.wait(pending, pause);
+            signals = self.context.usage.wait(signals, pause);
         }
     }
 
     /// Runs a caller's query, and sends the report or the error to that caller.
-    fn answer_query(&mut self, (query, caller): OwnScan) {
-        if let Some(report) = self.scan_for(query, &|| !caller.is_closed()).transpose() {
+    fn answer_query(&mut self, queued: QueuedQuery) {
+        let QueuedQuery { query, reply } = queued;
+        if let Some(report) = self.scan_for(query, &|| !reply.is_closed()).transpose() {
             // The caller may have left meanwhile.
-            drop(caller.send(report));
+            drop(reply.send(report));
         }
     }
 
@@ -122,24 +123,24 @@ impl Scanner {
     ) -> Result<Option<UsageReport>, Fault> {
         let began = Instant::now();
         let mut scan = UsageScan::new(&self.store.newest(), query)?;
-        let mut pending = Pending::default();
-        while is_caller_waiting() && !pending.is_stopped {
+        let mut signals = Signals::default();
+        while is_caller_waiting() && !signals.is_stopped {
             let slice_began = Instant::now();
             let is_finished = self.store.at_one_moment(|rows| scan.advance(rows))?;
             if is_finished {
                 return Ok(Some(self.build_report(&scan.finish(), began.elapsed())));
             }
-            pending = self.context.usage.wait(pending, slice_began.elapsed());
+            signals = self.context.usage.wait(signals, slice_began.elapsed());
             self.quotas.measure_new_quotas(&self.context, &self.store);
         }
         Ok(None)
     }
 
-    /// Reads a slice if a scan is due or running. Returns the pause that follows. `request` is the
-    /// sequence number of the newest request for a report.
-    fn advance_report_scan(&mut self, request: u64) -> Result<Duration, Fault> {
+    /// Reads a slice if a scan is due or running. Returns the pause that follows. `refresh` is the
+    /// sequence number of the newest refresh that was requested.
+    fn advance_report_scan(&mut self, refresh: u64) -> Result<Duration, Fault> {
         let began = Instant::now();
-        self.begin_if_due(request)?;
+        self.begin_if_due(refresh)?;
         let Some(mut running) = self.running.take() else { return Ok(POLL_INTERVAL) };
         let is_finished = self.store.at_one_moment(|rows| running.scan.advance(rows))?;
         if is_finished {
@@ -161,7 +162,7 @@ impl Scanner {
 
     /// Starts a scan if one was requested or the interval has passed. A request cancels a running
     /// periodic scan, which is slow, but waits for a running scan that was also requested.
-    fn begin_if_due(&mut self, request: u64) -> Result<(), Fault> {
+    fn begin_if_due(&mut self, refresh: u64) -> Result<(), Fault> {
         let status = &self.context.replica.status;
         let interval = self.context.settings().usage.interval;
         let is_periodic =
@@ -169,7 +170,7 @@ impl Scanner {
         // Writes are sampled only after the member has caught up, because replayed and missed
         // writes are not current activity.
         self.context.usage.set_sampling(is_periodic && status.state().has_caught_up);
-        let is_requested = request > self.covered_request;
+        let is_requested = refresh > self.covered_refresh;
         if is_requested || !is_periodic {
             // This abandons a periodic scan.
             self.running.take_if(|running| !running.is_requested);
@@ -179,7 +180,7 @@ impl Scanner {
         if self.running.is_some() || !(is_requested || is_due) {
             return Ok(());
         }
-        self.covered_request = request;
+        self.covered_refresh = refresh;
         let scan = UsageScan::new(&self.store.newest(), Query::default())?;
         // If the store has not changed since the last scan, that result is published again.
         match self.last_finished.as_mut().filter(|it| scan.would_repeat(&it.scanned)) {
@@ -196,7 +197,7 @@ impl Scanner {
         self.last_scan_ended_at = Some(Instant::now());
         self.has_failed = false;
         self.publish();
-        self.context.usage.end_requests(self.covered_request, None);
+        self.context.usage.end_refreshes(self.covered_refresh, Ok(()));
     }
 
     /// Logs a failed scan, and reports the fault to the waiting requests. Damage does not stop the
@@ -208,7 +209,7 @@ impl Scanner {
         }
         self.last_scan_ended_at = Some(Instant::now());
         self.has_failed = true;
-        self.context.usage.end_requests(self.covered_request, Some(fault.to_string()));
+        self.context.usage.end_refreshes(self.covered_refresh, Err(fault.to_string()));
     }
 
     /// Builds the report from the result of a scan, and adds the current writes and watchers.
@@ -280,13 +281,13 @@ fn scan_quota(
 ) -> Result<QuotaScanEnd, Fault> {
     let quotas = &context.replica.status.quotas;
     let quota_exists = || quotas.lists().all().any(|it| Arc::ptr_eq(&it.quota.usage, usage));
-    let mut pending = Pending::default();
+    let mut signals = Signals::default();
     let mut began = Instant::now();
     // Pauses for as long as the last slice took, and returns whether the scan should continue.
     let mut pause_and_check = || {
-        pending = context.usage.wait(pending, began.elapsed());
+        signals = context.usage.wait(signals, began.elapsed());
         began = Instant::now();
-        !pending.is_stopped && quota_exists()
+        !signals.is_stopped && quota_exists()
     };
     if !pause_and_check() {
         return Ok(QuotaScanEnd::Abandoned);

@@ -320,9 +320,9 @@ impl Cluster {
     fn take(&mut self, slot: usize, mut outputs: Outputs) -> Verdict {
         require(outputs.refused.is_empty(), || "an honest packet is refused".into())?;
         if self.nodes[slot].is_returning {
-            self.follow_returning(slot, outputs.is_different)?;
+            self.follow_returning(slot, outputs.differs_from_majority)?;
         } else {
-            require(!outputs.is_different, || format!("{slot} has other rows"))?;
+            require(!outputs.differs_from_majority, || format!("{slot} has other rows"))?;
         }
         self.compare_applied(slot)?;
         self.check_raft_status(slot)?;

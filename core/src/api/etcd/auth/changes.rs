@@ -49,7 +49,10 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
         if effects.is_empty() {
             return Ok(member_status.visible_revision());
         }
-        call.worker.check_level(LEVEL_AUTH).await?;
+        if let Err(unready) = call.worker.check_level(LEVEL_AUTH).await {
+            let why = unready.explain("users and roles");
+            return Err(Status::failed_precondition(format!("metastore: {why}")));
+        }
     }
     // A standby that forwards writes to its source cluster does not forward these changes. Its
     // error tells the client to make them at the source.

@@ -31,10 +31,12 @@ use crate::replica::{Replicated, TraceContext, WriteTimes};
 /// has taken the call's record from the queue. At the limit, new calls are not traced at all,
 /// because dropping their records later would leave spans without their parents.
 const OPEN_MAX: usize = 4096;
-/// The capacity of the queue. An open trace takes up to two slots, one for its call and one for its
-/// write. A write is queued only if [`OPEN_MAX`] slots stay free, so that the record of every open
-/// call fits. That record becomes the parent of the write's spans.
-const QUEUE: usize = 3 * OPEN_MAX;
+/// The slots of the queue that other parts must leave free, so that the record of every open call
+/// fits. That record becomes the parent of the spans of the call's write.
+const RESERVED_SLOTS: usize = OPEN_MAX;
+/// The capacity of the queue: the reserve, and two slots for each open trace, one for its call and
+/// one for its write.
+const QUEUE: usize = RESERVED_SLOTS + 2 * OPEN_MAX;
 /// Traces per second that clients can request with `traceparent`: about 1 MB/s for the collector.
 /// Only [`OPEN_MAX`] bounds randomly sampled traces, because the operator sets their rate.
 const DEMANDED_PER_SECOND: NonZeroU32 = NonZeroU32::new(1000).expect("it is not 0");
@@ -133,16 +135,23 @@ impl Traces {
         }
         let ids = of_client.unwrap_or_else(|| TraceIds::new(self.draw_sample()));
         let is_demanded = of_client.is_some();
-        let is_sampled = if !ids.is_sampled {
-            false
-        } else if rpc.is_finite() {
-            self.try_open_trace(is_demanded)
-        } else {
-            // Long calls such as watches would soon use up [`OPEN_MAX`], so they do not count as
-            // open.
-            !is_demanded || self.try_admit_demanded()
-        };
-        Some(TraceIds { is_sampled, ..ids })
+        if !ids.is_sampled {
+            return Some(ids);
+        }
+        // The client or the draw has asked for a trace. The call stays sampled only if the limits
+        // admit it.
+        let is_admitted = self.try_admit_call(rpc, is_demanded);
+        Some(TraceIds { is_sampled: is_admitted, ..ids })
+    }
+
+    /// Charges the trace of a new call to the limits that apply to it. Returns `false`, and counts
+    /// a dropped span, if one of them is reached.
+    fn try_admit_call(&self, rpc: &Rpc, is_demanded: bool) -> bool {
+        if rpc.is_finite() {
+            return self.try_open_trace(is_demanded);
+        }
+        // Long calls such as watches would soon use up `OPEN_MAX`, so they do not count as open.
+        if is_demanded { self.try_admit_demanded() } else { true }
     }
 
     fn is_on(&self) -> bool {
@@ -232,7 +241,7 @@ impl Traces {
     /// Queues a part, unless the open traces may need the space. In that case, its `spans` are
     /// counted as dropped.
     fn enqueue_or_drop(&self, part: Part, spans: usize) {
-        if self.parts.capacity() > OPEN_MAX {
+        if self.parts.capacity() > RESERVED_SLOTS {
             self.enqueue(part);
         } else {
             self.spans.dropped.inc_by(spans as u64);

@@ -27,11 +27,15 @@ impl Watching {
     /// can have seen by now. There is no response if one of them lags at that moment.
     pub(crate) fn request_progress(&self, outbox: &Arc<Outbox>) {
         let mut inner = self.inner.lock();
+        // A read can return a revision while it is still being written, before it is published as
+        // the visible revision. The response must cover that revision too.
         let target = inner.context.replica.status.writing_revision();
         let requests = &mut inner.progress_requests;
         let mut of_stream =
             requests.iter_mut().filter(|request| request.outbox.id() == outbox.id());
-        match of_stream.nth(PROGRESS_REQUESTS_MAX - 1) {
+        // The stream has a request at this position only if it has reached the limit.
+        let last_at_limit = of_stream.nth(PROGRESS_REQUESTS_MAX - 1);
+        match last_at_limit {
             Some(last) => last.target = target,
             None => requests.push(ProgressRequest { outbox: Arc::clone(outbox), target }),
         }
@@ -93,9 +97,9 @@ impl Inner {
     }
 }
 
-/// Sends a progress response. Clients resume after its revision, so the header must not contain a
-/// higher revision than `revision`. The caller has therefore checked that no earlier header of the
-/// stream was higher.
+/// Sends a progress response. Clients resume after the revision in its header, so that must be
+/// exactly `revision`. The caller must have checked that no earlier header of the stream was
+/// higher, because [`Outbox::advance_revision`] returns the higher of the two.
 fn send_progress(context: &Context, outbox: &Outbox, watch_id: i64, revision: i64) {
     outbox.push(EncodedResponse::of(&pb::WatchResponse {
         header: Some(header::at(context, outbox.advance_revision(revision))),

@@ -1,42 +1,40 @@
-//! Background work and checks for authentication: verifies that all members support a feature
-//! level, such as the level that introduces users, and keeps simple (non-JWT) tokens from expiring
-//! while they are in use.
+//! Verifies that all members support a feature level before the cluster begins to use it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_domain::Command;
-use metastore_domain::command::TokenChange;
 use tokio::time::{Instant, sleep};
-use tonic::Status;
 
-use super::state::{AS_MEMBER, Worker};
-use crate::api::auth::simple::Timing;
-use crate::replica::Role;
+use super::state::Worker;
 
 /// How long [`Worker::check_level`] waits for a member whose feature level is not known yet.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The most tokens in one log entry: 320 kB.
-const RENEWED_MAX: usize = 10_000;
 
 /// Why the cluster cannot use a feature level. Each variant contains the name of the member that
 /// prevents it.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum Unready {
-    #[error(
-        "users and roles need this release at every member, and {0:?} runs an older one; finish \
-         the upgrade first"
-    )]
+    /// The member runs a release that does not support the level.
     Older(String),
-    #[error(
-        "users and roles need this release at every member, and {0:?} does not answer; start it, \
-         or remove it"
-    )]
+    /// The member does not respond, so its level is not known.
     Unknown(String),
 }
 
 impl Unready {
+    /// Explains why `features` cannot be used yet. It is a plural, such as "users and roles".
+    pub fn explain(&self, features: &str) -> String {
+        match self {
+            Self::Older(name) => format!(
+                "{features} need this release at every member, and {name:?} runs an older one; \
+                 finish the upgrade first"
+            ),
+            Self::Unknown(name) => format!(
+                "{features} need this release at every member, and {name:?} does not answer; \
+                 start it, or remove it"
+            ),
+        }
+    }
+
     /// Describes this as an obstacle to a take-over, in which a standby cluster replaces its
     /// source. `cluster` says which of the two has the member, and `upgrade` is the advice for an
     /// older release.
@@ -49,12 +47,6 @@ impl Unready {
                 format!("the {cluster}'s member {name:?} does not respond; start it, or remove it")
             }
         }
-    }
-}
-
-impl From<Unready> for Status {
-    fn from(unready: Unready) -> Self {
-        Self::failed_precondition(format!("metastore: {unready}"))
     }
 }
 
@@ -98,38 +90,5 @@ impl Worker {
             }
         }
         unknown
-    }
-
-    /// Periodically renews the simple tokens that were used at this member. The leader also
-    /// proposes a tick, which ages all tokens and ends those that were unused for too long. Never
-    /// returns.
-    pub async fn keep_tokens(self: Arc<Self>) {
-        let auth = &self.context.auth;
-        let status = &self.context.replica.status;
-        let Timing { period, keep } = Timing::of(self.context.settings().auth.token_ttl);
-        let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        let tick = TokenChange::Tick { elapsed_ms: ms(period), keep_ms: ms(keep) };
-        loop {
-            sleep(period).await;
-            let mut has_failed = false;
-            for hashes in auth.begin_next_period().chunks(RENEWED_MAX) {
-                let renewal = Command::Tokens(TokenChange::Renew(hashes.to_vec()));
-                // After one failure, the remaining chunks are not proposed.
-                if !has_failed {
-                    has_failed = self.propose(renewal, AS_MEMBER).await.is_err();
-                }
-                if has_failed {
-                    // These tokens are reported again in the next period.
-                    for hash in hashes {
-                        drop(auth.in_use.note(*hash));
-                    }
-                }
-            }
-            // No tick follows a failed renewal, because it could end tokens that are in use.
-            if status.role() == Role::Leader && status.tokens() > 0 && !has_failed {
-                // If this fails, tokens last one period longer.
-                let _tried = self.propose(Command::Tokens(tick.clone()), AS_MEMBER).await;
-            }
-        }
     }
 }

@@ -84,7 +84,7 @@ impl Input {
         let merge = Merge {
             known: &mut known,
             findings: &mut environment.findings,
-            refused: &mut environment.settings_file.refused,
+            refused: &mut environment.settings_file.reported_invalid,
             lacks_data_dir: &mut environment.settings_file.lacks_data_dir,
             wal_dir: &mut wal_dir,
         };
@@ -218,7 +218,7 @@ impl Environment {
                 self.given.insert(name, value);
                 continue;
             };
-            let syntax_error = self.settings_file.unreadable.remove(&name);
+            let syntax_error = self.settings_file.errors_if_used.remove(&name);
             let written = Written::named(name);
             // An error in the file does not count if the process environment overrides that line.
             let text = match syntax_error {
@@ -243,7 +243,7 @@ impl Environment {
         // An invalid variable has been replaced by its default. Further findings about it would
         // describe that default and mislead, so they are suppressed.
         let mut invalid: Vec<_> =
-            self.settings_file.refused.iter().map(|&it| it.to_owned()).collect();
+            self.settings_file.reported_invalid.iter().map(|&it| it.to_owned()).collect();
         invalid.extend(value_errors.iter().map(|it| it.variable.clone()));
         value_errors.extend(rules::errors(&fields, &settings, &invalid));
         // A variable that breaks a rule counts as invalid too, from here on.
@@ -328,7 +328,7 @@ impl Environment {
 
         let is_in_file =
             data_dir.is_some_and(|it| it.source == ValueSource::File && it.written.is_none());
-        let is_data_dir_unknown = self.settings_file.refused.contains(&DATA_DIR);
+        let is_data_dir_unknown = self.settings_file.reported_invalid.contains(&DATA_DIR);
         let depends_on_file = source == ValueSource::Default || is_in_file || is_data_dir_unknown;
         if !depends_on_file {
             return Suspects { findings, ..Suspects::default() };
@@ -383,7 +383,7 @@ impl Environment {
                 } else {
                     let reason = "the value is not valid UTF-8";
                     self.findings.error(|| Finding::of_name(row.name, reason, "write it in UTF-8"));
-                    self.settings_file.refused.push(row.name);
+                    self.settings_file.reported_invalid.push(row.name);
                 }
                 continue;
             }

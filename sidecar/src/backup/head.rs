@@ -32,9 +32,11 @@ pub struct Head {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tip {
     pub timeline: Id,
+    /// The entry's index, and a checksum that distinguishes it from the entries of other histories
+    /// at that index.
     pub position: Position,
-    /// Set only for a backup, because a backup may lack the checksum that otherwise covers the
-    /// term.
+    /// Set only for a backup, whose `position` may lack the checksum. Otherwise the checksum
+    /// covers the term.
     pub term: Option<u64>,
     /// The last entry that contains data. Set only for a backup that ends with an empty entry.
     pub last_with_data: Option<Position>,
@@ -49,6 +51,8 @@ impl Head {
     /// again.
     pub fn read(archive: &Archive, timeline: Option<Id>, cached: &Self) -> Result<Self> {
         let mut backups = archive.backups()?;
+        // This updates `archive.clocks()`, from which the store's time is read below. Only a local
+        // directory needs it, because every response of a bucket contains the time.
         archive.read_clock();
         let newest_timeline = backups.last().map(|it| it.timeline);
         backups.retain(|it| Some(it.timeline) == timeline.or(newest_timeline));
@@ -61,6 +65,8 @@ impl Head {
         let cached_heartbeat = cached.heartbeat.filter(|it| is_past(it.until_ms, store_now_ms));
         let heartbeat = archive.last_heartbeat(first.timeline, cached_heartbeat)?;
 
+        // `cached.tip` is the tip of the first backup only if `cached` had no segment. Otherwise it
+        // is the end of that segment.
         let is_first_tip_cached = cached.backups.first() == Some(first) && cached.segment.is_none();
         let tip = match segment {
             Some(segment) => Some(Tip::of(&segment)),

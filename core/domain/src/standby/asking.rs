@@ -24,7 +24,7 @@ pub struct AskingFacts {
     pub source: Option<Standing>,
     /// The standby has stopped following.
     pub is_stopped: bool,
-    /// The deadline of every request has passed, so none can still take effect.
+    /// So much time has passed that a request is no longer expected to take effect.
     pub is_overdue: bool,
 }
 

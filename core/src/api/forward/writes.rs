@@ -255,7 +255,7 @@ async fn relay_and_record(
     match &outcome {
         // The source may have executed the write, so dropping `in_flight` records its keys.
         Err(Unanswered::Failed(error)) if is_unknown(error.code()) => return outcome,
-        Ok(incoming) if has_written(command, incoming) => {
+        Ok(incoming) if may_have_written(command, incoming) => {
             following.forwarded.lock().note_write(incoming.revision);
         }
         Ok(_) | Err(_) => {}
@@ -264,9 +264,14 @@ async fn relay_and_record(
     outcome
 }
 
-/// Whether the command has created a revision at the source. If it has not, the revision in the
-/// response belongs to another write.
-fn has_written(command: &Command, response: &Incoming) -> bool {
+/// Whether the command may have created a revision at the source. If it has not, the revision in
+/// the response belongs to another write.
+///
+/// For a transaction, this checks only whether the chosen branch contains a put or a delete. So the
+/// result is also `true` if its deletes found no key, or if its writes are in a nested branch that
+/// was not chosen. The source's latest revision is then recorded as forwarded. If a client wrote
+/// that revision directly to the source, `take-over --check` does not count it in its warning.
+fn may_have_written(command: &Command, response: &Incoming) -> bool {
     let is_put_or_delete =
         |op: &Operation| matches!(op, Operation::Put(_) | Operation::DeleteRange(_));
     let writes = |op: &Operation| {

@@ -3,6 +3,17 @@
 //!
 //! While disks hang, no election can complete. The last leader then continues to answer, as long as
 //! a majority confirms its term (`api/peer/disks.rs`).
+//!
+//! Two different tests decide whether this member may use its own lease deadlines:
+//!
+//! * `may_renew` means that it leads *now*. The consensus thread grants this right for a short time
+//!   and keeps extending it, so the right lapses while that thread waits for the disk.
+//! * [`may_answer`] is weaker. It also passes if a majority has confirmed that this member still
+//!   led at some moment *after the call arrived*. That suffices to renew a lease, because any later
+//!   leader restarts the lease's deadline after that moment.
+//!
+//! A call begins with `may_answer`. If it then waits for a ReadIndex or a proposal, it must also
+//! pass `may_renew`, because both succeed on a member that has become a follower meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,6 +135,9 @@ pub async fn may_answer(context: &Context, arrived_ms: i64) -> bool {
 /// The id of the newest known leader, or 0 if none is known. The reports of the other voters are
 /// considered too, because this member's own state is outdated while its consensus thread waits for
 /// the disk or misses heartbeats.
+///
+/// A voter's *disk report* states not only whether its disk hangs, but also whether it leads, and
+/// the term that it has synced. The voter sends it without waiting for its consensus thread.
 fn newest_leader(context: &Context) -> u64 {
     let state = context.replica.status.state();
     // A term has at most one leader. If this member knows the leader of its own term, only a report
@@ -190,20 +204,20 @@ async fn ask_here(
     id: i64,
     question: Question,
 ) -> Result<Option<TimeToLive>, RequestError> {
-    // The role is checked after the renewal. If another cluster has taken over meanwhile, it does
-    // not know of the renewal, so the renewal must not be acknowledged.
-    let is_primary = || !worker.context.replica.status.is_standby();
+    let replica = &worker.context.replica;
     let found = renew_or_read(worker, id, question).await?;
-    if found.is_some() && is_primary() {
+    // Whether this cluster is a standby must be checked after each renewal. If another cluster has
+    // taken over meanwhile, it does not know of the renewal, which must then not be acknowledged.
+    if found.is_some() && !replica.status.is_standby() {
         return Ok(found);
     }
     // The grant or a take-over may be applied at another member, and not here yet.
     worker.linearize().await?;
-    if !worker.context.replica.leases.may_renew(clock::monotonic_ms()) {
+    if !replica.leases.may_renew(clock::monotonic_ms()) {
         return Err(Unavailable::NoLeader.into());
     }
     let found = renew_or_read(worker, id, question).await?;
-    if is_primary() { Ok(found) } else { Err(Rejection::Standby.into()) }
+    if replica.status.is_standby() { Err(Rejection::Standby.into()) } else { Ok(found) }
 }
 
 async fn renew_or_read(

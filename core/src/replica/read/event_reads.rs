@@ -1,5 +1,11 @@
 //! Reads events from the event log: whole revisions for lagging watchers, or one long revision in
 //! slices.
+//!
+//! An event has up to two versions of its key: the *written* version, which a put has created, and
+//! the *previous* version, which the event has replaced or deleted.
+//!
+//! A compaction at revision `c` keeps the events of `c`, but not their previous versions. So a read
+//! is refused only for a revision `< c`, whereas a version may be missing for a revision `<= c`.
 
 use std::ops::ControlFlow;
 
@@ -42,8 +48,8 @@ impl Reader {
             let mut bytes = 0;
             for event in logged {
                 let main = event.at.main;
-                // The written versions make the events larger than `whole_revisions` has estimated,
-                // so the size is checked again at the start of each revision.
+                // `whole_revisions` has counted only keys and previous versions. The events now get
+                // their written versions too, so the size is checked again before each revision.
                 let begins_revision = events.last().is_some_and(|last| last.at.main < main);
                 if begins_revision && bytes >= pass.bytes {
                     reached = main - 1;
@@ -93,8 +99,9 @@ impl Reader {
         }))
     }
 
-    /// Looks up the versions of an event. A missing version means that the store is damaged, unless
-    /// the version was compacted.
+    /// Looks up the versions of an event. Returns `Ok(None)` if a compaction has removed the
+    /// written version, and the event is then left out. A failed lookup means that the store is
+    /// damaged, unless the event's revision is compacted.
     fn complete(
         &self,
         rows: &Rows<'_>,
@@ -125,6 +132,7 @@ impl Reader {
     /// `fault`.
     fn compacted_or_fault(&self, main: i64, fault: Fault) -> Unreadable {
         let compacted = self.status.compacted();
+        // This includes the compacted revision itself, whose previous versions are gone.
         if main <= compacted {
             return Rejection::Compacted { asked: main, compacted }.into();
         }

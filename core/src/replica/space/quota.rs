@@ -67,15 +67,46 @@ struct DiskLimits {
     keep_free_bytes: u64,
 }
 
+/// The thresholds of free space, in bytes. The stages are those at the top of this file.
+///
+/// | Stage | Threshold | Value | What happens below it |
+/// |---|---|---|---|
+/// | before 1 | `to_fill_ballast` | 2 × keep | Missing ballast is not written. |
+/// | before 1 | keep + `ample_margin` | 1.5 × keep | A raised alarm is not cleared. |
+/// | 1 | `keep_free_bytes` | keep | The store must not grow. |
+/// | after 1 | `to_follow_as_spare` | keep / 2 | A spare member stops taking entries. |
+/// | 4 | `to_keep_ballast_at_flush` | 2 × base | A flush or compaction deletes the ballast. |
+/// | 4 | `to_keep_ballast_at_write` | base / 2 | Any write deletes the ballast. |
+///
+/// "keep" is `keep_free_bytes`, and "base" is `ballast_threshold_base`. The first four rows apply
+/// to what is left of this member's share of the volume, and the last two to the whole volume. On a
+/// small volume, base equals keep, so a flush can delete the ballast before stage 1. Stages 2 and 3
+/// depend on the size of each delete, and have no fixed threshold.
 impl DiskLimits {
+    fn to_fill_ballast(&self) -> u64 {
+        self.keep_free_bytes * 2
+    }
+
     /// Space is ample if more than this is free besides `keep_free_bytes`. The margin keeps an
     /// alarm that was just cleared from being raised again at once.
     fn ample_margin(&self) -> u64 {
         self.keep_free_bytes / 2
     }
 
-    /// The amount from which the thresholds for deleting the ballast are derived. Unlike
-    /// `keep_free_bytes`, it does not grow with a large volume.
+    fn to_follow_as_spare(&self) -> u64 {
+        self.keep_free_bytes / 2
+    }
+
+    /// This is higher than the threshold for a write, because a flush writes whole files.
+    fn to_keep_ballast_at_flush(&self) -> u64 {
+        self.ballast_threshold_base() * 2
+    }
+
+    fn to_keep_ballast_at_write(&self) -> u64 {
+        self.ballast_threshold_base() / 2
+    }
+
+    /// This is `keep_free_bytes` with an upper limit, so that it does not grow with a large volume.
     fn ballast_threshold_base(&self) -> u64 {
         self.keep_free_bytes.min(KEEP_FREE_MIN)
     }
@@ -175,7 +206,8 @@ impl Quota {
             space.note_full();
             return Err(AlarmCause::Disk);
         }
-        // If the quota refuses the command, the next measurement ends the reservation.
+        // If the quota refuses the command, the bytes reserved above need not be released. Each
+        // measurement of the disk, about once a second, discards all reservations for growth.
         let bytes = i64::try_from(command.charged_bytes()).unwrap_or(i64::MAX);
         let used = self.status.logical_bytes().saturating_add(bytes);
         let quota = self.limits.load().quota;
@@ -234,7 +266,7 @@ impl Quota {
 
     /// Whether so little is free that the ballast must be deleted before the next write.
     fn is_nearly_full(&self, free: u64) -> bool {
-        free < self.limits.load().ballast_threshold_base() / 2
+        free < self.limits.load().to_keep_ballast_at_write()
     }
 
     /// The alarm to propose after a refusal; `None` if it is raised already, or if another request
@@ -285,8 +317,7 @@ impl Quota {
         // Measure first: the volume may have filled a moment ago. After the ballast is freed, a
         // measurement would find enough space, and the alarm would not be raised.
         let free = self.measure().bytes;
-        // The threshold is higher than in `is_nearly_full`, because whole files are written next.
-        if free < self.limits.load().ballast_threshold_base() * 2 {
+        if free < self.limits.load().to_keep_ballast_at_flush() {
             self.ballast.set_due(true);
         }
         self.ballast.before_write();
@@ -316,13 +347,20 @@ impl Quota {
             // them missing.
             let unflushed = self.store.engine().unflushed_bytes();
             free = free_bytes(&limits.disk.directory);
-            self.divide(free.saturating_sub(unflushed), inodes)
+            self.budgets(free.saturating_sub(unflushed), inodes)
         });
         FreeOnVolume { bytes: free, inodes }
     }
 
-    /// Divides the free bytes between growth and deletes.
-    fn divide(&self, free: u64, inodes: Inodes) -> Measured {
+    /// Derives the alarm level and four budgets from the free bytes. The budgets overlap, because
+    /// each one limits a different use of the same bytes:
+    ///
+    /// * `for_growth` is what is left of this member's share, above `keep_free_bytes`. It also
+    ///   determines the level.
+    /// * `for_following` is the same with a lower threshold, for entries that a spare member takes.
+    /// * `for_deletes` is all free space of the volume, plus the ballast.
+    /// * `for_rewriting` is the part of `for_deletes` that one compaction of RocksDB may need.
+    fn budgets(&self, free: u64, inodes: Inodes) -> Measured {
         let limits = self.limits.load();
         let used = self.physical_bytes().cast_unsigned().saturating_add(self.ballast.bytes());
         let used = used.saturating_add(self.scratch.load(Ordering::Relaxed));
@@ -341,15 +379,14 @@ impl Quota {
         Measured {
             level,
             for_growth,
-            // A spare member takes entries until half of its reserve is used.
-            for_following: left.saturating_sub(limits.keep_free_bytes / 2),
+            for_following: left.saturating_sub(limits.to_follow_as_spare()),
             for_deletes,
             for_rewriting: rewriting_bytes(limits.keep_free_bytes),
         }
     }
 
     /// Whether ballast is missing, and the disk would still have plenty of space after it is
-    /// written: as much again as was written, and more than twice `keep_free_bytes`.
+    /// written: as much again as was written, and more than `to_fill_ballast`.
     fn has_space_for_ballast(&self, free: u64, physical: u64) -> bool {
         let missing = self.ballast.missing();
         if missing == 0 || self.status.has_alarm(AlarmKind::NoSpace) {
@@ -358,7 +395,7 @@ impl Quota {
         let used = physical.saturating_add(self.ballast.bytes());
         let limits = self.limits.load();
         let left = limits.disk.left(free, used).saturating_sub(missing);
-        left >= missing && left > limits.keep_free_bytes * 2
+        left >= missing && left > limits.to_fill_ballast()
     }
 }
 

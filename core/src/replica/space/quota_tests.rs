@@ -81,7 +81,7 @@ fn the_level_follows_what_is_free_with_a_step_in_between() {
         (151, Inodes::Enough, 51, Level::Ample),
         (900, Inodes::Few, 0, Level::Low),
     ] {
-        let measured = quota.divide(free * MIB, inodes);
+        let measured = quota.budgets(free * MIB, inodes);
         assert_eq!(
             (measured.for_growth, measured.level),
             (growth * MIB, level),

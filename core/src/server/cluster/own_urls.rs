@@ -75,6 +75,13 @@ async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
 ///
 /// If the settings are unchanged, the list is left alone, because an operator may have edited it
 /// with `etcdctl member update`.
+///
+/// | URLs in `last_start` | `is_moving` | Action |
+/// |---|---|---|
+/// | none | either | Record the configured URLs, and publish nothing. |
+/// | the configured ones | `false` | Do nothing. |
+/// | other ones | `false` | Set `is_moving`, and publish the configured URLs. |
+/// | the same or others | `true` | Publish the configured URLs, because an earlier move is unfinished. |
 pub(super) async fn publish_if_changed(
     worker: &Arc<Worker>,
     directory: &Arc<Directory>,
@@ -156,6 +163,8 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
 /// URL, another member has reached this process at it, or this process reaches itself at it.
 async fn confirmed_urls(context: &Context, urls: &[String], listed: &[String]) -> Vec<String> {
     let view = context.view();
+    // Each process draws this random id at its start, so it shows whether a URL leads back here.
+    let own_boot_id = view.own.boot;
     let is_on_one_host = match listed.first() {
         Some(url) => is_local(url).await,
         None => false,
@@ -165,7 +174,7 @@ async fn confirmed_urls(context: &Context, urls: &[String], listed: &[String]) -
         // Reaching itself at a loopback address proves nothing for members on other hosts, so it
         // counts only if the listed URL is local too.
         let reaches_itself = async {
-            (is_on_one_host || !is_local(url).await) && reach_at(url, view.own.boot).await.is_some()
+            (is_on_one_host || !is_local(url).await) && reach_at(url, own_boot_id).await.is_some()
         };
         if is_among(url, listed) || view.is_reached_at(url) || reaches_itself.await {
             confirmed.push(url.clone());

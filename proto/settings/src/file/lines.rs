@@ -16,20 +16,17 @@ use crate::value::parse::{Refusal, refusal};
 use crate::value::urls;
 use crate::variable::Variable;
 
-/// The name under which a line is refused if it was not meant to set any variable of the table.
-const NO_VARIABLE: &str = "";
-
 /// The parsed settings file. It does not implement `Debug`, because a value may be a secret.
 #[derive(Default)]
 pub(crate) struct Lines {
     /// For each `METASTORE_` or `ETCD_` variable, the number of the last line that sets it, and the
     /// value.
     pub(crate) variables: BTreeMap<String, (usize, String)>,
-    /// Variables of the table whose line is invalid.
-    pub(crate) refused: Vec<&'static str>,
+    /// Variables of the table for which an error has already been reported.
+    pub(crate) reported_invalid: Vec<&'static str>,
     /// Syntax errors in the values of `ETCD_` variables. They are reported only if the value is
     /// used.
-    pub(crate) unreadable: BTreeMap<String, Finding>,
+    pub(crate) errors_if_used: BTreeMap<String, Finding>,
     /// Set if the file does not set METASTORE_DATA_DIR and there is a sign that it was meant to:
     /// the value is empty, a line has no effect, or the file sets nothing.
     pub(crate) lacks_data_dir: Option<Finding>,
@@ -80,7 +77,7 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
     for (number, line) in syntax::lines(&content) {
         match line {
             Line::Assignment { name, raw } => reader.assign(number, name, raw),
-            Line::Refused { name, refusal } => reader.refuse(number, name, refusal),
+            Line::Refused { name, refusal } => reader.refuse(number, Some(name), refusal),
         }
     }
     reader.lines.legacy_data_dir = legacy::data_dir(&content);
@@ -90,13 +87,15 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
 impl Reader<'_> {
     fn assign(&mut self, number: usize, name: &str, raw: &str) {
         // The last line for a variable wins, so the error of an earlier line no longer applies.
-        self.lines.unreadable.remove(name);
+        self.lines.errors_if_used.remove(name);
         let text = match syntax::value(raw) {
             Ok(text) => text,
-            Err(refusal) if name.starts_with(PREFIX) => return self.refuse(number, name, refusal),
+            Err(refusal) if name.starts_with(PREFIX) => {
+                return self.refuse(number, Some(name), refusal);
+            }
             Err(Refusal { reason, remedy }) if name.starts_with(ETCD_PREFIX) => {
                 let error = self.finding(format!("line {number} ({name}) {reason}"), remedy);
-                self.lines.unreadable.insert(name.to_owned(), error);
+                self.lines.errors_if_used.insert(name.to_owned(), error);
                 raw.trim().to_owned()
             }
             // Another program reads this value, by its own rules.
@@ -105,12 +104,12 @@ impl Reader<'_> {
 
         if name == ENV_FILE {
             let refusal = refusal("names another file", "write everything into one file");
-            return self.refuse(number, NO_VARIABLE, refusal);
+            return self.refuse(number, None, refusal);
         }
         if self.continues_list(name, &text) {
             let reason = "continues a list: a value must be on one line";
             let remedy = "write the whole list in the line of its variable";
-            return self.refuse(number, NO_VARIABLE, refusal(reason, remedy));
+            return self.refuse(number, None, refusal(reason, remedy));
         }
         if !name.starts_with(PREFIX) && !name.starts_with(ETCD_PREFIX) {
             if is_foreign(name) {
@@ -121,7 +120,7 @@ impl Reader<'_> {
             let reason = format!("is not understood: its name does not begin with {PREFIX}");
             return self.refuse(
                 number,
-                name,
+                Some(name),
                 refusal(reason, "correct the name, or remove the line"),
             );
         }
@@ -155,10 +154,12 @@ impl Reader<'_> {
         let is_url = || urls::urls(first_item).is_ok();
         match self.open_list {
             None => false,
-            // Another program's variable has a name in capitals, and rarely a URL as its value.
+            // After a comma, the line is a list item unless it looks like another program's
+            // variable, which has a name in capitals and a value that is not a URL.
             Some(OpenList::EndsWithComma) => !syntax::is_upper_name(name) || is_url(),
-            // A name with an underscore is taken for a variable, unless its URL has the usual peer
-            // port.
+            // Without a comma, only `name=URL` is a list item. A name with an underscore suggests a
+            // variable (`API_URL=http://api`), so it counts as a member only with the usual peer
+            // port (`node_b=http://b:2380`).
             Some(OpenList::Members) => {
                 is_url() && (!name.contains('_') || first_item.contains(":2380"))
             }
@@ -166,21 +167,21 @@ impl Reader<'_> {
     }
 
     /// Reports an error for a line, and marks the variable that the line was meant to set as
-    /// invalid.
-    fn refuse(&mut self, number: usize, name: &str, refusal: Refusal) {
+    /// invalid. `name` is `None` if the line was not meant to set a variable of the table.
+    fn refuse(&mut self, number: usize, name: Option<&str>, refusal: Refusal) {
         self.has_error = true;
-        let exact = Variable::find(name).map(|row| row.name);
+        let exact = name.and_then(Variable::find).map(|row| row.name);
         // Searching for a similar name is slow, and a file may have half a million lines, so the
         // search stops once further errors are only counted.
         let intended = if exact.is_none() && self.findings.has_space() {
-            intended_variable(name)
+            name.and_then(intended_variable)
         } else {
             exact
         };
         if let Some(name) = intended
-            && !self.lines.refused.contains(&name)
+            && !self.lines.reported_invalid.contains(&name)
         {
-            self.lines.refused.push(name);
+            self.lines.reported_invalid.push(name);
         }
         let Refusal { reason, remedy } = refusal;
         let path = self.path;

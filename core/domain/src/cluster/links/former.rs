@@ -6,6 +6,18 @@
 //!
 //! A member's *listed* URLs are those in the stored member list. Its *configured* URLs are those
 //! that this process's settings give for it. URLs are compared by host and port.
+//!
+//! # Examples
+//!
+//! A cluster has members at `a`, `b` and `c`, and this directory belongs to the member at `a`.
+//!
+//! * **A restart.** The directory starts at `a` again. It has no former URLs, as before.
+//! * **A move.** It starts on a host at `x`, and its settings still place another member at `b`.
+//!   That shows that the operator means the same cluster, so there are no former URLs.
+//! * **A copy.** It starts at `x`, and its settings place the others at `y` and `z`. The former
+//!   URLs are `a`, `b` and `c`. They are stored, and also apply after a restart at `x`.
+//! * **A move back.** It was taken for a copy at `x`, and starts at `a` again before `x` has been
+//!   recorded as its URL. Because `a` is one of the former URLs, all of them are cleared.
 
 use super::list::{Entry, MemberList};
 use crate::cluster::member::{is_among, shares_place};
@@ -38,12 +50,14 @@ pub struct Start<'s> {
     pub list: &'s MemberList,
     /// This member's peer URLs in the current settings.
     pub advertised: &'s [String],
-    /// The URLs under which the member list may expect this process, as after `member update`.
+    /// All URLs that are known to mean this process. The caller collects them: `advertised`, this
+    /// member's URLs in the setting for the initial cluster, and any of its listed URLs that
+    /// resolves to the same address as an advertised URL.
     pub aliases: &'s [String],
     /// The URLs with which the cluster was bootstrapped. Empty for a member that has joined.
     pub first_urls: &'s [String],
     pub is_pod: bool,
-    /// This member's peer URLs at its previous start.
+    /// This member's peer URLs, as an earlier start has recorded them.
     pub last_advertised: &'s [String],
     /// The former URLs that an earlier start has stored.
     pub last_former_urls: &'s [String],
@@ -59,7 +73,7 @@ pub fn former_urls(start: &Start<'_>) -> FormerUrls {
         }
         return FormerUrls::Listed(members.values().flat_map(|it| it.listed.clone()).collect());
     }
-    if is_back_at_original_url(start) {
+    if is_back_at_original_url(start) || has_no_member_to_dial(start) {
         FormerUrls::Listed(Vec::new())
     } else {
         FormerUrls::Listed(start.last_former_urls.to_vec())
@@ -72,25 +86,31 @@ fn has_moved(start: &Start<'_>) -> bool {
     if shares_place(start.last_advertised, start.advertised) {
         return false;
     }
-    // The two exceptions below infer the operator's intent from the settings, and apply only to
-    // hosts. A pod's settings are derived from its StatefulSet, which may run a cluster of copies.
+    // A pod's settings say nothing about the operator's intent. They are derived from its
+    // StatefulSet, which may run a cluster of copies.
     if start.is_pod {
         return true;
     }
+    // On a host, the directory still belongs to the cluster if the member list already expects this
+    // process, for example after `member update`, or if the settings name that cluster.
     let is_listed_under_alias = shares_place(start.aliases, start.list.urls_of(start.id));
     !is_listed_under_alias && !settings_name_stored_cluster(start)
 }
 
 /// Whether the directory has returned to the URL that it had before its former URLs were stored.
 fn is_back_at_original_url(start: &Start<'_>) -> bool {
-    let Start { id, list, advertised, last_former_urls, .. } = *start;
-    if shares_place(advertised, last_former_urls) {
-        return true;
-    }
-    // Earlier releases stored only the other members' URLs as former URLs. For example, a member
-    // that started once at a wrong URL and then at its correct URL fails the test above. Such a
-    // member is recognized by having no other member to dial. A real copy has one, because its
-    // settings name the other copies, or because those have published their new URLs.
+    shares_place(start.advertised, start.last_former_urls)
+}
+
+/// Whether the stored former URLs would leave this member with no other member to dial. The result
+/// is `false` if the member list has not been read.
+///
+/// This is a fallback for [`is_back_at_original_url`]. Earlier releases stored only the other
+/// members' URLs as former URLs, so that test misses a member that started once at a wrong URL and
+/// then at its correct URL. A real copy does have a member to dial, because its settings name the
+/// other copies, or because those have published their new URLs.
+fn has_no_member_to_dial(start: &Start<'_>) -> bool {
+    let Start { id, list, last_former_urls, .. } = *start;
     let can_dial = |entry: &Entry| {
         !entry.configured.is_empty() || !shares_place(&entry.listed, last_former_urls)
     };

@@ -22,8 +22,14 @@ use crate::source::{Described, FailedChange, standing};
 
 /// The deadline of the call that requests the hand-over.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this time, the attempt is undone if the source still has not handed over. It is well above
-/// `ASK_TIMEOUT`, so that no request can still take effect.
+/// If the source still reports that it is a primary this long after `run` began, the attempt is
+/// undone.
+///
+/// An attempt requests the hand-over at most once, normally as its first step, and the source drops
+/// a proposal whose call has timed out. So the request has usually expired 2 seconds earlier. This
+/// is not guaranteed: the request may be delayed or repeated after a login, or its entry may be
+/// committed late. If the source hands over after the undo, both clusters are standbys, and neither
+/// accepts writes until another attempt succeeds.
 const OVERDUE: Duration = Duration::from_secs(5);
 /// The deadline of the same call when it only fetches the leases.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,6 +49,42 @@ struct SourceReply<'w> {
     response: Option<HandOverResponse>,
 }
 
+/// What the leader knows between two steps of an attempt.
+struct AttemptState<'w> {
+    /// The reply on which the next step is based, or `None` if the source has not responded. Each
+    /// step consumes it.
+    reply: Option<SourceReply<'w>>,
+    /// Whether the hand-over has been requested.
+    asking: Asking,
+    /// Whether [`OVERDUE`] had passed before `reply` was requested.
+    is_overdue: bool,
+    /// The source's election timeout, from the newest reply that there was. A deposed leader of the
+    /// source can renew leases for this long, so the protocol calls it `renewal_ms`.
+    source_election_timeout_ms: Option<u64>,
+}
+
+impl<'w> AttemptState<'w> {
+    fn new(checked_source: Option<Survey<'w>>) -> Self {
+        let reply = checked_source.and_then(|Survey { session, description, .. }| {
+            Some(SourceReply { session, description: description?, response: None })
+        });
+        // If the attempt was interrupted, the previous leader may already have asked.
+        let asking = if reply.is_some() { Asking::NotYet } else { Asking::Asked };
+        Self { reply, asking, is_overdue: false, source_election_timeout_ms: None }
+    }
+
+    fn remember_election_timeout(&mut self) {
+        if let Some(reply) = &self.reply {
+            self.source_election_timeout_ms = Some(reply.description.renewal_ms);
+        }
+    }
+
+    fn next_step(&self, successor: Successor, is_stopped: bool) -> AskingStep {
+        let source = self.reply.as_ref().map(|reply| standing(&reply.description, successor));
+        self.asking.next(&AskingFacts { source, is_stopped, is_overdue: self.is_overdue })
+    }
+}
+
 /// Runs until the attempt has ended. `checked_source` is the source's state from the preceding
 /// checks, or `None` if this leader continues an interrupted attempt.
 pub(super) async fn run<'w>(
@@ -54,27 +96,16 @@ pub(super) async fn run<'w>(
     let began = Instant::now();
     let status = &context.replica.status;
     let successor = Successor::of(context.identity.cluster_id, status.state().hand_over);
-    let mut reply = checked_source.and_then(|Survey { session, description, .. }| {
-        Some(SourceReply { session, description: description?, response: None })
-    });
-    // If the attempt was interrupted, the previous leader may already have asked.
-    let mut asking = if reply.is_some() { Asking::NotYet } else { Asking::Asked };
-    let mut is_overdue = false;
-    // This is the value from the newest reply; see `finish`.
-    let mut renewal_ms = None;
+    let mut state = AttemptState::new(checked_source);
     while notes.is_in(Phase::Fencing) {
-        let source = reply.as_ref().map(|reply| standing(&reply.description, successor));
-        if let Some(reply) = &reply {
-            renewal_ms = Some(reply.description.renewal_ms);
-        }
+        state.remember_election_timeout();
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
-        let step = asking.next(&AskingFacts { source, is_stopped, is_overdue });
-        // Each step consumes the reply. After a failed step, the source is asked for a new one.
-        let step_result = match (step, reply.take()) {
+        let step = state.next_step(successor, is_stopped);
+        let step_result = match (step, state.reply.take()) {
             (AskingStep::Ask, Some(last_reply)) => {
                 let (outcome, new_reply) = ask(last_reply, successor, notes).await;
-                reply = new_reply;
-                asking = Asking::after(outcome);
+                state.reply = new_reply;
+                state.asking = Asking::after(outcome);
                 continue;
             }
             (AskingStep::Serve, Some(reply)) => catch_up_and_serve(reply, successor, notes).await,
@@ -85,11 +116,12 @@ pub(super) async fn run<'w>(
         if let Err(failure) = step_result {
             notes.fail(&failure.to_string());
             sleep(RETRY_PAUSE).await;
-            is_overdue = began.elapsed() > OVERDUE;
-            reply = fetch_description(members).await;
+            // The time is read first, so that only a reply from after `OVERDUE` counts as overdue.
+            state.is_overdue = began.elapsed() > OVERDUE;
+            state.reply = fetch_description(members).await;
         }
     }
-    finish(members, notes, renewal_ms).await;
+    finish(members, notes, state.source_election_timeout_ms).await;
 }
 
 /// Requests the hand-over. Returns the outcome, and the source's response if there was one.
@@ -151,7 +183,7 @@ async fn catch_up_and_serve(
     if revision < session.revision() {
         return Err(Failure::Local("the source has not reported its last revision".to_owned()));
     }
-    notes.done(&format!("the source has handed over after revision {revision}"));
+    notes.progress(&format!("the source has handed over after revision {revision}"));
     session.source.is_fenced = true;
     if timeout(WATCH_TIMEOUT, session.reach(revision)).await.is_err() {
         fence::copy_revisions(&session, revision).await?;
@@ -163,26 +195,32 @@ async fn catch_up_and_serve(
     Failpoint::TakeOverCopied.reach();
     notes.propose(Change::Serve { revision }).await?;
     Failpoint::TakeOverServing.reach();
-    notes.done(&format!("this cluster accepts writes after revision {revision}"));
+    notes.progress(&format!("this cluster accepts writes after revision {revision}"));
     Ok(())
 }
 
-/// Ends the attempt, which lets leases expire again. First waits for `renewal_ms`, the time during
-/// which a deposed leader of the source could still renew a lease. If that time is unknown, the
-/// source is asked for it.
-async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut renewal_ms: Option<u64>) {
+/// Ends the attempt, which lets leases expire again. First waits for one election timeout of the
+/// source, during which a deposed leader of the source could still renew a lease. If that timeout
+/// is unknown, the source is asked for it.
+async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut election_timeout_ms: Option<u64>) {
     if !notes.is_in(Phase::Settling) {
         return;
     }
     let waiting = async {
-        while renewal_ms.is_none() {
-            notes.done("waiting up to 100 seconds for the source to report its election timeout");
+        while election_timeout_ms.is_none() {
+            notes.progress(
+                "waiting up to 100 seconds for the source to report its election timeout",
+            );
             sleep(RETRY_PAUSE).await;
-            renewal_ms = fetch_description(members).await.map(|reply| reply.description.renewal_ms);
+            election_timeout_ms =
+                fetch_description(members).await.map(|reply| reply.description.renewal_ms);
         }
-        sleep(Duration::from_millis(renewal_ms.unwrap_or_default())).await;
+        sleep(Duration::from_millis(election_timeout_ms.unwrap_or_default())).await;
     };
     let _is_silent = timeout(settle::STEP_DOWN_MAX, waiting).await;
+    // Both fields serve a take-over from etcd. `leases` would extend leases from etcd's last
+    // snapshot, but here the final leases came with the hand-over. `may_renew` would give leases
+    // extra time because the source may still renew them, but here the wait above covers that.
     let finish_change = || Change::Finish { leases: Vec::new(), may_renew: false };
     while notes.is_in(Phase::Settling) {
         let proposed = notes.propose(finish_change()).await;

@@ -149,7 +149,7 @@ impl Fence<'_, '_> {
             FenceStep::Undo(cause) => return Ok(self.notes.undo(cause).await?),
             FenceStep::Wait(reason) => return Err(waiting_failure(reason, attempt)),
         };
-        self.notes.done(&progress_note);
+        self.notes.progress(&progress_note);
         Ok(())
     }
 

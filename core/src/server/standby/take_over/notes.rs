@@ -36,7 +36,7 @@ impl Notes<'_> {
     }
 
     /// Reports progress. A message that equals the previous one is not logged again.
-    pub(super) fn done(self, step: &str) {
+    pub(super) fn progress(self, step: &str) {
         if self.worker.context.take_over.note(self.attempt, step) {
             tracing::info!(attempt = self.attempt, step, "the take-over proceeds");
         }

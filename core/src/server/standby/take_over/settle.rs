@@ -34,7 +34,7 @@ pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
     if !notes.is_in(Phase::Settling) {
         return;
     }
-    notes.done("waiting up to 100 seconds for the source's last member to step down");
+    notes.progress("waiting up to 100 seconds for the source's last member to step down");
     let has_stepped_down = timeout(STEP_DOWN_MAX, wait_for_step_down(members)).await.is_ok();
     if has_stepped_down {
         for _ in 0..TRIES {
@@ -105,7 +105,7 @@ async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
     };
     let leases = granted.iter().filter(is_longer).collect();
     notes.propose(Change::Finish { leases, may_renew: false }).await?;
-    notes.done("the source renews no leases any more, and its last users are copied");
+    notes.progress("the source renews no leases any more, and its last users are copied");
     Ok(())
 }
 

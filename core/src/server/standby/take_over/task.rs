@@ -52,7 +52,7 @@ async fn resume(worker: &Worker, leases: &Mutex<Leases>) {
     let unfinished = attempt_to_resume(&worker.context.replica.status.state());
     if has_caught_up && let Some(TakeOver { attempt, source_kind: kind, .. }) = unfinished {
         let notes = Notes { worker, attempt };
-        notes.done("this member continues an interrupted take-over");
+        notes.progress("this member continues an interrupted take-over");
         carry_out(Members::new(worker), notes, leases.lock().await, kind, None).await;
     }
 }
@@ -95,7 +95,7 @@ async fn serve_begin(worker: &Worker, leases: &Mutex<Leases>, attempt: u64, mut 
     match beginning.await {
         Ok((plan, survey, leases)) => {
             let kind = source_kind(&plan);
-            notes.done("the take-over has begun, and this cluster holds writes");
+            notes.progress("the take-over has begun, and this cluster holds writes");
             drop(reply.send(Ok(plan)));
             Failpoint::TakeOverBegun.reach();
             carry_out(members, notes, leases, kind, Some(survey)).await;

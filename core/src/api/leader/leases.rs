@@ -12,8 +12,9 @@
 //!   led at some moment *after the call arrived*. That suffices to renew a lease, because any later
 //!   leader restarts the lease's deadline after that moment.
 //!
-//! A call begins with `may_answer`. If it then waits for a ReadIndex or a proposal, it must also
-//! pass `may_renew`, because both succeed on a member that has become a follower meanwhile.
+//! A call begins with `may_answer`. If `ask_here` then waits for a ReadIndex or a proposal, the
+//! call must also pass `may_renew`, because both succeed on a member that has become a follower
+//! meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -154,8 +154,8 @@ impl Replica {
         let RaftStatus { leader, term, .. } = *raft_status;
         let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
         // From the leader, `different_at` is an entry at which this member's data was wrong, or 0.
-        // That report makes this member replace its data, so it alone requires a listed leader. The
-        // leader repeats it until this member confirms the repair.
+        // That report makes this member replace its data, so unlike the other fields here, it
+        // requires a listed leader. The leader repeats it until this member confirms the repair.
         if packet.different_at > 0 && is_leader_listed {
             self.handle_difference(leader, packet.different_at, outputs);
         }

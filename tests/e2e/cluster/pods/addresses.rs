@@ -67,13 +67,12 @@ async fn a_pod_that_waits_for_pods_with_an_old_template_names_the_command() {
     set.start(2);
     let sidecar = &set.pods[&2].sidecar;
     let command = "kubectl delete pod store-1 store-0";
-    eventually("the page and the log have the command", LIMIT, async || {
+    let report = eventually("the page and the log have the command", LIMIT, async || {
         let page = http::get(&sidecar.address(), "/report.json").await.ok()?;
-        (page.body.contains(command) && sidecar.output().contains(command)).then_some(())
+        (page.body.contains(command) && sidecar.output().contains(command)).then_some(page.body)
     })
     .await;
     // A rollout controller decides by this key whether it may delete the pod.
-    let report = sidecar.probe("/report.json").await.body;
     let report: serde_json::Value = serde_json::from_str(&report).unwrap();
     assert_eq!(report["core"]["has_no_data"], true, "{report}");
 }

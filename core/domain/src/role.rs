@@ -230,7 +230,7 @@ pub struct Claim {
 
 /// Identifies a state of the users and roles. If a standby cluster and the cluster that it copies
 /// have equal versions, they have the same users.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct AuthVersion {
     pub is_enabled: bool,
     /// etcd's auth revision, which AuthEnable does not increment.

@@ -84,8 +84,8 @@ fn check_host(review: &mut Review) {
         }
     }
     // A name that does not resolve is not retried.
-    let patience = Duration::ZERO;
-    errors.extend(metastore_settings::peer_address_mismatch(settings, patience));
+    let retry_timeout = Duration::ZERO;
+    errors.extend(metastore_settings::peer_address_mismatch(settings, retry_timeout));
     errors.extend(metastore_settings::data_dir_errors(settings));
     match Secrets::load(settings) {
         Ok(secrets) => warnings.extend(secrets.warnings),

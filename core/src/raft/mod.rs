@@ -69,4 +69,4 @@ pub use log::terms::{Continuation, LogPosition, Terms};
 pub use log::{EntryData, HardState, LogEntry, LogStart, LogStore, LogWrite};
 pub use members::Members;
 pub use payload::{Proposal, ProposalId, TraceContext};
-pub use status::{Follower, RaftStatus, Role};
+pub use status::{Follower, LeaderInTerm, RaftStatus, Role};

@@ -15,6 +15,13 @@ pub enum Role {
     Learner,
 }
 
+/// A leader, and the term in which it leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeaderInTerm {
+    pub leader: u64,
+    pub term: u64,
+}
+
 /// The role of this member, and what it knows of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RaftStatus {

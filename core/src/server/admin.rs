@@ -5,7 +5,6 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixListener as StdListener;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use metastore_domain::Fault;
 use metastore_messages::admin::admin_server::AdminServer;
@@ -19,6 +18,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::net::listener::ACCEPT_RETRY_PAUSE;
 use super::threads::spawn_serving;
 use crate::api::Worker;
 use crate::api::admin::{AdminService, BackupsService};
@@ -31,8 +31,6 @@ const MODE: u32 = 0o660;
 const QUEUE: usize = 16;
 /// A connection is closed if this many calls were cancelled before the server accepted them.
 const PENDING_RESETS_MAX: usize = 1024;
-/// The pause after a failed `accept`, so that a lasting error does not cause a busy loop.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// A handle to the admin thread. The thread starts before the store is open, so it receives its
 /// [`Worker`], through which it submits proposals, later through a channel.
@@ -156,7 +154,7 @@ async fn accept(listener: UnixListener, group: Option<u32>, sender: mpsc::Sender
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection on the admin socket");
-                tokio::time::sleep(ACCEPT_RETRY).await;
+                tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
             }
         }
     }

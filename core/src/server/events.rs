@@ -8,6 +8,7 @@ use metastore_domain::cluster::member::Member;
 
 use crate::api::Context;
 use crate::api::admin::wrong_peer_url;
+use crate::raft::LeaderInTerm;
 use crate::replica::MemberStatus;
 
 /// The loss of a leader is logged only after this time, because a leadership transfer also leaves a
@@ -70,12 +71,6 @@ impl EventLog {
 enum LeaderEvent {
     Elected(u64),
     Lost(u64),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct LeaderInTerm {
-    leader: u64,
-    term: u64,
 }
 
 #[derive(Debug, Default)]

@@ -149,16 +149,12 @@ pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
     // is still full, remove the store's unfinished files and try once more.
     let attempt = || set_log_compression(opening, open_parts(opening)?);
     let mut parts = attempt();
-    if parts.as_ref().is_err_and(Fault::is_disk_full) {
-        let has_freed = free_ballast(opening);
-        if has_freed {
-            parts = attempt();
-        }
-    }
-    if parts.as_ref().is_err_and(Fault::is_disk_full) {
-        let has_freed = free_leftovers(opening);
-        if has_freed {
-            parts = attempt();
+    for free_space in [free_ballast, free_leftovers] {
+        if parts.as_ref().is_err_and(Fault::is_disk_full) {
+            let has_freed = free_space(opening);
+            if has_freed {
+                parts = attempt();
+            }
         }
     }
     let parts = parts?;

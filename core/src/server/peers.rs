@@ -16,6 +16,7 @@ use tonic::transport::Server;
 use super::cluster::{block_check, hash_check, relocation, resync};
 use super::net::PENDING_RESETS_MAX;
 use super::net::handshake::{Established, Handshakes};
+use super::net::listener::ACCEPT_RETRY_PAUSE;
 use super::net::serving;
 use super::net::sockets::{self, Bound, Listener};
 use super::threads::spawn_sharing;
@@ -28,8 +29,6 @@ use crate::tls::{self, Connection, Side, Socket};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after the port could not be bound.
 const BIND_RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after `accept` has failed.
-const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// There is one peer thread for this many serving threads. By default, a machine with eight
 /// processors is the smallest that gets two.
 const SERVING_THREADS_EACH: usize = 2;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use metastore_domain::auth::Tables;
+use metastore_domain::lease::expiry::TimeToLive;
+use metastore_domain::role::AuthVersion;
 use metastore_domain::standby::Outcome;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
 use metastore_settings::{Login, Password, harmless, invisible_in_password, password_text};
@@ -73,20 +74,6 @@ pub enum Past {
     Future,
 }
 
-/// Whether auth is on, and the auth revision. If a standby and its source have equal values, they
-/// have the same users and roles.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct AuthStatus {
-    pub is_enabled: bool,
-    pub revision: u64,
-}
-
-impl AuthStatus {
-    pub fn of(tables: &Tables) -> Self {
-        Self { is_enabled: tables.is_enabled(), revision: tables.switch().revision }
-    }
-}
-
 /// The result of HashKV.
 #[derive(Debug, Clone, Copy)]
 pub struct Hashed {
@@ -94,20 +81,6 @@ pub struct Hashed {
     pub revision: i64,
     /// This is −1 before the first compaction.
     pub compacted: i64,
-}
-
-/// The time to live of a lease, in seconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LeaseTime {
-    pub granted: i64,
-    pub left: i64,
-}
-
-impl LeaseTime {
-    /// A lease that has all of its time left.
-    pub const fn full(granted: i64) -> Self {
-        Self { granted, left: granted }
-    }
 }
 
 impl SourceClient {
@@ -224,12 +197,12 @@ impl SourceClient {
     }
 
     /// Returns `None` if the lease does not exist.
-    pub async fn time_to_live(&self, id: i64) -> Result<Option<LeaseTime>, SourceError> {
+    pub async fn time_to_live(&self, id: i64) -> Result<Option<TimeToLive>, SourceError> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let send =
             async |channel, request| LeaseClient::new(channel).lease_time_to_live(request).await;
         let lease = self.call(TIMEOUT, request, send).await?;
-        let time = LeaseTime { granted: lease.granted_ttl, left: lease.ttl };
+        let time = TimeToLive { granted: lease.granted_ttl, remaining: lease.ttl };
         // For an unknown lease, etcd responds with a granted TTL of 0 instead of an error.
         Ok((time.granted > 0).then_some(time))
     }
@@ -387,13 +360,13 @@ impl SourceClient {
     /// Reads the source's auth status. etcd 3.4 lacks that call, so the result is `None` if it has
     /// neither users nor roles. If etcd 3.4 has any, this fails, because a standby could not detect
     /// a changed password.
-    pub async fn auth_status(&self) -> Result<Option<AuthStatus>, SourceError> {
+    pub async fn auth_status(&self) -> Result<Option<AuthVersion>, SourceError> {
         if self.reports_auth_revision() {
             let send = async |channel, request| AuthClient::new(channel).auth_status(request).await;
             let status = self.call(TIMEOUT, pb::AuthStatusRequest {}, send).await?;
             // This store counts auth revisions from 1, so a reported 0 must compare equal to 1.
             let revision = status.auth_revision.max(1);
-            return Ok(Some(AuthStatus { is_enabled: status.enabled, revision }));
+            return Ok(Some(AuthVersion { is_enabled: status.enabled, revision }));
         }
         if self.has_users_or_roles().await? {
             let Self { url, version, .. } = self;

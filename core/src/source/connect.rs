@@ -52,7 +52,7 @@ impl Access {
 }
 
 /// Connects to `url`. The channel never reconnects, because the next process at that URL may have
-/// other data. The TLS files are read anew for each connection.
+/// other data. The TLS files are read again for each connection.
 pub(super) async fn connect(
     url: &str,
     access: &Access,

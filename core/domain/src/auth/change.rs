@@ -49,10 +49,10 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
             if role != ROOT {
                 rules.existing_role(&role)?;
             }
-            if grantee.roles.contains(&role) {
+            let is_new = grantee.roles.insert(role);
+            if !is_new {
                 return Ok(Vec::new());
             }
-            grantee.roles.insert(role);
             user_row(&user, grantee)
         }
         AuthChange::RevokeRole { user, role } => rules.revoke_role(&user, &role)?,

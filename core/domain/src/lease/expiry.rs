@@ -33,6 +33,13 @@ pub struct TimeToLive {
     pub remaining: i64,
 }
 
+impl TimeToLive {
+    /// A lease that has all of its time left.
+    pub const fn full(granted: i64) -> Self {
+        Self { granted, remaining: granted }
+    }
+}
+
 /// Deadlines of all leases, the earliest first.
 #[derive(Debug, Default)]
 pub struct Deadlines {

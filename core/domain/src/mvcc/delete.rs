@@ -31,19 +31,16 @@ pub fn range<V: View>(
     let keys_max = writer.keys_per_part();
     let Part { mut rows, mut rest } = read_part(writer.view(), &delete.range, keys_max)?;
     let mut count = rows.len() as i64;
-    if rest.is_none() {
+    let (Some(first), Some(_)) = (rows.first(), &rest) else {
         // All keys fit in one part, so each is removed by a mutation of its own.
         for kv in rows {
             writer.remove(kv.key, kv.version);
         }
         return Ok(Deleted { count, previous });
-    }
+    };
 
     // Each part only logs its deletes. One range delete then removes the keys of all parts.
-    let Some(first) = rows.first().map(|kv| kv.key.clone()) else {
-        // This does not happen: a part that is followed by more keys contains at least one.
-        return Ok(Deleted { count, previous });
-    };
+    let first = first.key.clone();
     let mut last = first.clone();
     loop {
         if let Some(kv) = rows.last() {

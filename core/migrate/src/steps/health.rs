@@ -59,7 +59,7 @@ pub(super) fn wait_for_start(host: &Host, server: Server, all: &[Member], own: &
 }
 
 /// Whether this host's member may be accepting clients. It returns `false` only if all client URLs
-/// refuse the connection, and `true` in case of doubt.
+/// refuse the connection, and `true` if that is not known.
 pub(super) fn serves(host: &Host, server: Server) -> bool {
     let Ok(service) = host.service(server) else { return true };
     let urls = Client::own_urls(service);

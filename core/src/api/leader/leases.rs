@@ -240,9 +240,7 @@ async fn renew_or_read(
     }
     loop {
         match leases.renew(id, clock::monotonic_ms()) {
-            Ok(renewed) => {
-                return Ok(renewed.map(|ttl| TimeToLive { granted: ttl, remaining: ttl }));
-            }
+            Ok(renewed) => return Ok(renewed.map(TimeToLive::full)),
             Err(Checkpointed) => {
                 // The log contains a checkpoint of the lease's remaining time. Clear it before the
                 // renewal, or the next leader would end the lease too early.

@@ -64,7 +64,7 @@ pub(super) struct Gauge<T> {
 }
 
 /// Renders `families`, followed by one series per gauge and item, in the Prometheus text format.
-/// The gauges are created anew for each scrape, so that the series of a prefix disappear with the
+/// The gauges are created again for each scrape, so that the series of a prefix disappear with the
 /// prefix.
 pub(super) fn gauges_text<'i, T: 'i>(
     mut families: Vec<MetricFamily>,

@@ -24,7 +24,7 @@ use metastore_domain::cluster::member::Member;
 use metastore_domain::{Mutation, Revision, Version};
 use metastore_messages::peer::SectionSum;
 
-use crate::raft::Follower;
+use crate::raft::{Follower, LeaderInTerm};
 
 /// A member that lags by fewer than 1,000 entries counts as caught up with the leader.
 pub(crate) const CAUGHT_UP_LAG_MAX: u64 = 1000;
@@ -88,13 +88,7 @@ pub(crate) struct OwnSums {
     /// The number of sums at the end of `ended` that were not sent to the leader yet.
     unsent: usize,
     /// The leader to which sums were sent last.
-    sent_to: Option<Leadership>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Leadership {
-    term: u64,
-    leader: u64,
+    sent_to: Option<LeaderInTerm>,
 }
 
 impl OwnSums {
@@ -108,7 +102,7 @@ impl OwnSums {
 
     /// Returns the sums that were not yet sent to this leader in this term, and marks them as sent.
     pub(crate) fn take_unsent(&mut self, term: u64, leader: u64) -> Vec<SectionSum> {
-        let to = Leadership { term, leader };
+        let to = LeaderInTerm { leader, term };
         let is_new_receiver = self.sent_to != Some(to);
         self.sent_to = Some(to);
         if is_new_receiver {

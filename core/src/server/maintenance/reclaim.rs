@@ -106,7 +106,7 @@ pub(crate) fn start(
         is_due: AtomicBool::new(false),
         revision: AtomicI64::new(NO_REVISION),
         // The count at the last order is not stored, so it is estimated by rounding down to a
-        // multiple of the threshold. If the count began anew at each start, a member that restarts
+        // multiple of the threshold. If the count restarted at each start, a member that restarts
         // often would never reclaim any space.
         compacted_bytes: AtomicI64::new(
             compacted_bytes - compacted_bytes % threshold_bytes(kept_bytes),

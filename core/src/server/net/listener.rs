@@ -23,8 +23,8 @@ use crate::api::auth::Serves;
 use crate::api::limits::ConnectionMemory;
 use crate::tls::{self, Connection, Side};
 
-/// The pause after `accept` has failed.
-const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The pause after a failed `accept`, so that a lasting error does not cause a busy loop.
+pub(crate) const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Connections in each stage of a TLS handshake, if core may open enough files.
 const HANDSHAKES_MAX: usize = 1024;
 

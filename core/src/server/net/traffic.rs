@@ -76,10 +76,12 @@ impl Traffic {
     /// can postpone applying the settings while a write is blocked or the task has to yield. In
     /// those cases the flag stays set, so that the next call returns `true` again.
     pub(super) fn take_settings_ack(&self) -> bool {
-        let has_ack = self.has_settings_ack.load(Relaxed);
+        if !self.has_settings_ack.load(Relaxed) {
+            return false;
+        }
         let may_be_postponed = self.is_write_blocked.load(Relaxed) || !coop::has_budget_remaining();
-        self.has_settings_ack.store(has_ack && may_be_postponed, Relaxed);
-        has_ack
+        self.has_settings_ack.store(may_be_postponed, Relaxed);
+        true
     }
 
     /// Ends the burst, and sets `memory` to what the library holds while the task yields.

@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_domain::role::AuthVersion;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::session::{
@@ -17,7 +18,7 @@ use super::session::{
 };
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
-use crate::source::{AuthStatus, Connected, Link, SourceClient, SourceError};
+use crate::source::{Connected, Link, SourceClient, SourceError};
 
 /// How often the connection is checked. A request that fails causes an earlier check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -168,7 +169,7 @@ async fn check_rights(
     }
     // etcd 3.4 reports no status, and is supported only without users.
     let at_source = response?.unwrap_or_default();
-    let at_standby = AuthStatus::of(&context.replica.status.auth());
+    let at_standby = context.replica.status.auth().version();
     let is_usable = rights.record_check(at_standby, at_source, Instant::now());
     if !is_usable {
         let why = format!("the users of the source {} are not copied yet", source.url);
@@ -214,8 +215,8 @@ impl Rights {
     /// Returns whether the copy is usable.
     fn record_check(
         &mut self,
-        at_standby: AuthStatus,
-        at_source: AuthStatus,
+        at_standby: AuthVersion,
+        at_source: AuthVersion,
         now: Instant,
     ) -> bool {
         if self.missing.is_some_and(|change| at_standby.revision >= change.auth_revision) {
@@ -243,8 +244,8 @@ mod tests {
     fn a_change_of_users_may_be_missing_for_five_minutes_and_enabled_auth_not_at_all() {
         let mut rights = Rights::default();
         let began = Instant::now();
-        let on = |revision| AuthStatus { is_enabled: true, revision };
-        let off = |revision| AuthStatus { is_enabled: false, revision };
+        let on = |revision| AuthVersion { is_enabled: true, revision };
+        let off = |revision| AuthVersion { is_enabled: false, revision };
         for (at_standby, at_source, at_s, is_usable) in [
             (off(3), on(3), 0, false),
             (on(3), on(4), 10, true),

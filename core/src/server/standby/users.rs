@@ -18,7 +18,6 @@ use super::session::{Failure, Session};
 use crate::disk::faults::io_fault;
 use crate::disk::unnamed;
 use crate::replica::Scratch;
-use crate::source::AuthStatus;
 use crate::store::directory::Name;
 use crate::store::etcd::read::{self, Bolt};
 
@@ -33,7 +32,7 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     let own = Arc::clone(&status.auth());
     let at_source = session.source.auth_status().await?;
     let is_current = match at_source {
-        Some(at_source) => at_source == AuthStatus::of(&own),
+        Some(at_source) => at_source == own.version(),
         // etcd 3.4 reports no auth status, and is supported only without users and roles.
         None => own.users().next().is_none() && own.roles().next().is_none(),
     };
@@ -57,8 +56,8 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
 /// Replaces the standby's users and roles with those in `tables`.
 pub(super) async fn replace(session: &Session<'_>, tables: &Tables) -> Result<(), Failure> {
     let own = Arc::clone(&session.context.replica.status.auth());
-    let copied = AuthStatus::of(tables);
-    if AuthStatus::of(&own) == copied {
+    let copied = tables.version();
+    if own.version() == copied {
         return Ok(());
     }
     session.propose(Follow::Users(Box::new(own.difference(tables)))).await?;

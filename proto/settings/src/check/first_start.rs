@@ -112,9 +112,9 @@ pub(super) fn errors(settings: &Settings) -> &[ConfigError] {
 /// advertised peer URLs resolve to different addresses. As in etcd, a member that joins an existing
 /// cluster is not checked.
 ///
-/// This blocks while it resolves names: for at most 30 s, or for `patience` if that is longer. A
-/// name that does not resolve is retried until `patience` has elapsed.
-pub fn peer_address_mismatch(settings: &Settings, patience: Duration) -> Option<ConfigError> {
+/// This blocks while it resolves names: for at most 30 s, or for `retry_timeout` if that is longer.
+/// A name that does not resolve is retried until `retry_timeout` has elapsed.
+pub fn peer_address_mismatch(settings: &Settings, retry_timeout: Duration) -> Option<ConfigError> {
     let member = &settings.member;
     let listed = member.listed_peer_urls();
     let advertised = member.advertise_peer_urls.as_slice();
@@ -127,7 +127,7 @@ pub fn peer_address_mismatch(settings: &Settings, patience: Duration) -> Option<
         return None;
     }
 
-    let why = why_addresses_differ(listed, advertised, patience)?;
+    let why = why_addresses_differ(listed, advertised, retry_timeout)?;
     let reason = format!(
         "it lists this member at {}, METASTORE_INITIAL_ADVERTISE_PEER_URLS is {}, and {why}",
         listed.join(","),
@@ -139,19 +139,19 @@ pub fn peer_address_mismatch(settings: &Settings, patience: Duration) -> Option<
 }
 
 /// Returns `None` if both lists resolve to the same addresses. If a name still does not resolve
-/// after `patience`, that failure is the reason.
+/// after `retry_timeout`, that failure is the reason.
 fn why_addresses_differ(
     listed: &[String],
     advertised: &[String],
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Option<String> {
     let began = Instant::now();
-    let deadline = began + patience.max(LOOKUP_TIMEOUT);
+    let deadline = began + retry_timeout.max(LOOKUP_TIMEOUT);
     loop {
         match resolve_to_same_addresses(listed, advertised, deadline) {
             Ok(true) => return None,
             Ok(false) => return Some("these are different addresses".to_owned()),
-            Err(why) if began.elapsed() + LOOKUP_RETRY_PAUSE >= patience => return Some(why),
+            Err(why) if began.elapsed() + LOOKUP_RETRY_PAUSE >= retry_timeout => return Some(why),
             Err(_unresolved) => std::thread::sleep(LOOKUP_RETRY_PAUSE),
         }
     }

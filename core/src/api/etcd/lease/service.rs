@@ -14,6 +14,7 @@ use metastore_domain::auth::{Caller, Need, Needs};
 use metastore_domain::command::Access;
 use metastore_domain::effects::{Response, StoredRows};
 use metastore_domain::lease::Leases;
+use metastore_domain::lease::expiry::TimeToLive;
 use metastore_domain::rejection::AuthError;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::etcdserverpb as pb;
@@ -37,7 +38,6 @@ use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 use crate::replica::{Reader, Unreadable};
-use crate::source::LeaseTime;
 
 /// The encoded length of one lease in the response of LeaseLeases.
 const LISTED_LEASE_BYTES: usize = 12;
@@ -169,11 +169,11 @@ async fn renew_or_read(
     caller: &Caller,
     id: i64,
     question: Question,
-) -> Result<Option<LeaseTime>, Status> {
+) -> Result<Option<TimeToLive>, Status> {
     let link = &worker.context.following.link;
     let is_renewal = question == Question::Renew;
     let at_source = async |source: SourceConnection| match question {
-        Question::Renew => Ok(link.renew(source, id).await?.map(LeaseTime::full)),
+        Question::Renew => Ok(link.renew(source, id).await?.map(TimeToLive::full)),
         Question::TimeToLive => source.time_to_live(id).await,
     };
     let kind = if is_renewal { Kind::Renewal } else { Kind::Read };
@@ -183,15 +183,13 @@ async fn renew_or_read(
         }
         if forward::is_read_only(&worker.context) {
             // No time passes for the leases of a standby.
-            let found = worker.context.replica.leases.granted_ttl(id).map(LeaseTime::full);
+            let found = worker.context.replica.leases.granted_ttl(id).map(TimeToLive::full);
             return if is_renewal { Err(status::STANDBY_WRITE.into()) } else { Ok(found) };
         }
         match leases::ask(worker, caller, id, question).await {
             // The leader knows that the cluster is a standby. Catch up with it, and choose again.
             Err(RequestError::Rejected(Rejection::Standby)) => Box::pin(worker.linearize()).await?,
-            found => {
-                return Ok(found?.map(|it| LeaseTime { granted: it.granted, left: it.remaining }));
-            }
+            found => return Ok(found?),
         }
     }
 }
@@ -212,7 +210,7 @@ pub async fn time_to_live(
     let caller = call.authorize(&need).await?;
     let found = renew_or_read(&call.worker, &caller, id, Question::TimeToLive).await?;
     let header = Some(header::now(context));
-    let Some(LeaseTime { granted: granted_ttl, left: ttl }) = found else {
+    let Some(TimeToLive { granted: granted_ttl, remaining: ttl }) = found else {
         let gone = pb::LeaseTimeToLiveResponse {
             header,
             id,

@@ -22,6 +22,7 @@ use super::watching::{InFragments, Inner, Watching};
 use super::{encode, outbox};
 use crate::api::limits::{Share, Supply, Turn};
 use crate::api::status;
+use crate::api::worker::context::Context;
 use crate::api::worker::header;
 use crate::replica::Unreadable;
 use crate::replica::read::preloads::PassPlan;
@@ -192,10 +193,11 @@ impl Inner {
     /// Queues the responses for a long revision that has been measured. Its watchers continue with
     /// the next revision, except those that must first get all their fragments.
     fn send_measured(&mut self, measuring: &mut Measuring) {
+        let context = Arc::clone(&self.context);
         let revision = measuring.revision();
         for group in measuring.finish(&self.memory) {
             for id in &group.watchers {
-                self.send_long_revision(*id, revision, &group);
+                self.send_long_revision(&context, *id, revision, &group);
             }
         }
         for id in &measuring.watchers {
@@ -210,8 +212,13 @@ impl Inner {
     /// Queues a long revision for one watcher of `group`. The events come from memory if they were
     /// kept and the outbox has space. Otherwise they are read from the store again: in fragments if
     /// the watcher accepts them, or else for one message.
-    fn send_long_revision(&mut self, id: WatcherId, revision: i64, group: &Measured) {
-        let context = Arc::clone(&self.context);
+    fn send_long_revision(
+        &mut self,
+        context: &Arc<Context>,
+        id: WatcherId,
+        revision: i64,
+        group: &Measured,
+    ) {
         let Some((owner, now)) = self.owner(id) else { return };
         owner.got_events = true;
         context.telemetry.metrics.events.inc_by(group.count);
@@ -241,7 +248,7 @@ impl Inner {
             unsent_bytes: group.total_bytes,
             longest_event_bytes: group.longest_event_bytes,
             memory,
-            context,
+            context: Arc::clone(context),
             completed,
         };
         owner.outbox.push_fragments(fragments.into_stream(), count);

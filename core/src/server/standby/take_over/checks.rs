@@ -17,7 +17,7 @@ use crate::api::Worker;
 use crate::api::standby::{self, NEW_COPY};
 use crate::server::standby::history::History;
 use crate::server::standby::session::Failure;
-use crate::source::{AuthStatus, Described, standing, voter_url};
+use crate::source::{Described, standing, voter_url};
 
 /// etcd removes no member unless the others have been connected for 5 seconds.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(5200);
@@ -215,7 +215,7 @@ async fn find_difference(Survey { session, .. }: &Survey<'_>) -> Result<Option<S
     let copied = session.context.until(|_state| {
         // Enabling auth is the only change that does not raise the auth revision, so the flag is
         // compared if the revisions are equal.
-        let at_standby = AuthStatus::of(&status.auth());
+        let at_standby = status.auth().version();
         (at_standby.revision, at_standby.is_enabled) >= (at_source.revision, at_source.is_enabled)
     });
     if timeout(USERS_TIMEOUT, copied).await.is_ok() {

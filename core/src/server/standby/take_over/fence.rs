@@ -77,8 +77,7 @@ pub(super) async fn run<'w>(
     while notes.is_in(Phase::Fencing) {
         let survey = fence.members.survey().await;
         let source = survey.as_ref().map(|survey| survey.source.clone());
-        // The time until `OVERDUE` begins anew whenever the source has no leader or does not
-        // respond.
+        // The time until `OVERDUE` restarts whenever the source has no leader or does not respond.
         let has_leader = source.as_ref().is_some_and(|source| source.leader != 0);
         if !has_leader {
             has_leader_since = Instant::now();

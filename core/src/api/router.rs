@@ -58,7 +58,7 @@ fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>)
         && let Some(rpc) = worker.context.telemetry.metrics.find(head.uri.path())
         && remote.serves.allows(is_grpc, head.uri.path())
     {
-        let body = RequestBody::new(&worker, &remote.connection, source);
+        let body = RequestBody::grpc(&worker, &remote.connection, source);
         return start(worker, remote, rpc, head, body);
     }
     // The request is either plain HTTP, or a gRPC call of a method that is unknown or not served on
@@ -68,7 +68,7 @@ fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>)
             Err(refused) if is_grpc => (refuse(refused.into()), None),
             Err(refused) => (Box::pin(ready(plain::dated(plain::refusal(refused)))), None),
             Ok(memory) if is_grpc => {
-                let mut body = RequestBody::new(&worker, &remote.connection, source);
+                let mut body = RequestBody::grpc(&worker, &remote.connection, source);
                 if let Some(memory) = &memory {
                     body.set_call_memory(memory);
                 }

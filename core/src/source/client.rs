@@ -68,7 +68,7 @@ pub struct Token(Option<AsciiMetadataValue>);
 
 /// The result of a read at a revision.
 #[derive(Debug, PartialEq)]
-pub enum Past {
+pub enum PastRead {
     Read(Option<mvccpb::KeyValue>),
     Compacted,
     Future,
@@ -76,7 +76,7 @@ pub enum Past {
 
 /// The result of HashKV.
 #[derive(Debug, Clone, Copy)]
-pub struct Hashed {
+pub struct SourceHash {
     pub hash: u32,
     pub revision: i64,
     /// This is −1 before the first compaction.
@@ -97,6 +97,7 @@ impl SourceClient {
         token: Option<Token>,
     ) -> Result<Self, SourceError> {
         let (channel, watchdog) = connect(url, access).await?;
+        let token_value = token.clone().and_then(|Token(value)| value);
         let mut client = Self {
             url: url.to_owned(),
             cluster_id: 0,
@@ -107,7 +108,7 @@ impl SourceClient {
             channel,
             watchdog: Arc::new(watchdog),
             login: access.login.clone(),
-            token: Arc::new(token.clone().and_then(|Token(value)| value).into()),
+            token: Arc::new(parking_lot::Mutex::new(token_value)),
             logging_in: Arc::default(),
             renewals: Arc::default(),
         };
@@ -120,7 +121,8 @@ impl SourceClient {
         let header = status.header.unwrap_or_default();
         client.cluster_id = header.cluster_id;
         client.member_id = header.member_id;
-        client.version = harmless(&format!("{:.40}", status.version));
+        let shortened_version = format!("{:.40}", status.version);
+        client.version = harmless(&shortened_version);
         // Unlike a member, etcd's gRPC proxy lacks the health service.
         let proxy_refusal = CallFailure::Refused(Refusal::GrpcProxy);
         client.is_grpc_proxy = health.is_err_and(|error| CallFailure::of(&error) == proxy_refusal);
@@ -149,22 +151,22 @@ impl SourceClient {
         self.call(TIMEOUT, pb::StatusRequest {}, send).await
     }
 
-    /// The newest revision, by a linearizable read.
+    /// The newest revision. The read is linearizable unless the source is fenced.
     pub async fn revision(&self) -> Result<i64, SourceError> {
         let request = pb::RangeRequest { count_only: true, ..self.range_request(ANY_KEY) };
         let send = async |channel, request| KvClient::new(channel).range(request).await;
         Ok(self.call(TIMEOUT, request, send).await?.header.unwrap_or_default().revision)
     }
 
-    /// Reads a key at a revision, linearizably.
-    pub async fn get(&self, key: Bytes, revision: i64) -> Result<Past, SourceError> {
+    /// Reads a key at a revision. The read is linearizable unless the source is fenced.
+    pub async fn get(&self, key: Bytes, revision: i64) -> Result<PastRead, SourceError> {
         let send = async |channel, request| {
             let mut client = KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             match client.range(request).await {
-                Ok(found) => Ok(found.map(|mut range| Past::Read(range.kvs.pop()))),
+                Ok(found) => Ok(found.map(|mut range| PastRead::Read(range.kvs.pop()))),
                 Err(status) => match CallFailure::of(&status) {
-                    CallFailure::Refused(Refusal::Compacted) => Ok(Past::Compacted.into()),
-                    CallFailure::Refused(Refusal::FutureRevision) => Ok(Past::Future.into()),
+                    CallFailure::Refused(Refusal::Compacted) => Ok(PastRead::Compacted.into()),
+                    CallFailure::Refused(Refusal::FutureRevision) => Ok(PastRead::Future.into()),
                     _ => Err(status),
                 },
             }
@@ -208,11 +210,11 @@ impl SourceClient {
     }
 
     /// The hash at the member's newest revision.
-    pub async fn hash(&self) -> Result<Hashed, SourceError> {
+    pub async fn hash(&self) -> Result<SourceHash, SourceError> {
         let send = async |channel, request| MaintenanceClient::new(channel).hash_kv(request).await;
         let response = self.call(LONG_TIMEOUT, pb::HashKvRequest { revision: 0 }, send).await?;
         let revision = response.header.unwrap_or_default().revision;
-        Ok(Hashed { hash: response.hash, revision, compacted: response.compact_revision })
+        Ok(SourceHash { hash: response.hash, revision, compacted: response.compact_revision })
     }
 
     /// Makes a call, and converts a failure into a sentence for the operator.
@@ -417,6 +419,7 @@ pub(super) async fn within<T>(
     timeout(limit, call).await.map_err(late)?
 }
 
+/// Compares the leading numbers of a version, such as `3.6.0-rc.1`, with `least`, in order.
 fn is_at_least(version: &str, least: [u32; 3]) -> bool {
     version.split(['.', '-']).map_while(|part| part.parse::<u32>().ok()).ge(least)
 }

@@ -20,7 +20,7 @@ mod snapshot;
 mod take_over;
 mod watch;
 
-pub use client::{ANY_KEY, Hashed, Past, SourceClient, Token};
+pub use client::{ANY_KEY, PastRead, SourceClient, SourceHash, Token};
 pub use connect::Access;
 pub use error::{FailedChange, SourceError};
 pub use limits::Space;

@@ -63,7 +63,7 @@ impl Files {
     /// Refuses this member's certificates if they are not valid at `now`. A certificate that is
     /// already in use (`used`) is exempt, because a new revocation list must take effect even if
     /// the member's own certificate has expired.
-    pub(super) fn check_new_leaves(
+    pub(super) fn check_new_certificates(
         &self,
         used: Option<&Self>,
         now: UnixTime,
@@ -134,8 +134,8 @@ impl Credentials {
             Some(pair) => Some(load_pair(pair, &mut expiries)?),
             None => serving.clone(),
         };
-        let verifies = files.cas.is_some() || port.trusts_system();
-        let trust = if verifies { Some(load_trust(files, port, &mut expiries)?) } else { None };
+        let has_cas = files.cas.is_some() || port.trusts_system();
+        let trust = if has_cas { Some(load_trust(files, port, &mut expiries)?) } else { None };
 
         let build_server = |unmasks: bool| match &serving {
             Some(pair) => {
@@ -209,7 +209,7 @@ fn no_usable_suite() -> Box<Finding> {
 }
 
 /// Builds a provider with the configured cipher suites. As in Go, the setting does not restrict the
-/// suites of TLS 1.3.
+/// suites of TLS 1.3. `unmasks` selects the suites for [`Credentials::unmasking_server`].
 fn provider(settings: &TlsSettings, unmasks: bool) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     let listed = &settings.cipher_suites;

@@ -53,7 +53,7 @@ impl Reloader {
         let credentials =
             Credentials::new(&in_effect, &port_settings, &settings.tls, side == Side::Peer)
                 .map_err(|error| error.to_string())?;
-        if let Err(error) = in_effect.check_new_leaves(None, UnixTime::now()) {
+        if let Err(error) = in_effect.check_new_certificates(None, UnixTime::now()) {
             tracing::warn!(
                 port = side.name(),
                 reason = error.to_string(),
@@ -84,8 +84,10 @@ impl Reloader {
     }
 
     /// Reads the files, and puts changed files into effect once two consecutive polls have read the
-    /// same contents. A CA bundle that is still being written may look complete, but lack the CA of
-    /// open connections, which would then be ended. This function blocks.
+    /// same contents. This function blocks.
+    ///
+    /// One read is not enough, because a CA bundle that is still being written may look complete,
+    /// but lack the CA of open connections, which would then be ended.
     pub fn poll(&mut self) {
         let now = UnixTime::now();
         let this_read = self.renew_and_read(now);
@@ -104,7 +106,7 @@ impl Reloader {
             Err(unreadable) => Err(unreadable),
         };
         if reloaded.is_err() {
-            // The next poll tries the same files again.
+            // Both reads are equal. Keeping one makes the next poll try the same files again.
             self.candidate = previous_read;
         }
         self.report(reloaded.err());
@@ -122,7 +124,7 @@ impl Reloader {
         let side = self.port.side;
         let credentials =
             Credentials::new(&files, &self.port_settings, &self.tls_settings, side == Side::Peer)?;
-        files.check_new_leaves(Some(&self.in_effect), now)?;
+        files.check_new_certificates(Some(&self.in_effect), now)?;
         tracing::info!(port = side.name(), "core uses the changed TLS files");
         self.port.replace(credentials);
         self.in_effect = files;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::earlier_releases;
 
 /// A member is unreachable after this much silence. Running members have contact every 2 s.
-const SILENCE_LONG_MS: u64 = 10_000;
+const SILENCE_MAX_MS: u64 = 10_000;
 
 /// A response of core, and when it arrived.
 #[derive(Clone, Debug)]
@@ -151,8 +151,8 @@ pub fn lag_behind_leader(response: &ObserveResponse) -> u64 {
 
 /// Whether core declares an operation that may take long, such as a sync of a slow disk.
 pub fn declares_operation(response: &ObserveResponse) -> bool {
-    let operation = response.liveness.as_ref().map_or("", |liveness| &liveness.operation);
-    !operation.is_empty() || !response.operations.is_empty()
+    let consensus_operation = response.liveness.as_ref().map_or("", |liveness| &liveness.operation);
+    !consensus_operation.is_empty() || !response.operations.is_empty()
 }
 
 /// Whether the same process of core gave both responses.
@@ -187,5 +187,6 @@ pub fn connection_failure(member: &ClusterMember) -> Option<&str> {
 
 /// Whether a member is silent, or core has no connection to it.
 pub fn is_unreachable(member: &ClusterMember) -> bool {
-    member.contact_age_ms > Some(SILENCE_LONG_MS) || connection_failure(member).is_some()
+    let is_silent = member.contact_age_ms.is_some_and(|age_ms| age_ms > SILENCE_MAX_MS);
+    is_silent || connection_failure(member).is_some()
 }

@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Countdown {
     ttl_ms: i64,
     deadline: i64,
-    /// The remaining time at the newest checkpoint; 0: the full TTL.
+    /// The remaining time at the newest applied checkpoint, or 0 if there is none.
     checkpoint_left_ms: i64,
-    /// A checkpoint is written or proposed. It must be removed before the lease is renewed.
+    /// A checkpoint is applied, or only proposed and so not in `checkpoint_left_ms` yet. It must be
+    /// removed before the lease is renewed.
     has_checkpoint: bool,
     /// The time of the last grant, checkpoint or renewal request. The next checkpoint is due one
     /// interval later.

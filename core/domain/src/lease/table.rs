@@ -15,7 +15,7 @@ pub struct Leases {
     granted: BTreeMap<i64, i64>,
     /// The remaining seconds of each lease at its last checkpoint. The leader records checkpoints
     /// only for long leases, so that a new leader does not restart them with their full TTL.
-    left: BTreeMap<i64, i64>,
+    checkpoints: BTreeMap<i64, i64>,
 }
 
 impl Leases {
@@ -62,14 +62,14 @@ impl Leases {
     /// Adds a lease, or replaces its TTL and removes its checkpoint. Returns whether anything
     /// changed.
     pub fn set(&mut self, id: i64, ttl: i64) -> bool {
-        let had_checkpoint = self.left.remove(&id).is_some();
+        let had_checkpoint = self.checkpoints.remove(&id).is_some();
         let old_ttl = self.granted.insert(id, ttl);
         old_ttl != Some(ttl) || had_checkpoint
     }
 
     pub fn remove(&mut self, id: i64) {
         self.granted.remove(&id);
-        self.left.remove(&id);
+        self.checkpoints.remove(&id);
     }
 
     /// Records the remaining seconds of a lease; 0: the full TTL. Returns the TTL, or `None` if the
@@ -77,21 +77,21 @@ impl Leases {
     pub fn checkpoint(&mut self, id: i64, left: i64) -> Option<i64> {
         let ttl = self.granted.get(&id).copied().filter(|ttl| *ttl != TTL_ENDING)?;
         if left > 0 {
-            self.left.insert(id, left);
+            self.checkpoints.insert(id, left);
         } else {
-            self.left.remove(&id);
+            self.checkpoints.remove(&id);
         }
         Some(ttl)
     }
 
     /// The remaining seconds of a lease at its last checkpoint, or 0 if it has no checkpoint.
     pub fn left(&self, id: i64) -> i64 {
-        self.left.get(&id).copied().unwrap_or_default()
+        self.checkpoints.get(&id).copied().unwrap_or_default()
     }
 
     /// Marks a lease as partly revoked: no more keys can be attached to it.
     pub fn set_ending(&mut self, id: i64) {
         self.granted.insert(id, TTL_ENDING);
-        self.left.remove(&id);
+        self.checkpoints.remove(&id);
     }
 }

@@ -35,8 +35,8 @@ pub(crate) fn has_database(member: &Path) -> bool {
 
 /// Whether an entry of a data directory belongs to core, or is etcd's `member`.
 pub(crate) fn is_data(name: &OsStr) -> bool {
-    let shared = [Name::EtcdMember, Name::AdminSocket, Name::Migration];
-    Name::own().chain(shared).any(|known| known.as_str() == name)
+    let other_names = [Name::EtcdMember, Name::AdminSocket, Name::Migration];
+    Name::own().chain(other_names).any(|known| known.as_str() == name)
 }
 
 fn sync_parent(path: &Path) -> Result<()> {
@@ -152,10 +152,11 @@ pub(crate) fn set_aside(
         rename(&path, &moved)?;
     }
 
-    let left = tempfile::Builder::new().prefix("left.").tempdir_in(directory);
-    let left = left.on("write to", directory)?.keep();
-    rename(&part, &left)?;
-    let old = left.join("old");
+    // An empty directory reserves a unique name, and the rename replaces that directory.
+    let reserved = tempfile::Builder::new().prefix("left.").tempdir_in(directory);
+    let destination = reserved.on("write to", directory)?.keep();
+    rename(&part, &destination)?;
+    let old = destination.join("old");
     say(&format!("The previous contents of {} are in {}.", directory.display(), old.display()));
     Ok(Some(old))
 }

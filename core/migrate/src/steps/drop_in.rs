@@ -31,23 +31,7 @@ pub(crate) fn leave() -> Result<()> {
     let own_units = Host::new(Route::OwnUnits, None);
     let new = own_units.service(Server::Metastore)?;
     if Path::new(DROP_IN).exists() {
-        let etcds_unit = Host::new(Route::EtcdUnit, None);
-        let old = etcds_unit.service(Server::Metastore)?;
-        if has_store(&old.data) {
-            prepare_new_units(&etcds_unit, old, new)?;
-            // This stops and disables `etcd.service`, which runs metastore here.
-            own_units.stop(Server::Etcd)?;
-            copy_store(old, new)?;
-        } else if !new.data.join(COPY).exists() && !is_moved(new) {
-            return Err(lacks_store(old));
-        }
-        files::set_aside(&old.data, |name| is_data(name) || name == OLD_MEMBER)?;
-        if new.data.join(COPY).exists() {
-            files::move_store(&new.data.join(COPY), &new.data, is_data)?;
-        }
-        // The drop-in is removed last, because a repeated command resumes only while it exists.
-        records::forget()?;
-        remove_drop_in()?;
+        move_member(&own_units, new)?;
     } else if !is_moved(new) {
         fail!("etcd.service does not run metastore-core");
     }
@@ -59,7 +43,36 @@ pub(crate) fn leave() -> Result<()> {
     Ok(())
 }
 
-/// Whether the store is in the new directory, and `etcd.service` is prevented from starting.
+/// Stops the member in `etcd.service`, moves its store to `new`, and removes the drop-in. Steps
+/// that an interrupted command has completed are skipped.
+fn move_member(own_units: &Host, new: &Service) -> Result<()> {
+    let etcds_unit = Host::new(Route::EtcdUnit, None);
+    let old = etcds_unit.service(Server::Metastore)?;
+    let copy = new.data.join(COPY);
+    if has_store(&old.data) {
+        prepare_new_units(&etcds_unit, old, new)?;
+        // This stops and disables `etcd.service`, which runs metastore here.
+        own_units.stop(Server::Etcd)?;
+        copy_store(old, new)?;
+    } else {
+        let was_copied_earlier = copy.exists() || is_moved(new);
+        if !was_copied_earlier {
+            return Err(lacks_store(old));
+        }
+    }
+
+    files::set_aside(&old.data, |name| is_data(name) || name == OLD_MEMBER)?;
+    if copy.exists() {
+        files::move_store(&copy, &new.data, is_data)?;
+    }
+    records::forget()?;
+    // The drop-in is removed last, because a repeated command resumes only while it exists.
+    remove_drop_in()?;
+    Ok(())
+}
+
+/// Whether the store is in the new directory, and the file [`RETIRED`] prevents `etcd.service` from
+/// starting.
 fn is_moved(new: &Service) -> bool {
     has_store(&new.data) && Path::new(RETIRED).exists()
 }
@@ -68,31 +81,47 @@ fn is_moved(new: &Service) -> bool {
 /// directory. Fails if the cluster, the settings or the free space do not allow the move.
 fn prepare_new_units(host: &Host, old: &Service, new: &Service) -> Result<()> {
     require_no_store(new)?;
-    // Discard any earlier copy: the original is still in place, and may have changed since. The
-    // copy is renamed first, so that a partly deleted copy cannot pass for a complete one.
-    files::remove_scratch(&new.data)?;
-    if new.data.join(COPY).exists() {
-        files::rename(&new.data.join(COPY), &files::scratch(&new.data))?;
-        files::remove_scratch(&new.data)?;
-    }
+    discard_earlier_copy(new)?;
     if health::serves(host, Server::Metastore) {
         health::require_all_voters(host, Server::Metastore)?;
     }
-    settings::copy(old, new, BTreeMap::new())?;
-    // The settings are read again, because the line above has changed them.
-    let new = Service::of_unit(CORE)?;
-    new.create_directory(&new.data)?;
-    let validation = new.validate()?;
+
+    let overrides = BTreeMap::new();
+    settings::copy(old, new, overrides)?;
+    // `new` contains the settings from before the copy, so they are read again.
+    let configured = Service::of_unit(CORE)?;
+    configured.create_directory(&configured.data)?;
+
+    let validation = configured.validate()?;
     let errors = validation.errors_of_settings().chain(validation.errors_of_data());
     require_no_errors(errors, SETTINGS_FILE)?;
-    require_existing_state(&new)?;
-    let mut bytes = 0;
-    for path in files::chosen_entries(&old.data, is_data)? {
-        bytes += files::tree(&path)?.iter().map(fs::Metadata::len).sum::<u64>();
-    }
-    Ok(check_space(&new.data, bytes)?)
+    require_existing_state(&configured)?;
+    Ok(check_space(&configured.data, store_bytes(old)?)?)
 }
 
+/// Removes the copy of an earlier attempt. The original is still in place, and may have changed
+/// since.
+fn discard_earlier_copy(new: &Service) -> Result<()> {
+    files::remove_scratch(&new.data)?;
+    let copy = new.data.join(COPY);
+    if copy.exists() {
+        // The copy is renamed first, so that a partly deleted copy cannot pass for a complete one.
+        files::rename(&copy, &files::scratch(&new.data))?;
+        files::remove_scratch(&new.data)?;
+    }
+    Ok(())
+}
+
+/// The total size of the entries that [`copy_store`] copies.
+fn store_bytes(service: &Service) -> Result<u64> {
+    let mut bytes = 0;
+    for path in files::chosen_entries(&service.data, is_data)? {
+        bytes += files::tree(&path)?.iter().map(fs::Metadata::len).sum::<u64>();
+    }
+    Ok(bytes)
+}
+
+/// Copies the store to a scratch directory, and renames that to [`COPY`] once it is durable.
 fn copy_store(old: &Service, new: &Service) -> Result<()> {
     let complete = new.data.join(COPY);
     let scratch = files::new_scratch(&new.data)?;

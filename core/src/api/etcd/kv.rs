@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use metastore_domain::auth::Need;
 use metastore_domain::command::{Access, Command, Range, Txn};
 use metastore_domain::effects::{Response, StoredRows, TxnResponse};
-use metastore_domain::mvcc::range::put_framed;
+use metastore_domain::mvcc::framing::put_framed;
 use metastore_domain::{KeyValue, Version};
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::failpoints::Limit;
@@ -20,7 +20,7 @@ use super::builder::ResponseBuilder;
 use super::convert::{self, RANGE_KVS_TAG};
 use super::{check, responses};
 use crate::api::forward::{self, Written};
-use crate::api::grpc::request_body::{EncodedTxn, FromWire};
+use crate::api::grpc::from_wire::{EncodedTxn, FromWire};
 use crate::api::limits::Held;
 use crate::api::read_pool::ReadPool;
 use crate::api::status;
@@ -128,7 +128,7 @@ async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
     let mut rows = context.replica.reader.list(query);
     let mut builder = empty_builder(call);
     let pools = &context.admission.read_pools;
-    if rows.is_unfiltered_by_key() {
+    if rows.is_in_key_order_without_filter() {
         let rows_max = Limit::ReadSliceRows.or(SHORT_ROWS);
         let is_enough = move |count, bytes| count >= rows_max || bytes >= SHORT_BYTES;
         // This read may run on a pool thread too, so it takes both values and returns them.

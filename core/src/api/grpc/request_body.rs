@@ -1,7 +1,15 @@
 //! Splits the body of a gRPC or JSON request into messages, in the order of their arrival.
 //!
-//! A message that is longer than 4 KiB must be granted memory from the member's budget before the
-//! rest of it is read. A request that stops in the middle of a message is refused after a timeout.
+//! A request that stops in the middle of a message is refused after a timeout.
+//!
+//! The memory of a message is accounted for in one of three ways:
+//!
+//! * A message that is longer than `SHORT_BYTES` needs a *grant* (`RequestMemory`) from the
+//!   member's budget before the rest of it is read. It may have to wait for the grant.
+//! * A shorter message never waits. Up to `INCLUDED_BYTES` are covered by the fixed charge of its
+//!   call ([`CallMemory`]), and a message between the two limits is charged once it is complete.
+//! * An unauthenticated caller needs no grants. Its bytes are charged to its call as they arrive,
+//!   and the call is refused if they exceed the budget for such callers.
 
 use std::future::poll_fn;
 use std::marker::PhantomData;
@@ -14,22 +22,19 @@ use bytes::Bytes;
 use futures_util::Stream;
 use http_body::Body;
 use hyper::body::Incoming;
-use prost::Message;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 
 use super::call_memory::{CallMemory, INCLUDED_BYTES};
+use super::from_wire::FromWire;
 use super::read_ahead::ReadAhead;
 use super::request_memory::RequestMemory;
 use super::window::{Http2Body, Next};
-use crate::api::limits::{
-    Connection, Held, READING_TXN, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Share,
-};
+use crate::api::limits::{Connection, Held, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Share};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
-use crate::api::wire::fields::fields;
 use crate::api::wire::framing::Framing;
 use crate::api::wire::gzip;
 use crate::api::wire::json::requests::JsonRequests;
@@ -37,8 +42,8 @@ use crate::api::worker::state::Worker;
 
 /// A request of up to this length never waits for memory.
 pub(super) const SHORT_BYTES: usize = 4 << 10;
-/// The bytes that the kernel and the HTTP library buffer for a waiting request that HTTP/2 flow
-/// control does not hold back.
+/// The bytes that the kernel and the HTTP library buffer while an HTTP/1 or websocket request waits
+/// for its grant. Only HTTP/2 can hold back a request by flow control.
 const SOCKET_BYTES: usize = 2 * RECEIVE_BUFFER_BYTES;
 /// A request whose body stops arriving is refused after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -50,13 +55,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// as misuse, and after a thousand of them close the connection with all its other calls.
 pub struct RequestBody {
     codec: Codec,
-    /// `None` at the end of the body.
-    unread: Option<Unread>,
+    /// `None` once the body has ended, or if the rest of it will not be read.
+    reader: Option<BodyReader>,
     /// A message that has arrived completely, but has not been granted its memory yet.
-    awaiting_memory: Option<Box<SentMessage>>,
-    /// The call cannot continue without another message, so the timeout applies even before the
-    /// first byte.
-    needs_message: bool,
+    awaiting_grant: Option<Box<SentMessage>>,
+    /// The call takes exactly one message and cannot continue without it, so the timeout applies
+    /// even before the first byte.
+    is_single_message: bool,
     /// The longest expanded message, if the client may compress its messages.
     gzip_limit: Option<u32>,
     /// A message was just decompressed, so other tasks run before the next message is read.
@@ -69,6 +74,7 @@ struct SentMessage {
     is_compressed: bool,
 }
 
+/// Buffers the received bytes, and finds the ends of the messages in them.
 enum Codec {
     Grpc(Framing),
     Json(JsonRequests),
@@ -84,23 +90,23 @@ pub enum BodySource {
     Websocket(mpsc::Receiver<Bytes>),
 }
 
-/// The part of the body that has not arrived yet.
-struct Unread {
+/// Reads the bytes of a body, accounts for their memory, and enforces the timeouts.
+struct BodyReader {
     worker: Arc<Worker>,
     connection: Arc<Connection>,
     source: BodySource,
     /// The timer for [`SILENCE_MAX`]. It runs while the call waits for more bytes.
     silence: Option<Pin<Box<Sleep>>>,
-    /// The memory of the next message, if the message is long.
-    message_memory: Option<Box<RequestMemory>>,
+    /// The grant that the next message has requested or received, if the message is long.
+    grant: Option<Box<RequestMemory>>,
     /// The charge of the call as a whole.
     call_memory: Option<Arc<CallMemory>>,
 }
 
 impl RequestBody {
-    pub fn new(worker: &Arc<Worker>, connection: &Arc<Connection>, source: BodySource) -> Self {
+    pub fn grpc(worker: &Arc<Worker>, connection: &Arc<Connection>, source: BodySource) -> Self {
         let framing = Framing::new(worker.context.max_message_bytes());
-        Self::of(worker, connection, source, Codec::Grpc(framing))
+        Self::with_codec(worker, connection, source, Codec::Grpc(framing))
     }
 
     pub fn json(
@@ -109,10 +115,10 @@ impl RequestBody {
         source: BodySource,
         requests: JsonRequests,
     ) -> Self {
-        Self::of(worker, connection, source, Codec::Json(requests))
+        Self::with_codec(worker, connection, source, Codec::Json(requests))
     }
 
-    fn of(
+    fn with_codec(
         worker: &Arc<Worker>,
         connection: &Arc<Connection>,
         source: BodySource,
@@ -120,37 +126,37 @@ impl RequestBody {
     ) -> Self {
         let connection = Arc::clone(connection);
         let worker = Arc::clone(worker);
-        let unread = Unread {
+        let reader = BodyReader {
             worker,
             connection,
             source,
             silence: None,
-            message_memory: None,
+            grant: None,
             call_memory: None,
         };
         Self {
             codec,
-            unread: Some(unread),
-            awaiting_memory: None,
-            needs_message: false,
+            reader: Some(reader),
+            awaiting_grant: None,
+            is_single_message: false,
             gzip_limit: None,
             has_to_yield: false,
         }
     }
 
-    /// Counts the bytes for the client of `connection`.
+    /// Attributes the bytes and the memory of the body to the client of `connection` from now on.
     pub fn set_connection(&mut self, connection: &Arc<Connection>) {
-        if let Some(unread) = &mut self.unread
-            && !Arc::ptr_eq(&unread.connection, connection)
+        if let Some(reader) = &mut self.reader
+            && !Arc::ptr_eq(&reader.connection, connection)
         {
-            unread.connection = Arc::clone(connection);
+            reader.connection = Arc::clone(connection);
         }
     }
 
     /// Charges the bytes that arrive from now on to `memory`.
     pub fn set_call_memory(&mut self, memory: &Arc<CallMemory>) {
-        if let Some(unread) = &mut self.unread {
-            unread.call_memory = Some(Arc::clone(memory));
+        if let Some(reader) = &mut self.reader {
+            reader.call_memory = Some(Arc::clone(memory));
         }
     }
 
@@ -161,71 +167,82 @@ impl RequestBody {
 
     /// Drops the body without reading the rest, which would take memory.
     pub fn abandon(mut self) {
-        self.unread = None;
+        self.reader = None;
     }
 
     /// Reads the single request message of a unary or server-streaming call.
     pub async fn only_message(mut self) -> Result<Bytes, Status> {
-        self.needs_message = true;
+        self.is_single_message = true;
         let message = poll_fn(|cx| self.poll_message(cx)).await;
         message.unwrap_or_else(|| Err(Status::internal("Missing request message.")))
     }
 
+    /// Reads until the next message is complete and has its memory. Returns `None` after the last
+    /// message.
     fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         if std::mem::take(&mut self.has_to_yield) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         loop {
-            if let Err(refused) = ready!(self.poll_memory(cx)) {
+            if let Err(refused) = ready!(self.poll_grant(cx)) {
                 return Poll::Ready(Some(Err(self.refuse(refused))));
             }
             if let Some(message) = self.take_message()? {
                 return Poll::Ready(Some(Ok(message)));
             }
-            let Some(unread) = &mut self.unread else { return Poll::Ready(None) };
+            let Some(reader) = &mut self.reader else { return Poll::Ready(None) };
+            if self.awaiting_grant.is_some() {
+                // `take_message` has requested a grant for a complete message. Wait for it.
+                continue;
+            }
+
+            // The message is incomplete. More of it is read only if its grant covers the buffer.
             let held = self.codec.held();
-            // If the message has to wait for memory, `poll_memory` does that in the next iteration.
-            if self.awaiting_memory.is_some() {
+            let is_granted = reader.ensure_grant(held, |it| self.codec.memory_needed(it));
+            if !is_granted {
                 continue;
             }
-            let has_memory = unread.ensure_memory(held, |unread| self.codec.expected(unread));
-            if !has_memory {
-                continue;
-            }
-            let next = ready!(unread.poll(cx, self.needs_message || held > 0));
+            let needs_bytes = self.is_single_message || held > 0;
+            let next = ready!(reader.poll(cx, needs_bytes));
             let Some(received) = next else {
-                self.unread = None;
+                self.reader = None;
                 return Poll::Ready(self.codec.finish().transpose());
             };
-            match received.and_then(|bytes| unread.charge(bytes)) {
+            match received.and_then(|bytes| reader.charge(bytes)) {
                 Ok(bytes) => self.codec.push(&bytes),
                 Err(refused) => return Poll::Ready(Some(Err(self.refuse(refused)))),
             }
         }
     }
 
-    /// Waits until the next message has the memory that it has asked for.
-    fn poll_memory(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StaticStatus>> {
-        while let Some(unread) = &mut self.unread
-            && let Some(message_memory) = &mut unread.message_memory
+    /// Waits until the next message has the grant that it has requested, if any. Meanwhile, the
+    /// bytes that the client can still send are charged.
+    fn poll_grant(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StaticStatus>> {
+        while let Some(reader) = &mut self.reader
+            && let Some(grant) = &mut reader.grant
         {
             // These bytes of the request are in memory, but not in the codec.
-            let outside_codec = match (&self.awaiting_memory, &unread.source) {
+            let outside_codec = match (&self.awaiting_grant, &reader.source) {
                 (Some(message), _) => message.bytes.len(),
                 (None, BodySource::Http2(_) | BodySource::ReadAhead(_)) => 0,
-                (None, _) => SOCKET_BYTES.min(message_memory.len),
+                (None, BodySource::Http1(_) | BodySource::Websocket(_)) => {
+                    SOCKET_BYTES.min(grant.len)
+                }
             };
-            if message_memory.poll_granted(cx, self.codec.held() + outside_codec)?.is_ready() {
+            if grant.poll_granted(cx, self.codec.held() + outside_codec)?.is_ready() {
                 break;
             }
             // The client is not to blame for this wait, so the timeout for its silence is stopped.
-            unread.silence = None;
+            reader.silence = None;
             // While the request waits, read the bytes that its window still admits, so that they
             // are charged. The library would otherwise buffer them without a charge.
-            let BodySource::Http2(body) = &mut unread.source else { return Poll::Pending };
-            let Some(bytes) = ready!(body.poll_withholding(cx)?) else { return Poll::Pending };
-            unread.record_received(bytes.len());
+            let BodySource::Http2(body) = &mut reader.source else { return Poll::Pending };
+            let Some(bytes) = ready!(body.poll_withholding(cx)?) else {
+                // The body has ended. `poll_granted` has registered the waker.
+                return Poll::Pending;
+            };
+            reader.record_received(bytes.len());
             self.codec.push(&bytes);
         }
         Poll::Ready(Ok(()))
@@ -233,46 +250,55 @@ impl RequestBody {
 
     /// Frees the memory of the request, logs the refusal, and returns the error for the client.
     fn refuse(&mut self, refusal: StaticStatus) -> Status {
-        let Some(unread) = &mut self.unread else { return refusal.into() };
-        unread.message_memory = None;
+        let Some(reader) = &mut self.reader else { return refusal.into() };
+        reader.grant = None;
         if refusal != status::CANCELLED {
-            unread.worker.context.telemetry.abuse.log(unread.connection.address, refusal.text);
+            reader.worker.context.telemetry.abuse.log(reader.connection.address, refusal.text);
         }
-        let status = status::no_memory(&unread.connection.client, refusal);
-        // The rest of an HTTP/1 body is not read here. The connection is closed instead, and its
-        // lingering close drains the socket sooner than the HTTP library would.
-        if self.needs_message && matches!(unread.source, BodySource::Http1(_)) {
-            self.unread = None;
+        // This converts only a refusal for lack of memory, and returns any other unchanged.
+        let status = status::no_memory(&reader.connection.client, refusal);
+        // If the call takes a single message, the rest of an HTTP/1 body is not read here. The
+        // connection is closed instead, and its lingering close drains the socket sooner than the
+        // HTTP library would.
+        if self.is_single_message && matches!(reader.source, BodySource::Http1(_)) {
+            self.reader = None;
         }
         status
     }
 
-    /// The next message, if it is complete and has its memory.
+    /// Returns the next message, decompressed. Returns `None` if the message is incomplete, if it
+    /// must wait in `awaiting_grant`, or if the body is no longer being read.
     fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
-        let taken = match self.awaiting_memory.take() {
+        let accepts_gzip = self.gzip_limit.is_some();
+        let taken = match self.awaiting_grant.take() {
             Some(message) => Some(*message),
-            None => self.codec.take_message(self.gzip_limit.is_some())?,
+            None => self.codec.take_message(accepts_gzip)?,
         };
         let Some(sent) = taken else { return Ok(None) };
-        let Some(unread) = &mut self.unread else { return Ok(None) };
-        unread.silence = None;
-        let memory = unread.call_memory.as_deref();
-        if let Some(memory) = memory {
-            memory.charge_queued_response()?;
+        let Some(reader) = &mut self.reader else { return Ok(None) };
+        reader.silence = None;
+        let call_memory = reader.call_memory.as_deref();
+        if let Some(call_memory) = call_memory {
+            // An unauthenticated caller is charged in advance for the response to each message.
+            call_memory.charge_queued_response()?;
         }
 
         let expanded = match self.gzip_limit {
-            Some(limit) if sent.is_compressed => Some(expand(&sent.bytes, limit as usize, memory)?),
+            Some(limit) if sent.is_compressed => {
+                Some(expand(&sent.bytes, limit as usize, call_memory)?)
+            }
             _ => None,
         };
         let len = expanded.as_ref().unwrap_or(&sent.bytes).len();
-        if !unread.ensure_memory(len, |_| len) {
+        // The message is complete, so it needs no more than its length.
+        let is_granted = reader.ensure_grant(len, |_| len);
+        if !is_granted {
             // A compressed message waits as it was sent, and is expanded again.
-            self.awaiting_memory = Some(Box::new(sent));
+            self.awaiting_grant = Some(Box::new(sent));
             return Ok(None);
         }
         self.has_to_yield = sent.is_compressed;
-        Ok(Some(unread.attach(expanded.unwrap_or(sent.bytes))))
+        Ok(Some(reader.attach(expanded.unwrap_or(sent.bytes))))
     }
 }
 
@@ -282,10 +308,7 @@ fn expand(message: &[u8], limit: usize, memory: Option<&CallMemory>) -> Result<B
     let expanded = if let Some(memory) = memory
         && let Some(lower_limit) = memory.gzip_limit()
     {
-        if message.len() > lower_limit {
-            return Err(memory.refusal.into());
-        }
-        gzip::expand(message, lower_limit)?.ok_or(memory.refusal)?
+        expand_unauthenticated(message, lower_limit, memory.refusal)?
     } else {
         gzip::expand(message, limit)?.ok_or_else(|| gzip::too_long(limit))?
     };
@@ -293,6 +316,18 @@ fn expand(message: &[u8], limit: usize, memory: Option<&CallMemory>) -> Result<B
         memory.charge_received(expanded.len())?;
     }
     Ok(expanded)
+}
+
+/// Decompresses a message, or returns `refusal` if it exceeds `limit` before or after that.
+fn expand_unauthenticated(
+    message: &[u8],
+    limit: usize,
+    refusal: StaticStatus,
+) -> Result<Bytes, Status> {
+    if message.len() > limit {
+        return Err(refusal.into());
+    }
+    gzip::expand(message, limit)?.ok_or_else(|| refusal.into())
 }
 
 impl Codec {
@@ -304,22 +339,11 @@ impl Codec {
         }
     }
 
-    /// The most memory that the incomplete message will take.
-    fn expected(&self, unread: &Unread) -> usize {
-        if let Self::Grpc(framing) = self {
-            return framing.expected();
-        }
-        // base64 takes four bytes for three, and the buffer of JSON grows by doubling. Together
-        // that is a factor of 8/3, which is rounded up.
-        let most = 3 * unread.worker.context.max_message_bytes();
-        let left = match &unread.source {
-            BodySource::Http1(incoming) => incoming.size_hint().exact(),
-            _ => None,
-        };
-        match left.and_then(|left| usize::try_from(left).ok()) {
-            Some(left) => most.min(left.saturating_add(self.held()).saturating_mul(2)),
-            None if self.held() <= SMALL_MESSAGE_BYTES => SMALL_MESSAGE_BYTES,
-            None => most,
+    /// The size of the grant to request for the incomplete message.
+    fn memory_needed(&self, reader: &BodyReader) -> usize {
+        match self {
+            Self::Grpc(framing) => framing.expected(),
+            Self::Json(requests) => reader.estimate_json_memory(requests.held()),
         }
     }
 
@@ -330,10 +354,10 @@ impl Codec {
         }
     }
 
-    fn take_message(&mut self, has_encoding: bool) -> Result<Option<SentMessage>, Status> {
+    fn take_message(&mut self, accepts_gzip: bool) -> Result<Option<SentMessage>, Status> {
         Ok(match self {
             Self::Grpc(framing) => framing
-                .take_flagged(has_encoding)?
+                .take_flagged(accepts_gzip)?
                 .map(|(bytes, is_compressed)| SentMessage { bytes, is_compressed }),
             Self::Json(requests) => {
                 requests.take_message()?.map(|bytes| SentMessage { bytes, is_compressed: false })
@@ -379,13 +403,13 @@ impl BodySource {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        if let Some(unread) = self.unread.take().filter(|unread| unread.source.has_unread()) {
-            unread.discard();
+        if let Some(reader) = self.reader.take().filter(|reader| reader.source.has_unread()) {
+            reader.discard();
         }
     }
 }
 
-impl Unread {
+impl BodyReader {
     /// The next bytes, or `None` at the end. `needs_bytes` says that the call cannot continue
     /// without them. It is then refused if it waits too long.
     fn poll(&mut self, cx: &mut Context<'_>, needs_bytes: bool) -> Poll<Next> {
@@ -393,6 +417,7 @@ impl Unread {
         match &polled {
             Poll::Ready(Some(Ok(bytes))) => self.record_received(bytes.len()),
             Poll::Pending if needs_bytes => {
+                self.widen_window();
                 return self.poll_overdue(cx).map(|reason| Some(Err(reason)));
             }
             _ => {}
@@ -400,18 +425,23 @@ impl Unread {
         polled
     }
 
-    /// Widens the HTTP/2 window so that the client can send the missing bytes. Becomes ready with
-    /// an error if the request has stalled while others need its memory, or after [`SILENCE_MAX`].
+    /// Widens the HTTP/2 window once for each grant, so that the client can send the missing bytes.
+    fn widen_window(&mut self) {
+        if let Some(grant) = &mut self.grant
+            && grant.widened.is_none()
+            && let BodySource::Http2(body) = &self.source
+        {
+            grant.widened = Some(body.windows.widen(grant.len));
+        }
+    }
+
+    /// Becomes ready with an error if the request has stalled while others need its memory, or
+    /// after [`SILENCE_MAX`].
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<StaticStatus> {
-        if let Some(message_memory) = &mut self.message_memory {
-            if message_memory.widened.is_none()
-                && let BodySource::Http2(body) = &self.source
-            {
-                message_memory.widened = Some(body.windows.widen(message_memory.len));
-            }
-            if message_memory.poll_stalled(cx).is_ready() {
-                return Poll::Ready(status::REQUEST_STALLED);
-            }
+        if let Some(grant) = &mut self.grant
+            && grant.poll_stalled(cx).is_ready()
+        {
+            return Poll::Ready(status::REQUEST_STALLED);
         }
         let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
         silence.as_mut().poll(cx).map(|()| status::UNFINISHED)
@@ -424,8 +454,27 @@ impl Unread {
         if let Some(silence) = &mut self.silence {
             silence.as_mut().reset(Instant::now() + SILENCE_MAX);
         }
-        if let Some(message_memory) = &mut self.message_memory {
-            message_memory.record_arrival(bytes);
+        if let Some(grant) = &mut self.grant {
+            grant.record_arrival(bytes);
+        }
+    }
+
+    /// Estimates the memory for a JSON message whose buffer has `held` bytes so far. Unlike a gRPC
+    /// message, it does not begin with its length.
+    fn estimate_json_memory(&self, held: usize) -> usize {
+        // base64 takes four bytes for three, and the buffer of JSON grows by doubling. Together
+        // that is a factor of 8/3, which is rounded up.
+        let memory_max = 3 * self.worker.context.max_message_bytes();
+        let remaining_bytes = match &self.source {
+            BodySource::Http1(incoming) => incoming.size_hint().exact(),
+            _ => None,
+        };
+        match remaining_bytes.and_then(|bytes| usize::try_from(bytes).ok()) {
+            // The length of the body is known, and the buffer may grow to twice that length.
+            Some(remaining) => memory_max.min(remaining.saturating_add(held).saturating_mul(2)),
+            // Try a small grant first, which may use the budget's reserve for small messages.
+            None if held <= SMALL_MESSAGE_BYTES => SMALL_MESSAGE_BYTES,
+            None => memory_max,
         }
     }
 
@@ -436,30 +485,30 @@ impl Unread {
     /// Returns whether the next message may hold `held` bytes now. If its grant is too small,
     /// requests the `expected` bytes of the whole message, and returns `false` if it has to wait
     /// for them.
-    fn ensure_memory(&mut self, held: usize, expected: impl FnOnce(&Self) -> usize) -> bool {
-        let granted =
-            self.message_memory.as_ref().map_or(SHORT_BYTES, |message_memory| message_memory.len);
-        // Callers without a user have their own limits, and must not make users wait.
-        if held <= granted || self.call_memory.as_ref().is_some_and(|memory| memory.is_limited()) {
+    fn ensure_grant(&mut self, held: usize, expected: impl FnOnce(&Self) -> usize) -> bool {
+        let granted = self.grant.as_ref().map_or(SHORT_BYTES, |grant| grant.len);
+        // Unauthenticated callers have their own budget, and must not make users wait.
+        let is_unauthenticated = || self.call_memory.as_ref().is_some_and(|it| it.is_limited());
+        if held <= granted || is_unauthenticated() {
             return true;
         }
         // The earlier grant is freed before the larger one is requested.
-        self.message_memory = None;
-        let message_memory =
-            RequestMemory::request(&self.share(Held::Requests), expected(self).max(held));
-        let is_granted = !message_memory.is_waiting();
-        self.message_memory = Some(message_memory);
+        self.grant = None;
+        let grant = RequestMemory::request(&self.share(Held::Requests), expected(self).max(held));
+        let is_granted = !grant.is_waiting();
+        self.grant = Some(grant);
         is_granted
     }
 
     /// Keeps a message charged for as long as a slice of it exists.
     fn attach(&mut self, message: Bytes) -> Bytes {
-        if let Some(message_memory) = self.message_memory.take() {
-            return message_memory.attach(message);
+        if let Some(grant) = self.grant.take() {
+            return grant.attach(message);
         }
-        // A shorter message is covered by the call's fixed charge. A longer one has no grant only
-        // if its caller has no user, and was then charged as it arrived.
-        if !(INCLUDED_BYTES..=SHORT_BYTES).contains(&message.len()) {
+        let is_covered_by_call = message.len() < INCLUDED_BYTES;
+        // A long message lacks a grant only if its caller is unauthenticated.
+        let was_charged_on_arrival = message.len() > SHORT_BYTES;
+        if is_covered_by_call || was_charged_on_arrival {
             return message;
         }
         let mut share = self.share(Held::Calls);
@@ -467,6 +516,7 @@ impl Unread {
         share.attach(message)
     }
 
+    /// Charges received bytes to the call if its caller is unauthenticated, and passes them on.
     fn charge(&self, bytes: Bytes) -> Result<Bytes, StaticStatus> {
         if let Some(memory) = &self.call_memory {
             memory.charge_received(bytes.len())?;
@@ -493,7 +543,7 @@ impl Unread {
         // There is no runtime when the member stops.
         let Ok(runtime) = Handle::try_current() else { return };
         self.silence = None;
-        self.message_memory = None;
+        self.grant = None;
         let mut reading = poll_fn(move |cx| {
             let needs_bytes = true;
             while let Some(Ok(_unwanted)) = ready!(self.poll(cx, needs_bytes)) {}
@@ -516,7 +566,7 @@ pub struct Messages<M> {
 
 impl<M> Messages<M> {
     pub fn of(mut body: RequestBody, rpc: &'static RpcMetrics) -> Self {
-        body.unread = body.unread.take().map(Unread::start_read_ahead);
+        body.reader = body.reader.take().map(BodyReader::start_read_ahead);
         Self { body, rpc, kind: PhantomData }
     }
 }
@@ -531,48 +581,4 @@ impl<M: FromWire> Stream for Messages<M> {
         }
         Poll::Ready(Some(message.and_then(M::from_wire)))
     }
-}
-
-/// What a handler takes: a decoded message, or its bytes.
-pub trait FromWire: Sized {
-    fn from_wire(bytes: Bytes) -> Result<Self, Status>;
-
-    /// The call type, which selects the rate limits (`api/limits/rules.rs`); usually that of the
-    /// RPC.
-    fn call_type(_bytes: &Bytes, rpc: &RpcMetrics) -> usize {
-        rpc.call_type
-    }
-}
-
-impl<M: Message + Default> FromWire for M {
-    fn from_wire(bytes: Bytes) -> Result<Self, Status> {
-        M::decode(bytes).map_err(|error| {
-            Status::internal(format!("grpc: error unmarshalling request: {error}"))
-        })
-    }
-}
-
-/// A transaction, which its handler checks before it decodes it.
-pub struct EncodedTxn(pub Bytes);
-
-impl FromWire for EncodedTxn {
-    fn from_wire(bytes: Bytes) -> Result<Self, Status> {
-        Ok(Self(bytes))
-    }
-
-    fn call_type(bytes: &Bytes, rpc: &RpcMetrics) -> usize {
-        if only_reads(bytes) { READING_TXN } else { rpc.call_type }
-    }
-}
-
-/// Whether both branches of an encoded transaction contain only ranges. It inspects the field tags,
-/// so the transaction need not be decoded.
-fn only_reads(txn: &[u8]) -> bool {
-    /// `success` and `failure` of a `TxnRequest`.
-    const BRANCHES: std::ops::RangeInclusive<u32> = 2..=3;
-    /// `request_range` of a `RequestOp`.
-    const RANGE: u32 = 1;
-    fields(txn)
-        .filter(|(tag, _)| BRANCHES.contains(tag))
-        .all(|(_, operation)| fields(operation).all(|(tag, _)| tag == RANGE))
 }

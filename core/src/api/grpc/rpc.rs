@@ -12,7 +12,8 @@ use metastore_messages::rpcs::{AUTH, CLUSTER};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::request_body::{FromWire, Messages, RequestBody, SHORT_BYTES};
+use super::from_wire::FromWire;
+use super::request_body::{Messages, RequestBody, SHORT_BYTES};
 use crate::api::limits::{Admission, AdmissionRequest};
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};

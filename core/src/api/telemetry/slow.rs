@@ -17,7 +17,7 @@ use crate::log_throttle::LogThrottle;
 /// The number of calls that are kept for the status page.
 const KEPT: usize = 10;
 /// Stages that took fewer microseconds are omitted from the log line.
-const LOGGED_US: i64 = 1000;
+const LOGGED_STAGE_MIN_US: i64 = 1000;
 
 /// The newest slow calls.
 #[derive(Debug, Default)]
@@ -32,6 +32,7 @@ impl SlowCalls {
     pub(crate) fn record(&self, record: &Arc<CallRecord>, code: Code) {
         if let Some(unlogged) = self.throttle.allow(clock::monotonic_ms()) {
             let client = record.connection.shown_client();
+            // The name of a client without a user or a certificate already contains its address.
             let address = record.connection.has_identity().then_some(record.connection.address);
             let address = address.map(display);
             let method = record.rpc.rpc.method;
@@ -70,7 +71,7 @@ fn stages(record: &CallRecord) -> String {
     let mut text = String::new();
     for span in record.spans() {
         let took = span.to - span.from;
-        if took >= LOGGED_US {
+        if took >= LOGGED_STAGE_MIN_US {
             let separator = if text.is_empty() { "" } else { ", " };
             // Writing to a string cannot fail.
             let _written = write!(text, "{separator}{} {}ms", span.stage.name(), took / 1000);

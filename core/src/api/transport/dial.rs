@@ -29,7 +29,7 @@ use crate::tls::{self, ConnectError as TlsError, Connection, Side, Socket};
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of HTTP/2 pings, and also the time after which an unanswered ping closes the
 /// connection. Raft notices a silent member earlier.
-const PING: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest response to a single call, for example a part of a file.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
@@ -61,8 +61,8 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
         .map_err(|error| cause::root(&error).to_string())?
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
-        .http2_keep_alive_interval(PING)
-        .keep_alive_timeout(PING)
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL)
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector(connector).await;
     let channel = channel.map_err(|error| {
@@ -77,8 +77,8 @@ pub(crate) async fn dial_at(url: &str, address: Option<IpAddr>) -> Result<Dialle
 ///
 /// Every step has a timeout, but a slow name server can make the whole take 30 s. A caller may give
 /// up earlier; its next attempt then finds the address already resolved.
-pub async fn handshake(url: &str, me: Introduction) -> Result<Introduction, DialError> {
-    let response = call_with_timeout(RESPONSE_TIMEOUT, dial(url).await?.meet(me)).await;
+pub async fn handshake(url: &str, own: Introduction) -> Result<Introduction, DialError> {
+    let response = call_with_timeout(RESPONSE_TIMEOUT, dial(url).await?.meet(own)).await;
     response.map_err(|status| status.message().to_owned().into())
 }
 
@@ -132,21 +132,25 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let socket = open(&uri, address).await?;
             reached.get_or_init(|| socket.address());
-            secure(&uri, socket, has_tls).await.map(TokioIo::new)
+            start_tls_if_needed(&uri, socket, has_tls).await.map(TokioIo::new)
         })
     }
 }
 
-async fn secure(uri: &Uri, socket: Socket, has_tls: bool) -> Result<Connection, DialError> {
+async fn start_tls_if_needed(
+    uri: &Uri,
+    socket: Socket,
+    has_tls: bool,
+) -> Result<Connection, DialError> {
     if !has_tls {
         return Ok(Connection::plain(socket));
     }
-    let port = tls::port(Side::Peer).ok_or_else(|| {
+    let peer_tls = tls::port(Side::Peer).ok_or_else(|| {
         "the URL has https://, and this member has no files for TLS between members; set \
          METASTORE_PEER_CERT_FILE, METASTORE_PEER_KEY_FILE and METASTORE_PEER_TRUSTED_CA_FILE"
             .to_owned()
     })?;
-    port.connect(uri.host().unwrap_or_default(), socket).await.map_err(|error| match error {
+    peer_tls.connect(uri.host().unwrap_or_default(), socket).await.map_err(|error| match error {
         TlsError::Handshake(_) => {
             DialError { failure: DialFailure::TlsHandshake, text: error.to_string() }
         }

@@ -27,9 +27,13 @@ impl Undo {
         own_backups: Option<String>,
     ) -> Result<(RestoreSource, Temporary), Fault> {
         let directory = self.copy_directory()?;
-        let missing = "only backups record times; name them with --from, or omit the time";
+        let no_source_error = "only backups record times; name them with --from, or omit the time";
         let arguments = SourceArguments {
-            source: self.from.clone().or(own_backups).ok_or_else(|| Fault::setting(missing))?,
+            source: self
+                .from
+                .clone()
+                .or(own_backups)
+                .ok_or_else(|| Fault::setting(no_source_error))?,
             to_time: self.to_time,
             to_revision: self.to_revision,
             identity: self.identity.clone(),

@@ -10,6 +10,8 @@ use super::terms::{LogPosition, Terms};
 
 /// The maximum number of concurrent syncs.
 pub const SYNCS_MAX: usize = 4;
+/// The approximate size of an entry without its data.
+const ENTRY_OVERHEAD_BYTES: u64 = 24;
 
 /// The content of an entry that has no index in the log yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,9 +32,9 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// About the bytes that the entry takes in a message, and on disk without compression.
+    /// The approximate size of the entry in a message, and on disk without compression.
     pub fn bytes(&self) -> u64 {
-        self.data.len() as u64 + 24
+        self.data.len() as u64 + ENTRY_OVERHEAD_BYTES
     }
 }
 
@@ -120,7 +122,7 @@ pub trait LogStore: Send {
         "the raft log".to_owned()
     }
 
-    /// About the bytes that the log would take on the disk without compression.
+    /// The approximate size that the log would have on the disk without compression.
     fn bytes(&self) -> u64 {
         0
     }
@@ -130,7 +132,7 @@ pub trait LogStore: Send {
         0
     }
 
-    /// The number of completed steps in switching to a new log file. These steps make no entry
+    /// The number of completed stages in switching to a new log file. These stages make no entry
     /// durable, but a rising count shows that the disk still works.
     fn rollover_stages(&self) -> u64 {
         0

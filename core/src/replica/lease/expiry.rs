@@ -2,8 +2,9 @@
 //!
 //! Deleting keys writes history, and so needs space. The leader looks for expired leases in
 //! *rounds*. If the disk has space to delete every key of the store, a round revokes the leases at
-//! once. Otherwise the round only lists them in [`Counts`]. The next apply job then counts how many
-//! of their keys can be deleted, and the round is repeated with the result.
+//! once. Otherwise the round only lists them in [`KeyCounts`]. The next apply job then counts how
+//! many of their keys can be deleted, and the round is repeated with the result. A lease whose keys
+//! do not fit is *delayed*: later rounds try it again, and it does not block other leases.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,13 +22,13 @@ use crate::store::Store;
 
 /// Leases that are revoked in one round. Two rounds a second revoke 1,000, as in etcd.
 const REVOKES_MAX: usize = 500;
-/// A round ends after 10 leases that found no disk space, because each attempt reads their keys.
+/// A round ends after it has delayed this many leases, because each attempt reads their keys.
 const DELAYED_MAX: usize = 10;
 /// How long a lease waits for a compaction to make space for all of its keys. After that they are
 /// deleted in parts.
-const TIMEOUT_MS: i64 = 20_000;
+const COMPACTION_WAIT_MS: i64 = 20_000;
 /// The `limit` of a `Command::LeaseRevoke` that deletes all keys of its lease.
-const ALL_KEYS: i64 = 0;
+const NO_LIMIT: i64 = 0;
 
 /// Proposes the revocation of expired leases. Runs on the leader.
 #[derive(Debug)]
@@ -35,17 +36,18 @@ pub(crate) struct Expiry {
     status: Arc<MemberStatus>,
     keeper: Arc<LeaseKeeper>,
     /// Leases whose revocation is proposed and not applied yet, with the number of the proposal.
+    /// That number comes from [`InternalCounters`].
     proposed: HashMap<i64, u64>,
     /// Expired leases that found no space on the disk.
     delayed: HashMap<i64, Delayed>,
     /// The leases whose keys the next apply job has to count.
-    pub(crate) counts: Counts,
+    pub(crate) requested_counts: KeyCounts,
 }
 
 /// A request to count how many keys of some expired leases the disk has space to delete, and its
 /// result. An apply job does the counting, because a lease may have millions of keys.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct KeyCounts {
     requested: Vec<CountRequest>,
     /// The result for each lease that was counted, by lease id.
     found: HashMap<i64, Fitting>,
@@ -58,7 +60,7 @@ struct CountRequest {
     bytes_max: u64,
 }
 
-impl Counts {
+impl KeyCounts {
     pub(crate) fn is_requested(&self) -> bool {
         !self.requested.is_empty()
     }
@@ -67,6 +69,7 @@ impl Counts {
     pub(crate) fn count(&mut self, store: &Store, status: &MemberStatus) -> Result<(), Fault> {
         let mut too_large = 0;
         for request in &self.requested {
+            // Each read is reported as a disk call of the apply job, until `leave_apply`.
             let report_read = || status.enter_apply(Operation::StoreRead);
             let fitting =
                 delete_cost::of_lease(store, request.lease, request.bytes_max, &report_read)?;
@@ -93,8 +96,17 @@ struct Delayed {
 
 impl Delayed {
     fn has_waited_long(&self, now_ms: i64) -> bool {
-        now_ms - self.since_ms > TIMEOUT_MS
+        now_ms - self.since_ms > COMPACTION_WAIT_MS
     }
+}
+
+/// Which keys of an expired lease can be deleted now.
+enum Extent {
+    AllKeys,
+    /// This many keys, so the lease is revoked in parts.
+    FirstKeys(i64),
+    /// The lease must be delayed.
+    Nothing,
 }
 
 impl Expiry {
@@ -104,72 +116,87 @@ impl Expiry {
             keeper,
             proposed: HashMap::new(),
             delayed: HashMap::new(),
-            counts: Counts::default(),
+            requested_counts: KeyCounts::default(),
         }
     }
 
     /// Runs one round, and returns the revocations to propose, each with its proposal number. The
-    /// lease that expired first comes first. A lease without disk space for its deletes waits, and
-    /// does not block the others. `counted` is the result of the job that has just ended, and is
-    /// empty if the round does not follow a count. While space is scarce, a lease that is not in
-    /// `counted` waits for the next job to count it.
+    /// lease that expired first comes first.
     ///
-    /// A lease is skipped if its revocation is already in the log, or if its id is in `waiting`
-    /// (revocations that wait to be appended). A revocation names only the id, so a second one
-    /// would end a new lease that is granted with the same id in between.
-    pub(crate) fn due(
+    /// `queued_revocations` contains the leases whose revocation is not appended to the log yet.
+    /// `finished_counts` is the result of the apply job that has just ended, and is empty if the
+    /// round does not follow a count.
+    pub(crate) fn run_round(
         &mut self,
         now_ms: i64,
         leases: &Leases,
-        waiting: &BTreeSet<i64>,
-        counted: &Counts,
-        counters: &mut InternalCounters,
+        queued_revocations: &BTreeSet<i64>,
+        finished_counts: &KeyCounts,
+        proposal_numbers: &mut InternalCounters,
     ) -> Vec<(u64, Command)> {
-        self.counts = Counts::default();
-        let mut due = Vec::new();
+        self.requested_counts = KeyCounts::default();
+        let follows_count = finished_counts.is_requested();
+        let mut revocations = Vec::new();
         let mut delayed_in_round = 0;
         for id in self.keeper.expired(now_ms, REVOKES_MAX) {
             if delayed_in_round == DELAYED_MAX {
                 break;
             }
-            let is_ending = self.proposed.contains_key(&id)
-                || waiting.contains(&id)
-                || self.keeper.is_being_revoked(id);
-            if is_ending || self.must_wait(id, now_ms) {
+            if self.has_pending_revocation(id, queued_revocations) || self.stays_delayed(id, now_ms)
+            {
                 continue;
             }
-            let fitting = counted.found.get(&id);
-            if fitting.is_none() && !self.status.has_space_to_delete_all() {
+            let fitting = finished_counts.found.get(&id);
+            let needs_count = fitting.is_none() && !self.status.has_space_to_delete_all();
+            if needs_count {
                 // A round that follows a count requests no further count. A lease that the count
-                // has left out waits for the next round.
-                if !counted.is_requested() {
-                    let bytes_max = self.allowance(id, now_ms);
-                    self.counts.requested.push(CountRequest { lease: id, bytes_max });
+                // has left out is handled by the next round.
+                if !follows_count {
+                    self.request_count(id, now_ms);
                 }
                 continue;
             }
 
-            let counter = counters.issue();
+            let proposal = proposal_numbers.issue();
             let is_partly_revoked = !leases.is_alive(id);
-            let limit = match fitting {
-                Some(fitting) => self.reserve(id, counter, *fitting, is_partly_revoked, now_ms),
-                // The disk has space to delete all keys.
-                None => Some(ALL_KEYS),
+            let extent = match fitting {
+                Some(fitting) => self.reserve(id, proposal, *fitting, is_partly_revoked, now_ms),
+                // No count was needed, because the disk has space to delete all keys.
+                None => Extent::AllKeys,
             };
-            if let Some(limit) = limit {
-                self.delayed.remove(&id);
-                self.proposed.insert(id, counter);
-                due.push((counter, Command::LeaseRevoke { id, limit }));
-            } else {
-                self.delay(id, now_ms);
-                delayed_in_round += 1;
-            }
+            let limit = match extent {
+                Extent::AllKeys => NO_LIMIT,
+                Extent::FirstKeys(keys) => keys,
+                Extent::Nothing => {
+                    self.delay(id, now_ms);
+                    delayed_in_round += 1;
+                    continue;
+                }
+            };
+            self.delayed.remove(&id);
+            self.proposed.insert(id, proposal);
+            revocations.push((proposal, Command::LeaseRevoke { id, limit }));
         }
 
         if !self.delayed.is_empty() {
             self.report_lack_of_space(now_ms);
         }
-        due
+        revocations
+    }
+
+    /// Whether a revocation of the lease is proposed, queued or in the log. Another one must not be
+    /// proposed: a revocation names only the id, so a second one would end a new lease that is
+    /// granted with the same id in between.
+    fn has_pending_revocation(&self, id: i64, queued_revocations: &BTreeSet<i64>) -> bool {
+        self.proposed.contains_key(&id)
+            || queued_revocations.contains(&id)
+            || self.keeper.is_being_revoked(id)
+    }
+
+    /// Asks the next apply job to count how many keys of the lease can be deleted.
+    fn request_count(&mut self, id: i64, now_ms: i64) {
+        let bytes_max = self.allowance(id, now_ms);
+        self.requested_counts.requested.push(CountRequest { lease: id, bytes_max });
     }
 
     /// Records that the lease has found no space. The time of its first attempt is kept.
@@ -193,9 +220,9 @@ impl Expiry {
 
     /// Records that a proposal was applied or refused. If it was a revocation and the lease still
     /// exists, the next round proposes the revocation again.
-    pub(crate) fn proposal_ended(&mut self, counter: u64) {
-        if proposer::is_internal(counter) {
-            self.proposed.retain(|_, proposed| *proposed != counter);
+    pub(crate) fn proposal_ended(&mut self, proposal: u64) {
+        if proposer::is_internal(proposal) {
+            self.proposed.retain(|_, proposed| *proposed != proposal);
         }
     }
 
@@ -209,8 +236,8 @@ impl Expiry {
     }
 
     /// Whether the lease found no space before, and should not try again yet: the space has grown
-    /// by at most a quarter, and [`TIMEOUT_MS`] has not passed.
-    fn must_wait(&self, id: i64, now_ms: i64) -> bool {
+    /// by at most a quarter, and [`COMPACTION_WAIT_MS`] has not passed.
+    fn stays_delayed(&self, id: i64, now_ms: i64) -> bool {
         let Some(delayed) = self.delayed.get(&id) else { return false };
         let free_bytes = self.status.space.left_for_deletes().bytes;
         // This means `free_bytes > 5/4 * delayed.free_bytes`, in a form that cannot overflow.
@@ -224,35 +251,40 @@ impl Expiry {
 
     /// The bytes that deleting the keys of a lease may take.
     fn allowance(&self, id: i64, now_ms: i64) -> u64 {
-        let left = self.status.space.left_for_deletes();
-        // While space is scarce, only small leases may use it. A large lease first waits 20 s.
-        let may_use_all = left.is_enough || self.has_waited_long(id, now_ms);
-        let bytes = if may_use_all { left.bytes } else { 0 };
-        bytes.max(reservations::SMALL_BYTES)
+        let space = self.status.space.left_for_deletes();
+        // If the space is not enough to begin large work, it is kept for small leases until this
+        // lease has waited long. A small delete is always accepted.
+        if space.is_enough || self.has_waited_long(id, now_ms) {
+            space.bytes.max(reservations::SMALL_BYTES)
+        } else {
+            reservations::SMALL_BYTES
+        }
     }
 
-    /// Reserves the space to delete the keys of a lease. Returns how many keys may be deleted now,
-    /// or [`ALL_KEYS`], or `None` if the lease must wait. `is_partly_revoked` means that an earlier
-    /// revocation has already deleted some of its keys.
+    /// Decides which keys of a lease are deleted now, and reserves the space for `proposal`.
+    /// `is_partly_revoked` means that an earlier revocation has already deleted some of the keys.
     fn reserve(
         &self,
         id: i64,
-        counter: u64,
+        proposal: u64,
         fitting: Fitting,
         is_partly_revoked: bool,
         now_ms: i64,
-    ) -> Option<i64> {
-        let is_enough = self.status.space.left_for_deletes().is_enough;
-        let may_be_divided = self.has_waited_long(id, now_ms) || (is_enough && is_partly_revoked);
-        let limit = if fitting.is_all {
-            ALL_KEYS
-        } else if fitting.keys > 0 && may_be_divided {
-            fitting.keys
+    ) -> Extent {
+        // The first part is deleted only after the wait for a compaction. Further parts follow
+        // without that wait if there is space for large work.
+        let has_space_for_large_work = self.status.space.left_for_deletes().is_enough;
+        let may_continue = is_partly_revoked && has_space_for_large_work;
+        let may_delete_part = self.has_waited_long(id, now_ms) || may_continue;
+        let extent = if fitting.is_all {
+            Extent::AllKeys
+        } else if fitting.keys > 0 && may_delete_part {
+            Extent::FirstKeys(fitting.keys)
         } else {
-            return None;
+            return Extent::Nothing;
         };
-        let is_reserved = self.status.space.reserve_deletes(counter, fitting.bytes);
-        is_reserved.then_some(limit)
+        let is_reserved = self.status.space.reserve_deletes(proposal, fitting.bytes);
+        if is_reserved { extent } else { Extent::Nothing }
     }
 }
 

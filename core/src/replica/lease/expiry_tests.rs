@@ -151,7 +151,7 @@ fn a_lease_that_needs_more_than_all_space_ends_in_several_revisions() {
     let before = fixture.replica.machine().unwrap().revision;
     fixture.has_space(2 * SMALL_BYTES, SMALL_BYTES);
     fixture.pass(2 * SECOND);
-    fixture.pass(TIMEOUT_MS);
+    fixture.pass(COMPACTION_WAIT_MS);
     assert_eq!(fixture.left().1, MANY as i64, "a compaction may make space for all of it");
     fixture.pass(SECOND);
     let (leases, keys) = fixture.left();
@@ -176,7 +176,7 @@ fn a_lease_ends_by_itself_where_a_client_could_revoke_it() {
         fixture.put("k".repeat(key_bytes), 1).unwrap();
         fixture.has_space(free, 64 << 20);
         fixture.pass(2 * SECOND);
-        fixture.pass(TIMEOUT_MS + SECOND);
+        fixture.pass(COMPACTION_WAIT_MS + SECOND);
         assert_eq!(fixture.left(), (vec![], 0), "a key of {key_bytes} bytes");
     }
 }

@@ -54,7 +54,7 @@ impl Replica {
     /// if the group must wait for a sync, or if the previous job is not finished. The caller runs
     /// the job on any thread, and then passes it to [`Self::finish_job`].
     pub fn next_job(&mut self) -> Result<Option<Job>, Fault> {
-        let has_work = !self.backlog.is_empty() || self.expiry.counts.is_requested();
+        let has_work = !self.backlog.is_empty() || self.expiry.requested_counts.is_requested();
         if !has_work {
             return Ok(None);
         }
@@ -91,7 +91,7 @@ impl Replica {
             decisions: Decisions::default(),
             lineage: self.driver.changed_lineage(self.applied.index, last),
             members: None,
-            counts: std::mem::take(&mut self.expiry.counts),
+            counts: std::mem::take(&mut self.expiry.requested_counts),
             now_ms: self.now_ms,
         }))
     }

@@ -13,7 +13,7 @@ use metastore_messages::failpoints::Failpoint;
 use crate::raft::{Lineage, Members};
 use crate::replica::cluster::checksums::Checksums;
 use crate::replica::config::ReplicaConfig;
-use crate::replica::lease::expiry::Counts;
+use crate::replica::lease::expiry::KeyCounts;
 use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::status::{MemberStatus, Operation};
 use crate::replica::write::groups::{Decisions, Decoded, decide, rows_of};
@@ -45,7 +45,7 @@ impl Applier {
         let status = Arc::clone(status);
         let leases = Arc::clone(leases);
         for (id, ttl) in machine.leases.iter() {
-            leases.granted(id, ttl, 0);
+            leases.start_deadline(id, ttl, 0);
             leases.checkpoint(id, machine.leases.left(id), 0);
         }
         let checksums = Checksums::new(config.compared_entries, applied.index);
@@ -100,7 +100,7 @@ pub struct Job {
     /// The new voters and learners. The job sets this field if the group changes a member.
     pub(super) members: Option<Members>,
     /// Expired leases whose keys are counted after the group.
-    pub(super) counts: Counts,
+    pub(super) counts: KeyCounts,
     pub(super) now_ms: i64,
 }
 
@@ -148,7 +148,7 @@ impl Job {
         // lease deleted also finds that the lease has ended.
         let mutations = &self.decisions.mutations;
         for mutation in mutations {
-            leases.follow(mutation);
+            leases.apply_mutation(mutation);
         }
         let changes_members = |mutation: &Mutation| {
             matches!(mutation, Mutation::SetMember(_) | Mutation::RemoveMember { .. })

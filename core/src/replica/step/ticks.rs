@@ -13,7 +13,7 @@ use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::cluster::checksums::CAUGHT_UP_LAG_MAX;
 use crate::replica::cluster::slow_leader::{LogState, Verdict};
 use crate::replica::deadline::CallTimes;
-use crate::replica::lease::expiry::Counts;
+use crate::replica::lease::expiry::KeyCounts;
 use crate::replica::outputs::Outputs;
 use crate::replica::write::proposer::Proposer;
 
@@ -59,7 +59,7 @@ impl Replica {
             }
             self.request_repair(outputs);
         } else {
-            self.check_overdue(&raft_status, outputs);
+            self.probe_leader_if_overdue(&raft_status, outputs);
         }
         if is_periodic_check_due {
             self.periodic_check_at = self.now_ms;
@@ -189,7 +189,7 @@ impl Replica {
         }
         self.propose_due_checkpoints();
         self.is_expiry_due = true;
-        self.revoke_expired(&Counts::default());
+        self.revoke_expired(&KeyCounts::default());
     }
 
     fn propose_due_checkpoints(&mut self) {
@@ -210,7 +210,7 @@ impl Replica {
 
     /// Proposes the revocation of expired leases, if that is due. This needs the state machine, so
     /// it does nothing while an apply job is running, and is called again when the job ends.
-    pub(super) fn revoke_expired(&mut self, counted: &Counts) {
+    pub(super) fn revoke_expired(&mut self, counted: &KeyCounts) {
         let Some(applier) = &self.applier else { return };
         let was_due = std::mem::take(&mut self.is_expiry_due);
         if !was_due || !self.leases.is_kept_here() {
@@ -219,7 +219,7 @@ impl Replica {
         let leases = &applier.machine.leases;
         let waiting = self.own.waiting_revocations();
         let counters = &mut self.internal_counters;
-        let due = self.expiry.due(self.now_ms, leases, &waiting, counted, counters);
+        let due = self.expiry.run_round(self.now_ms, leases, &waiting, counted, counters);
         for (counter, command) in due {
             self.propose_numbered(counter, command);
         }

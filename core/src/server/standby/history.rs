@@ -15,13 +15,14 @@ use tokio::time::{Instant, sleep, timeout};
 use super::session::{Failure, Session};
 use crate::api::RequestError;
 use crate::api::standby::NEW_COPY;
-use crate::source::{ANY_KEY, Past};
+use crate::source::{ANY_KEY, PastRead};
 
 /// How often the leader polls for a compaction. Compactions produce no watch event.
-const INTERVAL: Duration = Duration::from_secs(1);
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a comparison is repeated, because it had no result or an unconfirmed one.
 const REPEAT_PAUSE: Duration = Duration::from_secs(5);
-/// The pause after a comparison is at least this many times as long as it took.
+/// The pause after a comparison is at least this many times as long as it took, so comparisons
+/// take at most 5% of the time.
 const PAUSE_FACTOR: u32 = 19;
 /// After a new connection, the pause before the next comparison is divided by this factor.
 const HASTEN_FACTOR: u32 = 10;
@@ -30,10 +31,11 @@ const LAG_MAX: i64 = 10_000;
 /// A comparison is abandoned if the standby does not reach the hashed revision within this time.
 const LAG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The schedule of comparisons. It lasts as long as the leadership and not only for one session, so
-/// that frequent reconnections do not cause frequent comparisons.
+/// The state of the two tasks: their lock, and the schedule of comparisons. It lasts as long as the
+/// leadership and not only for one session, so that frequent reconnections do not cause frequent
+/// comparisons.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct HistoryTasks {
     /// A comparison holds this lock, because the standby must not compact meanwhile.
     compaction_lock: Mutex<()>,
     next_comparison: Cell<Option<Instant>>,
@@ -43,7 +45,7 @@ pub(super) struct History {
     has_differed: Cell<bool>,
 }
 
-impl History {
+impl HistoryTasks {
     /// Compacts the standby whenever the source has compacted further. That is detected by reading
     /// the source at the standby's oldest revision.
     pub(super) async fn follow_compactions(
@@ -52,13 +54,13 @@ impl History {
     ) -> Result<Infallible, Failure> {
         loop {
             let oldest = session.context.replica.status.compacted().max(1);
-            if session.source.get(ANY_KEY, oldest).await? == Past::Compacted {
+            if session.source.get(ANY_KEY, oldest).await? == PastRead::Compacted {
                 let revision = session.source.compacted().await?;
                 session.reach(revision).await;
                 let _exclusive = self.compaction_lock.lock().await;
                 session.compact(revision).await?;
             }
-            sleep(INTERVAL).await;
+            sleep(COMPACTION_POLL_INTERVAL).await;
         }
     }
 
@@ -68,8 +70,9 @@ impl History {
     }
 
     /// Waits until the next comparison is due, performs it, and records a new result through raft.
-    /// Returns the pause before the next call, which is zero because that call waits by itself. If
-    /// comparisons are disabled, the pause is endless.
+    ///
+    /// `repeat` in `thread.rs` calls this in a loop, and sleeps for the returned duration. That is
+    /// zero, because this function keeps its own schedule, or endless if comparisons are disabled.
     pub(super) async fn compare(&self, session: &Session<'_>) -> Result<Duration, Failure> {
         let interval = session.context.settings().follow.check_interval;
         if interval.is_zero() {
@@ -80,28 +83,29 @@ impl History {
         }
         let began = Instant::now();
         let comparison = self.compare_hashes(session).await?;
-        let confirmed = match comparison {
-            Some(comparison) => self.record_and_confirm(comparison),
-            None => None,
-        };
+        let confirmed = comparison.and_then(|it| self.record_and_confirm(it));
         let pause = if confirmed.is_some() { interval } else { REPEAT_PAUSE.min(interval) };
         self.schedule_next(pause, began);
 
-        let recorded =
-            session.context.replica.status.standby().and_then(|standby| standby.comparison);
-        if let Some(comparison) = confirmed
-            && confirmed != recorded
-        {
-            if !comparison.is_equal {
-                let revision = comparison.revision;
-                tracing::error!(
-                    revision,
-                    "the standby's hash differs from the source's; {NEW_COPY}"
-                );
-            }
-            session.propose(Follow::Compared(comparison)).await?;
+        if let Some(comparison) = confirmed {
+            Self::propose_if_new(session, comparison).await?;
         }
         Ok(Duration::ZERO)
+    }
+
+    /// Records `comparison` through raft and logs a difference, unless it is recorded already.
+    async fn propose_if_new(session: &Session<'_>, comparison: Comparison) -> Result<(), Failure> {
+        let recorded =
+            session.context.replica.status.standby().and_then(|standby| standby.comparison);
+        if recorded == Some(comparison) {
+            return Ok(());
+        }
+        if !comparison.is_equal {
+            let revision = comparison.revision;
+            tracing::error!(revision, "the standby's hash differs from the source's; {NEW_COPY}");
+        }
+        session.propose(Follow::Compared(comparison)).await?;
+        Ok(())
     }
 
     /// Remembers whether `comparison` has found a difference, and returns it if it counts. A
@@ -121,30 +125,40 @@ impl History {
     }
 
     /// Compares the hashes now, regardless of the schedule. Returns `true` as soon as one of a few
-    /// tries finds them equal.
-    pub(super) async fn is_equal(&self, session: &Session<'_>) -> Result<bool, Failure> {
+    /// tries finds them equal. A failure of the source is returned at once. Otherwise the result is
+    /// the last difference or failure, or an error about the lag if no try could compare.
+    pub(super) async fn compare_now(&self, session: &Session<'_>) -> Result<bool, Failure> {
         /// A compaction at either side may disturb a comparison.
         const TRIES: usize = 3;
-        let lag_message =
-            "the standby lags too far behind for a comparison; run the command again later";
-        let mut outcome = Err(Failure::Local(lag_message.to_owned()));
+        let mut last_outcome = None;
         for _ in 0..TRIES {
             match self.compare_hashes(session).await {
                 Ok(Some(Comparison { is_equal: true, .. })) => return Ok(true),
-                Ok(Some(_)) => outcome = Ok(false),
-                // Stores without keys have no comparable hashes.
-                Ok(None) if session.context.replica.status.keys() == 0 => {
-                    let revision = session.source.revision().await?;
-                    if timeout(LAG_TIMEOUT, session.reach(revision)).await.is_ok() {
+                Ok(Some(Comparison { is_equal: false, .. })) => last_outcome = Some(Ok(false)),
+                Ok(None) => {
+                    if Self::is_empty_and_catches_up(session).await? {
                         return Ok(true);
                     }
                 }
-                Ok(None) => {}
                 Err(failure @ Failure::Source(_)) => return Err(failure),
-                Err(failure) => outcome = Err(failure),
+                Err(failure) => last_outcome = Some(Err(failure)),
             }
         }
-        outcome
+        last_outcome.unwrap_or_else(|| {
+            let why =
+                "the standby lags too far behind for a comparison; run the command again later";
+            Err(Failure::Local(why.to_owned()))
+        })
+    }
+
+    /// Whether the standby has no keys, and reaches the source's revision in time. This replaces
+    /// the comparison for stores without keys, whose hashes are not comparable.
+    async fn is_empty_and_catches_up(session: &Session<'_>) -> Result<bool, Failure> {
+        if session.context.replica.status.keys() != 0 {
+            return Ok(false);
+        }
+        let revision = session.source.revision().await?;
+        Ok(timeout(LAG_TIMEOUT, session.reach(revision)).await.is_ok())
     }
 
     /// Compacts the standby to the source's compacted revision, and compares the hashes. Returns
@@ -168,8 +182,9 @@ impl History {
             return Ok(None);
         }
         let reader = context.replica.reader.clone();
+        let deadline = None;
         let hashing =
-            context.admission.read_pools.hashes.read(None, move || reader.hash_kv(revision));
+            context.admission.read_pools.hashes.read(deadline, move || reader.hash_kv(revision));
         let (at_standby, _newest) = hashing.await.map_err(RequestError::from)?;
         let is_equal = at_standby.hash == at_source.hash;
         // A difference is inconclusive if there is no live key: the hash then depends on which

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::api::standby::{NEW_COPY, Task};
 use crate::api::{AS_MEMBER, Context, RequestError, Worker};
 use crate::replica::Unavailable;
-use crate::source::{ANY_KEY, Access, Described, Past, SourceClient, SourceError, Token};
+use crate::source::{ANY_KEY, Access, Described, PastRead, SourceClient, SourceError, Token};
 
 /// If a member of the source takes longer than this for a read, the next member is tried. The time
 /// allows for an election at the source, which takes up to 2 seconds.
@@ -197,15 +197,19 @@ impl<'w> Session<'w> {
         let (version, revision) = self.context.replica.reader.get(&key)?;
         let expected = version.map(|version| key_value(key.clone(), &version));
         match source.get(key.clone(), revision).await? {
-            Past::Read(found) if found == expected => Ok(()),
+            PastRead::Read(found) if found == expected => Ok(()),
             // An empty source is not treated as diverged: its volume may only be missing for now.
-            Past::Future if source.revision().await? == Revision::FIRST => {
+            PastRead::Future if source.revision().await? == Revision::FIRST => {
                 let why =
                     format!("the source {} is empty; check its data, or, {NEW_COPY}", source.url);
                 Err(SourceError::Unavailable(why).into())
             }
-            Past::Read(_) | Past::Future => Err(Failure::Stop { revision, reason: Stop::Diverged }),
-            Past::Compacted => self.verify_after_compaction(key, revision, expected.as_ref()).await,
+            PastRead::Read(_) | PastRead::Future => {
+                Err(Failure::Stop { revision, reason: Stop::Diverged })
+            }
+            PastRead::Compacted => {
+                self.verify_after_compaction(key, revision, expected.as_ref()).await
+            }
         }
     }
 
@@ -223,13 +227,13 @@ impl<'w> Session<'w> {
             return stop(Stop::Compacted);
         }
         match self.source.get(key, revision + 1).await? {
-            Past::Compacted | Past::Future => stop(Stop::Compacted),
+            PastRead::Compacted | PastRead::Future => stop(Stop::Compacted),
             // The next revision may have deleted the key.
-            Past::Read(None) => Ok(()),
+            PastRead::Read(None) => Ok(()),
             // The next revision has written the key, so it cannot be compared.
-            Past::Read(Some(found)) if found.mod_revision > revision => Ok(()),
-            Past::Read(Some(found)) if Some(&found) == expected => Ok(()),
-            Past::Read(Some(_)) => stop(Stop::Diverged),
+            PastRead::Read(Some(found)) if found.mod_revision > revision => Ok(()),
+            PastRead::Read(Some(found)) if Some(&found) == expected => Ok(()),
+            PastRead::Read(Some(_)) => stop(Stop::Diverged),
         }
     }
 

@@ -12,7 +12,7 @@ use metastore_domain::{Command, Fault};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::history::History;
+use super::history::HistoryTasks;
 use super::leases::Leases;
 use super::session::{self, Failure, Next, Retry, Session, connect, revision_with_timeout};
 use super::{forwarding, revisions, role, take_over, users};
@@ -199,7 +199,7 @@ fn may_transfer(context: &Context, last_transfer_ms: Option<i64>, now_ms: i64) -
 async fn follow(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
     let context = &worker.context;
     let mut retry = Retry::default();
-    let history = History::default();
+    let history = HistoryTasks::default();
     for url in urls.iter().cycle() {
         let Err(failure) = Box::pin(run_session(worker, url, &history, leases)).await;
         let Next { stop, pause } =
@@ -215,7 +215,7 @@ async fn follow(worker: &Worker, urls: &[String], leases: &Mutex<Leases>) {
 async fn run_session(
     worker: &Worker,
     url: &str,
-    history: &History,
+    history: &HistoryTasks,
     leases: &Mutex<Leases>,
 ) -> Result<Infallible, Failure> {
     let context = &worker.context;
@@ -228,7 +228,7 @@ async fn run_session(
     history.hasten();
     let others = join3(
         repeat(context, Task::Hashes, async || history.compare(session).await),
-        repeat(context, Task::Leases, async || leases.lock().await.copy(session).await),
+        repeat(context, Task::Leases, async || leases.lock().await.copy_one_round(session).await),
         repeat(context, Task::Users, async || users::copy(session).await),
     );
     // A lost connection fails both this task and the copying of revisions. Delay this failure, so

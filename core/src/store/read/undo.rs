@@ -45,6 +45,7 @@ pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Delet
         if scope.contains(event.key)
             && let Some(ended) = event.ended()?
         {
+            // A large value is stored apart from its row, so `row_bytes` does not include it.
             page.read_bytes += ended.fields().apart.map_or(0, |large_value| large_value.len);
             if let Some(deletion) = classify_deletion(rows, event, ended)? {
                 page.deletions.push(deletion);
@@ -81,7 +82,7 @@ pub fn is_deleted_after(rows: &Rows<'_>, key: &[u8], revision: i64) -> Result<bo
     match rows.live(key)?.filter(|live| live.fields().create <= revision) {
         None => Ok(true),
         Some(live) if live.modified.main == revision => Ok(false),
-        changed => is_terminating(rows, changed),
+        Some(changed) => is_terminating(rows, Some(changed)),
     }
 }
 

@@ -34,6 +34,7 @@ const OPENING_BYTES: u64 = 128 << 20;
 /// | `COMPLETE` | the snapshot is verified and opens: it is ready to be installed |
 #[derive(Debug, Clone)]
 pub struct Incoming {
+    /// The directory as a *stage*: a place where new data is assembled before it is swapped in.
     pub stage: Stage,
 }
 
@@ -53,8 +54,8 @@ impl Incoming {
         self.stage.record(marker).mark()
     }
 
-    /// Writes the marker `DAMAGED` with the other members' URLs. The file is durable on return. Its
-    /// content need not be durable, because the settings also contain the URLs.
+    /// Writes the marker `DAMAGED` with the other members' URLs. On return, the marker's existence
+    /// is durable. The URLs are not synced, because the settings also contain them.
     pub fn mark_damaged(&self, peer_urls: &[String]) -> Result<(), Fault> {
         self.mark(Name::Damaged)?;
         let path = self.stage.record(Name::Damaged).path();

@@ -72,7 +72,8 @@ pub(super) fn verify(
     let mut search = Search { role, at, signature_checks: 0, name_comparisons: 0, obstacle: None };
     let mut paths: Vec<Vec<&Certificate>> = Vec::new();
     for &anchor in trusted.iter().filter(|it| issuers.contains(&it.subject)) {
-        match anchor.check_issuing(true) {
+        let is_trusted = true;
+        match anchor.check_issuing(is_trusted) {
             Ok(()) => paths.push(vec![anchor]),
             Err(refusal) => search.record_obstacle(refusal),
         }
@@ -100,11 +101,15 @@ pub(super) fn verify(
 
 /// Builds the refusal for a leaf without a path. `has_anchor` says whether a trusted CA has the
 /// name of an issuer in the chain.
-fn untrusted_refusal(leaf: &Certificate, sent: &[&Certificate], has_anchor: bool) -> Refusal {
+fn untrusted_refusal(
+    leaf: &Certificate,
+    intermediates: &[&Certificate],
+    has_anchor: bool,
+) -> Refusal {
     let detail = if has_anchor {
         "a trusted CA has the name of its issuer, but the signature does not match".to_owned()
     } else {
-        let top = &sent.last().copied().unwrap_or(leaf).issuer_label;
+        let top = &intermediates.last().copied().unwrap_or(leaf).issuer_label;
         format!("its chain ends at the issuer {top}, which is not among the trusted CAs")
     };
     let sentence = format!("{leaf} is not signed by a trusted CA: {detail}");
@@ -151,15 +156,15 @@ impl Search {
         }
     }
 
-    /// Returns every path that extends one of `paths` by one CA from `sent`.
+    /// Returns every path that extends one of `paths` by one CA from `intermediates`.
     fn extend_paths<'c>(
         &mut self,
         paths: &[Vec<&'c Certificate>],
-        sent: &[&'c Certificate],
+        intermediates: &[&'c Certificate],
     ) -> Result<Vec<Vec<&'c Certificate>>, Refusal> {
         let mut longer = Vec::new();
         for path in paths {
-            for &ca in sent {
+            for &ca in intermediates {
                 // Skip a CA whose name and key are already in the path, even in another
                 // certificate, because it would form a loop.
                 let is_same =
@@ -171,7 +176,8 @@ impl Search {
                 if !is_issued {
                     continue;
                 }
-                match ca.check_issuing(false) {
+                let is_trusted = false;
+                match ca.check_issuing(is_trusted) {
                     Ok(()) => longer.push([path.as_slice(), &[ca]].concat()),
                     Err(refusal) => self.record_obstacle(refusal),
                 }
@@ -195,8 +201,9 @@ impl Search {
             }
             rest = below;
         }
-        let between: Vec<_> = cas.iter().skip(1).map(|it| &it.extensions.policies).collect();
-        if !policies::are_valid(&between, &leaf.extensions.policies) {
+        let intermediate_policies: Vec<_> =
+            cas.iter().skip(1).map(|it| &it.extensions.policies).collect();
+        if !policies::are_valid(&intermediate_policies, &leaf.extensions.policies) {
             return Err(Refusal::bad(format!(
                 "{leaf} has no certificate policy that the policy constraints of its chain allow"
             )));

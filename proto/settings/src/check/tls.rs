@@ -11,17 +11,19 @@ use crate::value::ciphers::{self, CipherSuite, TlsVersion};
 use crate::value::parse;
 
 /// The TLS variables of the client port or the peer port, so that both ports can share the checks.
+/// Each [`Field`] is a variable as the operator has written it.
 struct Port<'f> {
+    /// The values in effect. They lack the CA and the restrictions if those are ignored.
     settings: &'f PortTlsSettings,
     /// The variable that messages name as the source of the port's URLs.
     urls: &'f Field,
     cert: &'f Field,
     key: &'f Field,
-    auto: &'f Field,
+    auto_tls: &'f Field,
     ca: &'f Field,
     cert_auth: &'f Field,
     /// Whether `ca` and `restrictions` are ignored. etcd ignores them on a peer port with auto TLS.
-    ignores_checks: bool,
+    ignores_verification: bool,
     /// The variables that further restrict callers: the revocation list and the allowed names.
     restrictions: Vec<&'f Field>,
 }
@@ -29,14 +31,15 @@ struct Port<'f> {
 impl<'f> Port<'f> {
     fn client(fields: &'f Fields, settings: &'f Settings) -> Self {
         let listen = &settings.listen;
-        let sources = [
+        let url_variables = [
             (&fields.listen_client_urls, &listen.client_urls),
             (&fields.listen_client_http_urls, &listen.client_http_urls),
             (&fields.listen_metrics_urls, &listen.metrics_urls),
         ];
-        let with_tls = sources.into_iter().find(|(_, urls)| urls.iter().any(|it| it.has_tls()));
+        let first_with_tls =
+            url_variables.into_iter().find(|(_, urls)| urls.iter().any(|it| it.has_tls()));
         // If the certificate is missing, the error must name the variable that asks for TLS.
-        let urls = match with_tls {
+        let urls = match first_with_tls {
             Some((field, _)) if !settings.tls.client.has_certificate() => field,
             _ => &fields.listen_client_urls,
         };
@@ -45,26 +48,26 @@ impl<'f> Port<'f> {
             urls,
             cert: &fields.cert_file,
             key: &fields.key_file,
-            auto: &fields.auto_tls,
+            auto_tls: &fields.auto_tls,
             ca: &fields.trusted_ca_file,
             cert_auth: &fields.client_cert_auth,
-            ignores_checks: false,
+            ignores_verification: false,
             restrictions: vec![&fields.client_crl_file, &fields.client_cert_allowed_hostname],
         }
     }
 
     fn peer(fields: &'f Fields, settings: &'f Settings) -> Self {
-        let mut sources =
-            [&fields.listen_peer_urls, &fields.initial_advertise_peer_urls].into_iter();
+        let url_variables = [&fields.listen_peer_urls, &fields.initial_advertise_peer_urls];
+        let first_given = url_variables.into_iter().find(|it| it.is_given());
         Self {
             settings: &settings.tls.peer,
-            urls: sources.find(|it| it.is_given()).unwrap_or(&fields.initial_cluster),
+            urls: first_given.unwrap_or(&fields.initial_cluster),
             cert: &fields.peer_cert_file,
             key: &fields.peer_key_file,
-            auto: &fields.peer_auto_tls,
+            auto_tls: &fields.peer_auto_tls,
             ca: &fields.peer_trusted_ca_file,
             cert_auth: &fields.peer_client_cert_auth,
-            ignores_checks: settings.tls.peer.auto_tls && settings.is_like_etcd(),
+            ignores_verification: settings.tls.peer.auto_tls && settings.is_like_etcd(),
             restrictions: vec![
                 &fields.peer_crl_file,
                 &fields.peer_cert_allowed_cn,
@@ -76,20 +79,29 @@ impl<'f> Port<'f> {
     /// Returns a finding if the port serves TLS and has no certificate. If a key is set, the
     /// missing certificate is reported by [`incomplete_pair_error`] instead.
     fn missing_certificate(&self) -> Option<Finding> {
-        let lacks = self.settings.serves_tls && !self.settings.has_certificate();
-        if !lacks || self.key.is_given() {
+        let lacks_certificate = self.settings.serves_tls && !self.settings.has_certificate();
+        if !lacks_certificate || self.key.is_given() {
             return None;
         }
         let mut reason =
             format!("{} has https://, which needs a certificate", variable_name(self.urls));
-        if variable_name(self.urls) == "METASTORE_LISTEN_METRICS_URLS" {
+        let is_for_metrics = variable_name(self.urls) == "METASTORE_LISTEN_METRICS_URLS";
+        if is_for_metrics {
             // Scripts look for this text of etcd.
             reason += ": client TLS key/cert (--cert-file, --key-file) must be provided for \
                        metrics secure url";
         }
-        let remedy =
-            format!("set it and {}, or {}=true", variable_name(self.key), variable_name(self.auto));
+        let remedy = format!(
+            "set it and {}, or {}=true",
+            variable_name(self.key),
+            variable_name(self.auto_tls)
+        );
         Some(Finding::of_name(variable_name(self.cert), reason, remedy))
+    }
+
+    /// Whether a CA file is given, or the system's CAs are trusted.
+    fn has_ca(&self) -> bool {
+        self.ca.is_given() || self.settings.trusts_system()
     }
 
     fn errors(&self) -> Vec<ConfigError> {
@@ -97,8 +109,7 @@ impl<'f> Port<'f> {
         if let Some(error) = incomplete_pair_error(self.cert, self.key) {
             found.push(error);
         }
-        let has_ca = self.ca.is_given() || self.settings.trusts_system();
-        if !has_ca && !self.ignores_checks {
+        if !self.has_ca() && !self.ignores_verification {
             let reason = "there is no CA to verify certificates with";
             let remedy = format!("set {}", variable_name(self.ca));
             for restriction in self.restrictions.iter().filter(|it| is_on(it)) {
@@ -108,28 +119,31 @@ impl<'f> Port<'f> {
         found
     }
 
-    fn warnings(&self) -> Vec<Warning> {
-        let mut tls_variables = [self.cert, self.key, self.auto, self.ca, self.cert_auth]
+    /// Warns if TLS is configured, but callers can avoid it through an `http://` URL.
+    fn plain_text_warning(&self) -> Option<Warning> {
+        let mut tls_variables = [self.cert, self.key, self.auto_tls, self.ca, self.cert_auth]
             .into_iter()
             .chain(self.restrictions.iter().copied());
-        let first_enabled = tls_variables.find(|it| is_on(it));
-        let mut found = Vec::new();
         if !self.settings.serves_tls
-            && let Some(enabled) = first_enabled
+            && let Some(enabled) = tls_variables.find(|it| is_on(it))
         {
             let reason = "no listen URL has https://, so the port serves plain text to any caller";
-            found.push(
-                enabled.finding(reason, format!("write https:// in {}", variable_name(self.urls))),
-            );
-        } else if self.settings.serves_plain
-            && (self.ca.is_given() || self.settings.trusts_system())
-        {
-            let reason = "a caller that uses http:// needs no certificate";
-            found.push(self.urls.finding(reason, "remove http:// when all callers use TLS"));
+            let remedy = format!("write https:// in {}", variable_name(self.urls));
+            return Some(enabled.finding(reason, remedy));
         }
-        if is_on(self.auto) && self.cert.is_given() {
+        if self.settings.serves_plain && self.has_ca() {
+            let reason = "a caller that uses http:// needs no certificate";
+            return Some(self.urls.finding(reason, "remove http:// when all callers use TLS"));
+        }
+        None
+    }
+
+    fn warnings(&self) -> Vec<Warning> {
+        let mut found = Vec::new();
+        found.extend(self.plain_text_warning());
+        if is_on(self.auto_tls) && self.cert.is_given() {
             let reason = format!("it has no effect beside {}", variable_name(self.cert));
-            found.push(self.auto.finding(reason, "remove one of the two"));
+            found.push(self.auto_tls.finding(reason, "remove one of the two"));
         }
         if self.settings.serves_tls {
             found.extend(self.missing_ca_warnings());
@@ -145,20 +159,30 @@ impl<'f> Port<'f> {
                           accepted, as in etcd";
             return vec![self.cert_auth.finding(reason, format!("set {}", variable_name(self.ca)))];
         }
-        if !self.settings.auto_tls || self.settings.trusted_ca_file.is_some() {
-            return Vec::new();
+        if self.settings.auto_tls && self.settings.trusted_ca_file.is_none() {
+            return self.auto_tls_warnings();
         }
+        Vec::new()
+    }
+
+    /// Warns of each variable that asks to verify callers, on a port with auto TLS and no CA in
+    /// effect. That includes the CA file, if it is given but ignored.
+    fn auto_tls_warnings(&self) -> Vec<Warning> {
         let reason = format!(
             "it has no effect with {}, as in etcd: any caller may connect without a certificate",
-            variable_name(self.auto)
+            variable_name(self.auto_tls)
         );
         let remedy = format!(
             "use {} and {} to authenticate callers",
             variable_name(self.cert),
             variable_name(self.ca)
         );
-        let asked = [self.cert_auth, self.ca].into_iter().chain(self.restrictions.iter().copied());
-        asked.filter(|it| is_on(it)).map(|it| it.finding(&reason, &remedy)).collect()
+        let verification_variables =
+            [self.cert_auth, self.ca].into_iter().chain(self.restrictions.iter().copied());
+        verification_variables
+            .filter(|it| is_on(it))
+            .map(|it| it.finding(&reason, &remedy))
+            .collect()
     }
 }
 
@@ -209,8 +233,9 @@ pub(super) fn peer_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigErr
         found.push(fields.peer_cert_allowed_cn.finding(reason, "remove one of the two"));
     }
     if port.settings.auto_tls && port.settings.trusted_ca_file.is_some() {
+        // The certificate of auto TLS is self-signed, so members that verify it would refuse it.
         let reason = "no CA of METASTORE_PEER_TRUSTED_CA_FILE signs what core makes itself";
-        found.push(port.auto.finding(reason, "set METASTORE_PEER_CERT_FILE instead"));
+        found.push(port.auto_tls.finding(reason, "set METASTORE_PEER_CERT_FILE instead"));
     }
     found
 }
@@ -257,23 +282,27 @@ pub(super) fn warnings(fields: &Fields, settings: &Settings) -> Vec<Warning> {
     {
         found.push(warning);
     }
-    for unused in
-        [&fields.client_cert_file, &fields.client_key_file].into_iter().filter(|it| it.is_given())
-    {
+    let unused_variables = [&fields.client_cert_file, &fields.client_key_file];
+    for unused in unused_variables.into_iter().filter(|it| it.is_given()) {
         let reason = "it has no effect: core never calls its own client port";
         found.push(unused.finding(reason, "remove it"));
     }
+    found.extend(weak_suites_warning(fields, settings));
+    found
+}
 
-    let weak = settings.tls.cipher_suites.iter().filter_map(|suite| match suite {
+/// Warns of the listed cipher suites that core does not implement because they are weak.
+fn weak_suites_warning(fields: &Fields, settings: &Settings) -> Option<Warning> {
+    let name_if_weak = |suite: &CipherSuite| match suite {
         CipherSuite::Weak(name) => Some(*name),
         CipherSuite::Tls12(_) | CipherSuite::Tls13 => None,
-    });
-    let weak: Vec<_> = weak.collect();
-    if !weak.is_empty() {
-        let reason = format!("core does not have {}, and uses the others", weak.join(", "));
-        found.push(fields.cipher_suites.finding(reason, "remove them from the list"));
+    };
+    let names: Vec<_> = settings.tls.cipher_suites.iter().filter_map(name_if_weak).collect();
+    if names.is_empty() {
+        return None;
     }
-    found
+    let reason = format!("core does not have {}, and uses the others", names.join(", "));
+    Some(fields.cipher_suites.finding(reason, "remove them from the list"))
 }
 
 #[cfg(test)]

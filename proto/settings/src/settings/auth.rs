@@ -12,11 +12,11 @@ use crate::table::{Field, Fields};
 use crate::value::parse::{self, Parsed, refusal};
 
 /// What 0 means for METASTORE_AUTH_TOKEN_TTL, and the lifetime of a JWT without `ttl=`.
-const TOKEN_TTL: Duration = Duration::from_secs(300);
+const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(300);
 /// The shortest lifetime, because tokens measure time in whole seconds.
 const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
-const BCRYPT_COST: u32 = 10;
+const DEFAULT_BCRYPT_COST: u32 = 10;
 /// The longest password. bcrypt would ignore any further bytes.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 const JWT_EXAMPLE: &str = "jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m";
@@ -137,21 +137,25 @@ impl AuthSettings {
         Self {
             jwt: fields.auth_token.take(errors, token_kind),
             token_ttl: fields.auth_token_ttl.take(errors, token_ttl),
-            bcrypt_cost: fields.bcrypt_cost.take(errors, bcrypt_cost).unwrap_or(BCRYPT_COST),
+            bcrypt_cost: fields
+                .bcrypt_cost
+                .take(errors, bcrypt_cost)
+                .unwrap_or(DEFAULT_BCRYPT_COST),
             root_password: password_of(&fields.root_password, &fields.root_password_file, errors),
         }
     }
 }
 
 /// Warns if the bcrypt cost is out of range. As etcd does, core then uses the default cost.
-pub(crate) fn wrong_cost(fields: &Fields) -> Option<Warning> {
+pub(crate) fn bcrypt_cost_warning(fields: &Fields) -> Option<Warning> {
     (bcrypt_cost(fields.bcrypt_cost.text()) == Ok(None)).then(|| {
-        let reason = format!("bcrypt has no such cost, so core uses {BCRYPT_COST}");
+        let reason = format!("bcrypt has no such cost, so core uses {DEFAULT_BCRYPT_COST}");
         fields.bcrypt_cost.finding(reason, "write a number from 4 to 31")
     })
 }
 
-/// `None` for a number out of range.
+/// Returns `Ok(None)` for a number that is out of range, because that causes only a warning. Text
+/// that is not a number is an error.
 fn bcrypt_cost(text: &str) -> Parsed<Option<u32>> {
     let is_number = parse::is_whole_number(text.strip_prefix('-').unwrap_or(text));
     match parse::count(BCRYPT_COSTS)(text) {
@@ -162,7 +166,7 @@ fn bcrypt_cost(text: &str) -> Parsed<Option<u32>> {
 
 fn token_ttl(text: &str) -> Parsed<Duration> {
     match parse::seconds(text)? {
-        ttl if ttl.is_zero() => Ok(TOKEN_TTL),
+        ttl if ttl.is_zero() => Ok(DEFAULT_TOKEN_TTL),
         ttl if ttl < TOKEN_TTL_MIN => Err(refusal("too short", "write at least 1s")),
         ttl => Ok(ttl),
     }
@@ -239,12 +243,13 @@ fn jwt<'t>(options: impl Iterator<Item = &'t str>) -> Parsed<JwtSettings> {
         let remedy = "add priv-key=FILE, or pub-key=FILE if core only verifies tokens";
         return Err(refusal("no key is given", remedy));
     }
-    let ttl = ttl.map_or(Ok(TOKEN_TTL), parse::duration_from(TOKEN_TTL_MIN));
+    let ttl = ttl.map_or(Ok(DEFAULT_TOKEN_TTL), parse::duration_at_least(TOKEN_TTL_MIN));
+    let ttl = ttl.map_err(|it| refusal(format!("ttl is {}", it.reason), it.remedy))?;
     Ok(JwtSettings {
         sign_method,
         pub_key: pub_key.map(PathBuf::from),
         priv_key: priv_key.map(PathBuf::from),
-        ttl: ttl.map_err(|it| refusal(format!("ttl is {}", it.reason), it.remedy))?,
+        ttl,
     })
 }
 

@@ -29,7 +29,7 @@ pub struct BackupSettings {
 
 impl BackupSettings {
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let at_least_a_second = parse::duration_from(Duration::from_secs(1));
+        let at_least_a_second = parse::duration_at_least(Duration::from_secs(1));
         let periods = || parse::count(0..=10_000);
         let identity_file = fields.backup_identity_file.take_optional(errors, identity_file);
         let url = fields.backup_url.take_optional(errors, location);

@@ -33,17 +33,17 @@ pub struct PrefixQuota {
 impl QuotaSettings {
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         Self {
-            enforced: list(&fields.prefix_quotas, errors),
-            trial: list(&fields.prefix_quotas_trial, errors),
+            enforced: parse_list(&fields.prefix_quotas, errors),
+            trial: parse_list(&fields.prefix_quotas_trial, errors),
         }
     }
 }
 
 /// The quotas of a list, without those that are invalid. Each error is reported.
-fn list(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<PrefixQuota> {
+fn parse_list(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<PrefixQuota> {
     let mut quotas: Vec<PrefixQuota> = Vec::new();
     each(field, errors, |text| {
-        let quota = quota(text)?;
+        let quota = parse_quota(text)?;
         match quotas.iter().find(|it| it.prefix == quota.prefix) {
             Some(other) => Err(refusal(
                 format!("the prefix {} has a quota already", other.name),
@@ -63,24 +63,30 @@ fn list(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<PrefixQuota> {
 
 /// Parses one item: `PREFIX=LIMIT`, or `PREFIX=LIMIT/LIMIT` with one limit in bytes and one in
 /// keys.
-fn quota(text: &str) -> Parsed<PrefixQuota> {
+fn parse_quota(text: &str) -> Parsed<PrefixQuota> {
     let (name, limits) =
         text.rsplit_once('=').ok_or_else(|| refusal("it has no limit", EXAMPLE))?;
     let name = name.trim_end();
     check_prefix(name)?;
     let prefix = unescaped_key(name.as_bytes());
     let mut quota = PrefixQuota { name: name.to_owned(), prefix, bytes: None, keys: None };
-    for text in limits.split('/').map(str::trim) {
-        let (limit, amount) = match text.to_ascii_lowercase().split_once("key") {
-            Some((number, "" | "s")) => (&mut quota.keys, parse_key_limit(number.trim_end())?),
-            _ => (&mut quota.bytes, parse_byte_limit(text)?),
+    for limit in limits.split('/').map(str::trim) {
+        let (field, amount) = match strip_keys_unit(&limit.to_ascii_lowercase()) {
+            Some(number) => (&mut quota.keys, parse_key_limit(number)?),
+            None => (&mut quota.bytes, parse_byte_limit(limit)?),
         };
-        if limit.is_some() {
+        if field.is_some() {
             return Err(refusal("it has two limits in the same unit", EXAMPLE));
         }
-        *limit = Some(i64::try_from(amount).unwrap_or(i64::MAX));
+        *field = Some(i64::try_from(amount).unwrap_or(i64::MAX));
     }
     Ok(quota)
+}
+
+/// Returns the text before the unit if the unit of `limit` is `key` or `keys`.
+fn strip_keys_unit(limit: &str) -> Option<&str> {
+    let (number, after_key) = limit.split_once("key")?;
+    (after_key.is_empty() || after_key == "s").then(|| number.trim_end())
 }
 
 /// Refuses texts that were probably not meant as a prefix: their quota would never apply.
@@ -89,28 +95,38 @@ fn check_prefix(name: &str) -> Parsed<()> {
         let remedy = "name a prefix; METASTORE_QUOTA_BACKEND_BYTES limits the whole store";
         return Err(refusal("its prefix is empty", remedy));
     }
-    let begins_with_hex_pair =
-        |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    // Outside escaped backslashes, every `\x` must be followed by two hexadecimal digits.
-    if !name.split(r"\\").all(|part| part.split(r"\x").skip(1).all(begins_with_hex_pair)) {
+    if has_incomplete_escape(name) {
         return Err(refusal(r"its prefix has an incomplete \x", "write two hexadecimal digits"));
     }
     let is_special = |letter: char| letter.is_whitespace() || "=*\"'“”‘’".contains(letter);
-    let Some(letter) = name.chars().find(|it| is_special(*it)) else {
-        if harmless(name) != name {
-            return Err(refusal("its prefix has an invisible character", r"write it as \xNN"));
-        }
-        return Ok(());
-    };
-    let bytes = letter.to_string().into_bytes();
-    let escape = bytes.iter().map(|byte| format!(r"\x{byte:02x}")).collect::<Vec<_>>().concat();
-    Err(refusal(
-        format!("its prefix contains {letter:?}"),
-        format!(
+    if let Some(letter) = name.chars().find(|it| is_special(*it)) {
+        let escape = hex_escape(letter);
+        let remedy = format!(
             "separate quotas by commas, and use no quotes or wildcards; write {escape} if the \
              keys contain this character"
-        ),
-    ))
+        );
+        return Err(refusal(format!("its prefix contains {letter:?}"), remedy));
+    }
+    let has_invisible_character = harmless(name) != name;
+    if has_invisible_character {
+        return Err(refusal("its prefix has an invisible character", r"write it as \xNN"));
+    }
+    Ok(())
+}
+
+/// Whether a `\x` in `name` is not followed by two hexadecimal digits.
+fn has_incomplete_escape(name: &str) -> bool {
+    let begins_with_hex_pair =
+        |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    // An escaped backslash does not begin an escape, so only the parts between them are searched.
+    let mut after_each_escape = name.split(r"\\").flat_map(|part| part.split(r"\x").skip(1));
+    !after_each_escape.all(begins_with_hex_pair)
+}
+
+/// Formats each UTF-8 byte of `letter` as `\xNN`.
+fn hex_escape(letter: char) -> String {
+    let escapes: Vec<_> = letter.to_string().bytes().map(|byte| format!(r"\x{byte:02x}")).collect();
+    escapes.concat()
 }
 
 fn parse_key_limit(number: &str) -> Parsed<u64> {
@@ -122,9 +138,9 @@ fn parse_key_limit(number: &str) -> Parsed<u64> {
 }
 
 fn parse_byte_limit(text: &str) -> Parsed<u64> {
-    let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.').trim_start();
     let amount =
         parse::bytes(text).map_err(|_| refusal(format!("{text:?} is no limit"), EXAMPLE))?;
+    let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.').trim_start();
     // The unit must clearly mean bytes, as `MB` and `Mi` do. `k` and `M` are ambiguous, because
     // Kubernetes uses them for numbers of objects too.
     if unit.ends_with(['b', 'B', 'i']) {

@@ -81,7 +81,7 @@ impl SidecarSettings {
             shutdown_grace: fields.sidecar_shutdown_grace.take(errors, parse::duration),
             observe_interval: fields
                 .observe_interval
-                .take(errors, parse::duration_from(Duration::from_millis(10))),
+                .take(errors, parse::duration_at_least(Duration::from_millis(10))),
             health: HealthSettings::parse(fields, errors),
             disk: DiskSettings::parse(fields, capacity_bytes, errors),
             compaction: CompactionSettings::parse(fields, errors),
@@ -91,7 +91,7 @@ impl SidecarSettings {
 
 impl HealthSettings {
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let at_least_a_second = parse::duration_from(Duration::from_secs(1));
+        let at_least_a_second = parse::duration_at_least(Duration::from_secs(1));
         Self {
             observation_max_age: fields.observation_max_age.take(errors, parse::duration),
             liveness_window: fields.liveness_window.take(errors, at_least_a_second),
@@ -112,7 +112,7 @@ impl CompactionSettings {
     /// etcd's retention replaces the defaults of METASTORE_KEEP_REVISIONS and
     /// METASTORE_KEEP_DURATION. If one of these is set too, the setting that keeps more wins.
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let at_least_a_second = parse::duration_from(Duration::from_secs(1));
+        let at_least_a_second = parse::duration_at_least(Duration::from_secs(1));
         let mut keep_revisions = fields.keep_revisions.take(errors, parse::count(1..=i64::MAX));
         let mut keep_duration = fields.keep_duration.take(errors, parse::duration);
         let mut check_interval = fields.check_interval.take(errors, at_least_a_second);

@@ -1,4 +1,5 @@
-//! From text to numbers, sizes and durations. Each parser says in its error what to write instead.
+//! Parses numbers, sizes, durations and other simple values, and formats sizes and durations. Each
+//! parser says in its error what to write instead.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -79,15 +80,23 @@ fn sum_of_parts(text: &str) -> Parsed<Duration> {
 
 /// The first number with its unit, and the rest of the text.
 fn duration_part(text: &str) -> Parsed<(Duration, &str)> {
-    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let (number, after) = text.split_at(text.find(|it| !is_number(it)).unwrap_or(text.len()));
-    let (unit, rest) = after.split_at(after.find(is_number).unwrap_or(after.len()));
+    let (number, after) = split_after_number(text);
+    let (unit, rest) = after.split_at(after.find(is_digit_or_point).unwrap_or(after.len()));
     let unit = UNITS.iter().find(|(names, _)| names.contains(&unit.trim()));
     let (Ok(number), Some((_, unit_seconds))) = (number.parse::<f64>(), unit) else {
         let remedy = "write a number with a unit (ms, s, m, h, d), for example 500ms";
         return Err(refusal("not a duration", remedy));
     };
     Ok((Duration::try_from_secs_f64(number * unit_seconds).unwrap_or(Duration::MAX), rest))
+}
+
+/// Splits `text` after its leading digits and decimal points.
+fn split_after_number(text: &str) -> (&str, &str) {
+    text.split_at(text.find(|it| !is_digit_or_point(it)).unwrap_or(text.len()))
+}
+
+fn is_digit_or_point(letter: char) -> bool {
+    letter.is_ascii_digit() || letter == '.'
 }
 
 /// A duration; a number without a unit is milliseconds.
@@ -128,6 +137,7 @@ fn whole_number(text: &str) -> Option<u64> {
     u64::from_str_radix(digits, radix).ok()
 }
 
+/// Whether `text` consists only of decimal digits. [`whole_number`] accepts other forms too.
 pub(crate) fn is_whole_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
@@ -150,7 +160,7 @@ pub(crate) fn shown(duration: Duration) -> String {
 }
 
 /// Returns a parser for durations of at least `least`.
-pub(crate) fn duration_from(least: Duration) -> impl Fn(&str) -> Parsed<Duration> {
+pub(crate) fn duration_at_least(least: Duration) -> impl Fn(&str) -> Parsed<Duration> {
     move |text| match duration(text)? {
         given if given < least => {
             Err(refusal("too short", format!("write at least {}", shown(least))))
@@ -166,8 +176,7 @@ pub(crate) fn bytes(text: &str) -> Parsed<u64> {
         return Ok(bytes);
     }
     let refused = || refusal("not a number of bytes", "write for example 1048576, 64MiB or 2GB");
-    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let (number, unit) = text.split_at(text.find(|it| !is_number(it)).unwrap_or(text.len()));
+    let (number, unit) = split_after_number(text);
     // An empty unit is refused here. It means that `whole_number` has rejected the number, as it
     // does the invalid octal 0900.
     let factor = byte_unit(unit.trim_start()).ok_or_else(refused)?;
@@ -260,18 +269,17 @@ pub(crate) fn millionths(text: &str) -> Parsed<u32> {
         None => (text, ALL),
     };
     // Refuse `inf`, but accept exponents: Helm writes a small fraction as 5e-05.
-    let is_number = number.starts_with(|first: char| first.is_ascii_digit() || first == '.');
-    match number.parse::<f64>().map(|number| number * factor) {
-        Ok(part) if is_number && part > ALL => {
-            Err(refusal("more than all calls", "write at most 100%"))
-        }
-        // The result is rounded, so that 0.000001 is one in a million.
-        Ok(part) if is_number => Ok(part.round() as u32),
-        _ => {
-            let remedy = "write a number in a million, as in 10000, or 1%, or 0.01";
-            Err(refusal("not a sampling rate", remedy))
-        }
+    let begins_like_number = number.starts_with(is_digit_or_point);
+    let Some(number) = number.parse::<f64>().ok().filter(|_| begins_like_number) else {
+        let remedy = "write a number in a million, as in 10000, or 1%, or 0.01";
+        return Err(refusal("not a sampling rate", remedy));
+    };
+    let millionths = number * factor;
+    if millionths > ALL {
+        return Err(refusal("more than all calls", "write at most 100%"));
     }
+    // The result is rounded, so that 0.000001 is one in a million.
+    Ok(millionths.round() as u32)
 }
 
 /// At least one byte.

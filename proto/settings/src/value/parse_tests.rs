@@ -36,7 +36,7 @@ fn a_duration_beyond_a_hundred_years_is_refused() {
 
 #[test]
 fn a_duration_below_the_floor_is_refused() {
-    let floor = duration_from(Duration::from_millis(100));
+    let floor = duration_at_least(Duration::from_millis(100));
     assert_eq!(floor("100ms"), ms(100));
     assert_eq!(floor("99ms"), Err(refusal("too short", "write at least 100ms")));
 }

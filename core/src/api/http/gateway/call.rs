@@ -33,13 +33,13 @@ pub(in crate::api) struct Exchange {
 }
 
 impl Exchange {
-    /// Starts the call, and returns its responses once their headers are ready. If `joins` is set,
-    /// each message of a stream is sent as one piece where possible.
+    /// Starts the call, and returns its responses once their headers are ready. If
+    /// `joins_messages` is set, each message of a stream is sent as one piece where possible.
     pub(super) async fn call(
         self,
         route: &'static Route,
         source: BodySource,
-        joins: bool,
+        joins_messages: bool,
     ) -> Result<Answers, Status> {
         let Self { worker, remote, mut head, start } = self;
         let context = &worker.context;
@@ -48,7 +48,9 @@ impl Exchange {
         // A gRPC client cancels its call at the deadline, but an HTTP client does not, so the
         // deadline is enforced here.
         let deadline = deadline(&head.headers);
-        if let (None, Some(timeout)) = (deadline, head.headers.get(&TIMEOUT)) {
+        if let Some(timeout) = head.headers.get(&TIMEOUT)
+            && deadline.is_none()
+        {
             let timeout = String::from_utf8_lossy(timeout.as_bytes());
             return Err(Status::invalid_argument(format!("invalid grpc-timeout: {timeout}")));
         }
@@ -67,7 +69,9 @@ impl Exchange {
         };
         match Status::from_header_map(response.headers()) {
             Some(refusal) => Err(refusal),
-            None => Ok(Answers::new(route, response.into_body(), interruption, memory, joins)),
+            None => {
+                Ok(Answers::new(route, response.into_body(), interruption, memory, joins_messages))
+            }
         }
     }
 }
@@ -97,16 +101,17 @@ fn interruption(worker: Arc<Worker>, deadline: Option<Instant>) -> Interruption 
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
-        let name = match name.as_str() {
+        let name: Option<HeaderName> = match name.as_str() {
             "authorization" | "grpc-timeout" | "traceparent" | "tracestate" => Some(name.clone()),
             other => other.strip_prefix("grpc-metadata-").and_then(|it| it.parse().ok()),
         };
-        if let Some::<HeaderName>(name) = name {
+        if let Some(name) = name {
             metadata.append(name, value.clone());
         }
     }
     // `Origin` means that a browser sent the request. A browser presents its client certificate on
     // behalf of any page, so this marker prevents the certificate from authenticating a user.
+    // Only the presence of the marker matters, not its value.
     if headers.contains_key(header::ORIGIN) {
         metadata.insert(&FROM_GATEWAY, HeaderValue::from_static("*/*"));
     }

@@ -152,8 +152,9 @@ async fn answer(
         return refuse(not_found(), ErrorForm::Body).await;
     };
     // A websocket has its own framing of messages, so their pieces need not be joined.
-    let joins = false;
-    let mut answers = match exchange.call(route, BodySource::Websocket(body), joins).await {
+    let joins_messages = false;
+    let mut answers = match exchange.call(route, BodySource::Websocket(body), joins_messages).await
+    {
         Ok(answers) => answers,
         Err(status) => {
             let form = route.error_form(&status);

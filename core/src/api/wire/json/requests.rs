@@ -24,12 +24,14 @@ pub enum IfEmpty {
     Refuse(&'static str),
 }
 
-/// The bytes that have arrived and belong to no complete object yet.
+/// Collects the bytes of a body, and returns its requests one at a time.
 pub struct JsonRequests {
     schema: &'static Schema,
     /// The longest accepted protobuf message, in bytes.
     limit: usize,
+    /// What [`Self::finish`] does. It changes to `Nothing` once the body is known not to be empty.
     if_empty: IfEmpty,
+    /// The bytes that have arrived and have not been returned as a message.
     bytes: BytesMut,
     scan: Scan,
     has_taken_one: bool,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::members::{Members, Survey, member_label};
 use crate::api::Worker;
 use crate::api::standby::{self, NEW_COPY};
-use crate::server::standby::history::History;
+use crate::server::standby::history::HistoryTasks;
 use crate::server::standby::session::Failure;
 use crate::source::{Described, standing, voter_url};
 
@@ -207,7 +207,7 @@ async fn data_obstacles(survey: &Survey<'_>) -> Vec<String> {
 /// credentials, because HashKV requires the role root, as the calls of a take-over do.
 async fn find_difference(Survey { session, .. }: &Survey<'_>) -> Result<Option<String>, Failure> {
     session.verify_history().await?;
-    if !History::default().is_equal(session).await? {
+    if !HistoryTasks::default().compare_now(session).await? {
         return Ok(Some(format!("the standby's hash differs from the source's; {NEW_COPY}")));
     }
     let at_source = session.source.auth_status().await?.unwrap_or_default();

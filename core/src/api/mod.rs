@@ -2,8 +2,8 @@
 //! admin API on a Unix socket.
 //!
 //! `router.rs` finds the handler of an RPC in `etcd/`. The handler checks the request and converts
-//! it to a command, and `worker/state.rs` proposes the command and waits for its outcome. What a
-//! command does to the keys is decided in `domain`, not here.
+//! it to a command, and `worker/proposals.rs` proposes the command and waits for its outcome. What
+//! a command does to the keys is decided in `domain`, not here.
 
 pub mod admin;
 pub mod auth;
@@ -32,5 +32,6 @@ pub use error::RequestError;
 pub use worker::call::Call;
 pub use worker::context::{Context, Freed, Identity, Parts, Reclaim, ReplicaHandles, Telemetry};
 pub use worker::mailbox::NewEvents;
+pub use worker::proposals::AS_MEMBER;
 pub use worker::read_rounds::ReadRounds;
-pub use worker::state::{AS_MEMBER, Worker};
+pub use worker::state::Worker;

@@ -142,7 +142,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
     let is_etcd = |word: &OsString| Path::new(word).file_name().is_some_and(|it| it == "etcd");
     let removed_etcd_word = words.next_if(is_etcd);
     let stands_for_etcd = removed_etcd_word.is_some() || is_etcd(&program);
-    let (mut flags, mut words) = metastore_settings::divide(words.collect(), is_etcd_flag);
+    let (mut flags, mut words) = metastore_settings::split_arguments(words.collect(), is_etcd_flag);
     if stands_for_etcd && flags.is_empty() {
         // etcd's defaults apply only if there is a flag, so `--` serves as a flag that sets
         // nothing.

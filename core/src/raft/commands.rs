@@ -26,6 +26,7 @@ const ADD_MEMBER: u32 = 1;
 const PROMOTE_MEMBER: u32 = 2;
 const REMOVE_MEMBER: u32 = 3;
 const UPDATE_MEMBER: u32 = 4;
+/// Binds a member that has not started to a data directory.
 const TAKE_MEMBER: u32 = 5;
 
 // The values of `Range.sort_order`, which are stored too.
@@ -104,6 +105,8 @@ pub(super) fn from_wire(command: wire::envelope::Command) -> Option<Command> {
     })
 }
 
+/// The message's field `volume` contains the member's incarnation, which is the random number that
+/// identifies its data directory.
 fn member_change_to_wire(change: &MemberChange) -> wire::ChangeMember {
     let message = |kind, id| wire::ChangeMember { kind, id, ..wire::ChangeMember::default() };
     match change {
@@ -250,7 +253,7 @@ fn range_to_wire(range: &Range) -> wire::Range {
         Some(Sort { descending: false, .. }) => ASCENDING,
         Some(Sort { descending: true, .. }) => DESCENDING,
     };
-    let sort_target = range.sort.as_ref().map_or(0, |sort| sort.target as u32);
+    let sort_target = range.sort.as_ref().map_or(SortTarget::Key, |sort| sort.target) as u32;
     wire::Range {
         key: range.range.start().clone(),
         range_end: range.range.wire_end(),

@@ -419,7 +419,7 @@ impl Driver {
     /// [`Self::applied_to`] is called with the entry of that change.
     pub fn follow_members(&mut self, members: &Members) -> Result<(), Fault> {
         let known = &self.node.store().configuration;
-        let Some(change) = members::change(known, members) else { return Ok(()) };
+        let Some(change) = members::change_between(known, members) else { return Ok(()) };
         let raft = &mut self.node.raft;
         if raft.state == StateRole::Leader && !members.voters.contains(&raft.id) {
             // Step down first: the raft library panics if the leader is not a voter.

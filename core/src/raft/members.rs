@@ -58,7 +58,7 @@ impl Change {
     }
 
     /// Encodes the data of a log entry that makes this change. `payload` is the encoded command.
-    pub fn entry(self, payload: Bytes) -> Bytes {
+    pub fn encode_entry(self, payload: Bytes) -> Bytes {
         // Encoding into memory cannot fail.
         self.encode(payload).write_to_bytes().unwrap_or_default().into()
     }
@@ -86,8 +86,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<ConfState, Fault> {
         return Err(newer("the stored list of members is being changed"));
     }
     let members = || configuration.voters.iter().chain(&configuration.learners);
-    let distinct: BTreeSet<u64> = members().copied().filter(|id| *id != 0).collect();
-    if distinct.len() < members().count() {
+    let distinct: BTreeSet<u64> = members().copied().collect();
+    let has_duplicate = distinct.len() < members().count();
+    if has_duplicate || distinct.contains(&0) {
         return Err(refuse("names a member twice, or one without an id"));
     }
     Ok(configuration)
@@ -103,12 +104,12 @@ pub fn payload(index: u64, data: &[u8]) -> Result<Bytes, Fault> {
 }
 
 /// The change of one member that turns `known` into `members`; `None` if the lists are equal.
-pub(super) fn change(known: &ConfState, members: &Members) -> Option<ConfChangeV2> {
-    let added = members.voters.iter().find(|id| !known.voters.contains(id)).copied();
-    let learner = members.learners.iter().find(|id| !known.learners.contains(id)).copied();
+pub(super) fn change_between(known: &ConfState, members: &Members) -> Option<ConfChangeV2> {
+    let new_voter = members.voters.iter().find(|id| !known.voters.contains(id)).copied();
+    let new_learner = members.learners.iter().find(|id| !known.learners.contains(id)).copied();
     let is_gone = |id: &&u64| !members.voters.contains(id) && !members.learners.contains(id);
     let gone = known.voters.iter().chain(&known.learners).find(is_gone).copied();
-    let change = match (added, learner, gone) {
+    let change = match (new_voter, new_learner, gone) {
         (Some(id), _, _) => Change::Voter(id),
         (None, Some(id), _) => Change::Learner(id),
         (None, None, Some(id)) => Change::Remove(id),
@@ -148,7 +149,7 @@ mod tests {
             (members(&[1, 2], &[]), Some(Change::Remove(3))),
         ] {
             let expected = expected.map(|change| change.encode(Bytes::new()));
-            assert_eq!(change(&before, &after), expected, "{after:?}");
+            assert_eq!(change_between(&before, &after), expected, "{after:?}");
         }
     }
 }

@@ -58,7 +58,7 @@ pub fn entry(proposal: &Proposal) -> EntryData {
         Command::ChangeMember(MemberChange::Remove { id }) => Change::Remove(*id),
         _ => return EntryData { changes_members: false, payload },
     };
-    EntryData { changes_members: true, payload: change.entry(payload) }
+    EntryData { changes_members: true, payload: change.encode_entry(payload) }
 }
 
 /// Sets `proposed_at` in an encoded proposal, without decoding it. The leader does this when it

@@ -66,7 +66,7 @@ impl Settings {
         let given = effective.iter().filter(|it| it.source != ValueSource::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
         let fields = fields_from_texts(texts);
-        Self::parse(&fields, effective, self.way, &mut Vec::new())
+        Self::parse(&fields, effective, self.config_style, &mut Vec::new())
     }
 
     /// Compares these settings with the reloaded settings `fresh`, and adopts the new values that
@@ -77,7 +77,7 @@ impl Settings {
         let mut merged = Vec::new();
         // Both lists have all variables in the same order.
         for (old, new) in self.effective.iter().zip(&fresh.effective) {
-            let is_reloadable = new.variable.is_at_run_time();
+            let is_reloadable = new.variable.is_reloadable();
             let differs = old.source != new.source || old.text != new.text;
             // `fresh` lacks the values that `keep_peer_urls` took from the data directory, so a
             // difference in them is not reported.
@@ -121,7 +121,7 @@ impl Settings {
 /// Warns if a variable has disappeared from the settings file, and its value changes as a result. A
 /// faulty template can drop lines from the file without causing any error.
 fn warn_if_lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
-    let is_lost = matches!(old.source, ValueSource::File | ValueSource::ConfigFile)
+    let is_lost = matches!(old.source, ValueSource::EnvFile | ValueSource::ConfigFile)
         && !new.source.is_given()
         && old.text != new.text;
     let is_meant_to_be_removed = new.variable.is_secret()
@@ -131,7 +131,7 @@ fn warn_if_lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     }
 
     let [was, is] = [old, new].map(|it| it.redacted().unwrap_or_else(|| "empty".to_owned()));
-    let when = if new.variable.is_at_run_time() { "now" } else { "from the next start on" };
+    let when = if new.variable.is_reloadable() { "now" } else { "from the next start on" };
     let reason = format!("the settings file no longer sets it: it was {was}, and is {is} {when}");
     let warning =
         Warning::of_name(new.variable.name, reason, "restore the line if that was not meant");

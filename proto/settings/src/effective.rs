@@ -15,7 +15,7 @@ pub enum ValueSource {
     /// The process environment.
     Process,
     /// The settings file that METASTORE_ENV_FILE names.
-    File,
+    EnvFile,
     /// The data directory, which keeps the URLs of the member's last start.
     Data,
     Flag,
@@ -29,50 +29,10 @@ pub enum ValueSource {
     Installation,
 }
 
-/// How a program was configured. That decides its defaults, and how messages name a setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    /// With `METASTORE_` variables, or with nothing.
-    Own,
-    /// With etcd's command-line flags.
-    Flags,
-    /// With `ETCD_` variables.
-    Variables,
-    /// With etcd's YAML file.
-    File,
-}
-
-/// One of etcd's spellings of a setting, as the operator wrote it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Written {
-    /// `--data-dir`, `ETCD_DATA_DIR` or `data-dir`.
-    pub(crate) name: String,
-    /// The file and the line of a key.
-    pub(crate) place: Option<String>,
-}
-
-impl Written {
-    pub(crate) fn named(name: String) -> Self {
-        Self { name, place: None }
-    }
-}
-
-impl fmt::Display for Written {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.place {
-            Some(place) => write!(f, "{place}: {}", self.name),
-            None => f.write_str(&self.name),
-        }
-    }
-}
-
-/// The variables that some source has set, by name. All others have the default from the table.
-pub(crate) type Known = BTreeMap<&'static str, Effective>;
-
 impl ValueSource {
     /// Whether the operator wrote the value.
     pub fn is_given(self) -> bool {
-        matches!(self, Self::Process | Self::File | Self::Flag | Self::ConfigFile)
+        matches!(self, Self::Process | Self::EnvFile | Self::Flag | Self::ConfigFile)
     }
 
     /// The name of the source, as `validate --explain` prints it.
@@ -80,7 +40,7 @@ impl ValueSource {
         match self {
             Self::Default => "default",
             Self::Process => "environment",
-            Self::File => "file",
+            Self::EnvFile => "file",
             Self::Data => "data directory",
             Self::Flag => "flag",
             Self::ConfigFile => "config file",
@@ -90,15 +50,56 @@ impl ValueSource {
     }
 }
 
-/// A variable with the value that is in effect. `Display` and `Debug` print one line, without
-/// passwords.
+/// How a program was configured. That decides its defaults, and how messages name a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConfigStyle {
+    /// With `METASTORE_` variables, or with nothing.
+    Own,
+    /// With etcd's command-line flags.
+    Flags,
+    /// With `ETCD_` variables.
+    Variables,
+    /// With etcd's YAML file.
+    Yaml,
+}
+
+/// One of etcd's spellings of a setting, as the operator wrote it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EtcdSpelling {
+    /// `--data-dir`, `ETCD_DATA_DIR` or `data-dir`.
+    pub(crate) name: String,
+    /// The file and the line of a key.
+    pub(crate) place: Option<String>,
+}
+
+impl EtcdSpelling {
+    pub(crate) fn named(name: String) -> Self {
+        Self { name, place: None }
+    }
+}
+
+impl fmt::Display for EtcdSpelling {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.place {
+            Some(place) => write!(f, "{place}: {}", self.name),
+            None => f.write_str(&self.name),
+        }
+    }
+}
+
+/// The variables that some source has set, by name. All others have the default that
+/// `table/` defines for them.
+pub(crate) type EffectiveValues = BTreeMap<&'static str, Effective>;
+
+/// A variable with the value that is in effect. `Display` and `Debug` print one line, in which
+/// secrets are masked and control characters are escaped.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Effective {
     pub variable: &'static Variable,
     pub source: ValueSource,
     pub(super) text: String,
     /// `None` unless it was given in one of etcd's spellings.
-    pub(crate) written: Option<Written>,
+    pub(crate) written: Option<EtcdSpelling>,
 }
 
 impl Effective {
@@ -114,7 +115,7 @@ impl Effective {
     /// If the value was given in one of etcd's spellings, returns that spelling: the flag, the
     /// `ETCD_` variable, or the YAML key with its file and line.
     pub fn written_as(&self) -> Option<String> {
-        self.written.as_ref().map(Written::to_string)
+        self.written.as_ref().map(EtcdSpelling::to_string)
     }
 
     /// A finding about this variable, with its value.
@@ -130,18 +131,21 @@ impl Effective {
     }
 
     /// The value without the user and the password of a URL; `None` if it is empty or a secret.
+    /// `Display` differs only in that it prints a placeholder for a secret.
     pub fn redacted(&self) -> Option<String> {
-        if self.variable.is_secret() { None } else { self.shown() }
+        if self.variable.is_secret() { None } else { self.masked() }
     }
 
-    fn shown(&self) -> Option<String> {
+    /// The value with every secret masked; `None` if it is empty. `without_users` removes the
+    /// credentials from URLs, and replaces the whole value if the variable is a secret.
+    fn masked(&self) -> Option<String> {
         (!self.text.is_empty()).then(|| without_users(self.variable, &self.text))
     }
 }
 
 impl fmt::Display for Effective {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = harmless(&self.shown().unwrap_or_default());
+        let text = harmless(&self.masked().unwrap_or_default());
         let written = self.written_as().map(|it| format!(" {}", harmless(&it))).unwrap_or_default();
         write!(f, "{}={text} ({}{written})", self.variable.name, self.source.as_str())
     }

@@ -50,7 +50,7 @@ pub use check::units::{
 pub use completions::completions;
 pub use docs::markdown;
 pub use effective::{Effective, ValueSource};
-pub use etcd::flags::{divide, is_flag};
+pub use etcd::flags::{is_flag, split_arguments};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
 pub use help::{HELP_WIDTH, MORE_HELP, help, version};

@@ -17,7 +17,7 @@ use super::check::advice;
 use super::check::first_start;
 use super::check::rules;
 use super::check::suspects;
-use super::effective::{Effective, Known, ValueSource, Way, Written};
+use super::effective::{ConfigStyle, Effective, EffectiveValues, EtcdSpelling, ValueSource};
 use super::etcd::entry::Entry;
 use super::etcd::merge::Merge;
 use super::etcd::{defaults, flags};
@@ -88,11 +88,11 @@ impl Input {
             lacks_data_dir: &mut environment.settings_file.lacks_data_dir,
             wal_dir: &mut wal_dir,
         };
-        let way = merge.run(flags, variables, read_file);
+        let config_style = merge.run(flags, variables, read_file);
 
         let fields_without_defaults = fields_of(&known);
-        defaults::add(&mut known, &fields_without_defaults, way);
-        let mut review = environment.into_review(&known, way);
+        defaults::add(&mut known, &fields_without_defaults, config_style);
+        let mut review = environment.into_review(&known, config_style);
         review.settings.etcd_wal_dir = wal_dir;
         review
     }
@@ -132,7 +132,7 @@ pub(super) fn fields_from_texts(texts: impl Iterator<Item = (String, String)>) -
     Fields::from(texts)
 }
 
-fn fields_of(known: &Known) -> Fields {
+fn fields_of(known: &EffectiveValues) -> Fields {
     fields_from_texts(known.iter().map(|(name, it)| ((*name).to_owned(), it.text.clone())))
 }
 
@@ -192,7 +192,7 @@ impl Environment {
 
     fn add_lines(&mut self, lines: impl IntoIterator<Item = (String, String)>) {
         for (name, text) in lines {
-            add_given(&mut self.given, name, Some(text), ValueSource::File);
+            add_given(&mut self.given, name, Some(text), ValueSource::EnvFile);
         }
     }
 
@@ -219,10 +219,10 @@ impl Environment {
                 continue;
             };
             let syntax_error = self.settings_file.errors_if_used.remove(&name);
-            let written = Written::named(name);
+            let written = EtcdSpelling::named(name);
             // An error in the file does not count if the process environment overrides that line.
             let text = match syntax_error {
-                Some(error) if value.source == ValueSource::File => Err(error),
+                Some(error) if value.source == ValueSource::EnvFile => Err(error),
                 _ => value.text.ok_or_else(|| written.not_utf8()),
             };
             entries.push(Entry { flag, text, source: value.source, written });
@@ -231,14 +231,15 @@ impl Environment {
     }
 
     /// Parses the merged variables in `known`, applies the rules, and collects all findings.
-    fn into_review(mut self, known: &Known, way: Way) -> Review {
+    fn into_review(mut self, known: &EffectiveValues, config_style: ConfigStyle) -> Review {
         let effective = TABLE.iter().map(|row| {
             let default = || Effective::new(row, row.default.to_owned(), ValueSource::Default);
             known.get(row.name).cloned().unwrap_or_else(default)
         });
         let fields = fields_of(known);
         let mut value_errors = Vec::new();
-        let mut settings = Settings::parse(&fields, effective.collect(), way, &mut value_errors);
+        let mut settings =
+            Settings::parse(&fields, effective.collect(), config_style, &mut value_errors);
 
         // An invalid variable has been replaced by its default. Further findings about it would
         // describe that default and mislead, so they are suppressed.
@@ -327,7 +328,7 @@ impl Environment {
         let findings = self.suspicious.drain(..).chain(lack).filter(is_about_valid).collect();
 
         let is_in_file =
-            data_dir.is_some_and(|it| it.source == ValueSource::File && it.written.is_none());
+            data_dir.is_some_and(|it| it.source == ValueSource::EnvFile && it.written.is_none());
         let is_data_dir_unknown = self.settings_file.reported_invalid.contains(&DATA_DIR);
         let depends_on_file = source == ValueSource::Default || is_in_file || is_data_dir_unknown;
         if !depends_on_file {
@@ -350,7 +351,7 @@ impl Environment {
     /// accident. That happens when an upgrade gives effect to settings that older releases ignored,
     /// or when the last of etcd's settings is removed. Returns `None` if the operator has chosen
     /// the directory knowingly.
-    fn other_data_dir(&self, known: &Known) -> Option<PathBuf> {
+    fn other_data_dir(&self, known: &EffectiveValues) -> Option<PathBuf> {
         let source_of = |name| known.get(name).map_or(ValueSource::Default, |it| it.source);
         let installed = known.get(DEFAULT_DATA_DIR).map(Effective::text);
         let path = match source_of(DATA_DIR) {
@@ -362,7 +363,7 @@ impl Environment {
             // This finds only METASTORE_DATA_DIR itself, and none of etcd's spellings.
             _ => match self.given.get(DATA_DIR).map(|it| it.source) {
                 // In an older image, the image's directory overrode the one in the settings file.
-                Some(ValueSource::File) => installed,
+                Some(ValueSource::EnvFile) => installed,
                 Some(_) => None,
                 // One of etcd's settings or defaults selects the directory.
                 None => installed.or(Some(default_data_dir())),
@@ -372,8 +373,8 @@ impl Environment {
     }
 
     /// Returns the given variables that are in the table, and reports all other given variables.
-    fn classify_variables(&mut self) -> Known {
-        let mut known = Known::new();
+    fn classify_variables(&mut self) -> EffectiveValues {
+        let mut known = EffectiveValues::new();
         let is_pod = self.is_pod_of_the_chart();
         let has_peers = has_peers(&self.given);
         for (name, value) in &self.given {

@@ -194,7 +194,7 @@ pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, cl
     // etcd's flags are separated from the words that clap parses. The closure says whether a flag
     // is etcd's. For `validate`, every flag is, except for the command's own options.
     let (flags, words) =
-        metastore_settings::divide(words.collect(), |command, name| match command {
+        metastore_settings::split_arguments(words.collect(), |command, name| match command {
             "validate" => !["explain", "format", "help", "h"].contains(&name),
             _ => metastore_settings::is_flag(name),
         });

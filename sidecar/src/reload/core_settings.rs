@@ -31,7 +31,7 @@ pub type ForCore = Arc<[Setting]>;
 /// Extracts core's variables from the file's content. Ignores the sidecar's environment: core
 /// applies its own environment, which may set a different log level. Leaves out secrets, which
 /// core reads only at its start.
-pub fn of_core(content: &str) -> ForCore {
+pub fn variables_for_core(content: &str) -> ForCore {
     // Run the usual settings parser on a fake environment, whose only variable names a fake file
     // with this content.
     const FAKE_PATH: &str = "the file";
@@ -41,9 +41,9 @@ pub fn of_core(content: &str) -> ForCore {
     let read_file = |path: &Path| Ok(if path == FAKE_PATH { content } else { "" }.to_owned());
     let review = metastore_settings::review(environment, read_file);
     let all = review.settings.effective.iter();
-    let given = all.filter(|it| it.source == ValueSource::File && !it.variable.is_secret());
-    let of_core = given.filter(|it| it.variable.process.concerns(Process::Core));
-    of_core.map(|it| Setting { name: it.name().to_owned(), text: it.text().to_owned() }).collect()
+    let given = all.filter(|it| it.source == ValueSource::EnvFile && !it.variable.is_secret());
+    let for_core = given.filter(|it| it.variable.process.concerns(Process::Core));
+    for_core.map(|it| Setting { name: it.name().to_owned(), text: it.text().to_owned() }).collect()
 }
 
 /// The only task that changes the settings of core.
@@ -138,6 +138,7 @@ impl<C: CoreClient> CoreSettings<C> {
             return;
         }
         let warning = format!("core has not applied its settings yet: {error}");
+        // The call is retried often, so the same warning is not logged again.
         if self.publish.borrow().first() != Some(&warning) {
             self.publish_result(false, &[warning]);
         }
@@ -149,12 +150,15 @@ fn names(settings: &[Setting]) -> Vec<&str> {
 }
 
 fn older_core_warnings(names: &[&str]) -> Vec<String> {
+    if names.is_empty() {
+        return Vec::new();
+    }
     let sentence = format!(
         "core is older than the sidecar and cannot reload settings; possibly not \
          effective: {}; use images of the same version",
         names.join(", ")
     );
-    if names.is_empty() { Vec::new() } else { vec![sentence] }
+    vec![sentence]
 }
 
 /// Converts core's response to warnings: errors, settings that require a restart, settings that

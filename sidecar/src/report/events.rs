@@ -10,7 +10,7 @@ use metastore_messages::words::{self, counted};
 use tokio::time::Instant;
 
 use crate::backup::state::{BackupState, BackupStep};
-use crate::health::response::{alarm_name, name, phase};
+use crate::health::response::{alarm_name, phase};
 
 /// How many events of each kind are kept. The limit is per kind, so that a flood of refusals cannot
 /// push out an election.
@@ -52,7 +52,8 @@ pub struct Events {
     /// Core's count of refused calls for each quota and rate limit. It is `None` until the first
     /// response, whose counts are only a baseline, because those refusals may be old.
     refusal_totals: Option<BTreeMap<String, u64>>,
-    backup_ms: Option<i64>,
+    /// The wall-clock time of the newest backup.
+    newest_backup_ms: Option<i64>,
     failing_steps: BTreeSet<BackupStep>,
 }
 
@@ -89,7 +90,8 @@ impl Event {
 impl Events {
     pub fn starting(start: Instant) -> Self {
         let mut events = Self::default();
-        events.add(start, EventKind::Restart, false, "the sidecar started".to_owned());
+        let is_trouble = false;
+        events.add(start, EventKind::Restart, is_trouble, "the sidecar started".to_owned());
         events
     }
 
@@ -121,16 +123,18 @@ impl Events {
     /// the wall-clock time at `now`.
     pub fn record_backups(&mut self, state: &BackupState, now: Instant, now_ms: i64) {
         if let Some(backup_ms) = state.backup_ms
-            && self.backup_ms.is_none_or(|recorded_ms| backup_ms > recorded_ms)
+            && self.newest_backup_ms.is_none_or(|recorded_ms| backup_ms > recorded_ms)
         {
             let at = now.checked_sub(state.age(backup_ms, now_ms)).unwrap_or(now);
-            self.add(at, EventKind::Backup, false, "a backup was made".to_owned());
-            self.backup_ms = Some(backup_ms);
+            let is_trouble = false;
+            self.add(at, EventKind::Backup, is_trouble, "a backup was made".to_owned());
+            self.newest_backup_ms = Some(backup_ms);
         }
         let failing: BTreeSet<_> = state.failures.keys().copied().collect();
         let before = std::mem::replace(&mut self.failing_steps, failing.clone());
         for step in failing.difference(&before) {
-            self.add(now, EventKind::Backup, true, step.failure().to_owned());
+            let is_trouble = true;
+            self.add(now, EventKind::Backup, is_trouble, step.failure().to_owned());
         }
     }
 
@@ -251,7 +255,7 @@ impl Events {
 
 fn name_of(consensus: &Consensus, id: u64) -> String {
     let member = consensus.members.iter().find(|member| member.id == id);
-    member.map_or_else(|| words::id(id), name)
+    member.map_or_else(|| words::id(id), crate::health::response::name)
 }
 
 #[cfg(test)]

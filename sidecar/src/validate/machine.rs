@@ -27,8 +27,9 @@ pub(super) const QUOTA: &str = "METASTORE_QUOTA_BACKEND_BYTES";
 /// A file system that does not answer within this time is reported as hung.
 const DEADLINE: Duration = Duration::from_secs(5);
 
+/// The results of the checks.
 #[derive(Clone, Debug, Default)]
-pub struct Machine {
+pub struct MachineFindings {
     /// Why core cannot start.
     pub errors: Vec<Finding>,
     pub warnings: Vec<Finding>,
@@ -38,22 +39,22 @@ pub struct Machine {
 
 /// Runs all checks, and returns within the deadline even if a file system hangs. A blocking thread
 /// then stays stuck, so the caller's runtime must not wait for such threads when it shuts down.
-pub async fn check(settings: &Settings) -> Machine {
+pub async fn check(settings: &Settings) -> MachineFindings {
     let copy = settings.clone();
     let checking = timeout(DEADLINE, spawn_blocking(move || check_files(&copy)));
     let mut machine = if let Ok(Ok(machine)) = checking.await {
         machine
     } else {
-        let reason = "its file system has not answered for 5s";
+        let reason = format!("its file system has not answered for {}s", DEADLINE.as_secs());
         let warning = settings.finding(DATA, reason, "check the volume: core may hang as well");
-        Machine { warnings: vec![warning], ..Machine::default() }
+        MachineFindings { warnings: vec![warning], ..MachineFindings::default() }
     };
     machine.errors.extend(check_ports(settings));
     machine
 }
 
 /// Runs the checks that access the file system, and may therefore block.
-fn check_files(settings: &Settings) -> Machine {
+fn check_files(settings: &Settings) -> MachineFindings {
     let data = &settings.member.data_dir;
     // A failed measurement is ignored here, because the running sidecar logs it.
     let volume = measure(data).ok();
@@ -61,10 +62,11 @@ fn check_files(settings: &Settings) -> Machine {
     let data_error = check_writable(data, DATA, settings)
         .or_else(|| check_volume_size(total, settings))
         .or_else(|| check_foreign_data(data, settings));
-    // The member may be limited to a part of the volume.
+    // The member may be limited to a part of the volume. Only the size of that part is needed,
+    // so no response of core with the current usage is passed.
     let usable_bytes =
         volume.map(|volume| volume.share(None, settings.store.disk_capacity_bytes).bytes.total);
-    Machine {
+    MachineFindings {
         errors: data_dir_errors(settings)
             .into_iter()
             .chain(data_error)
@@ -194,7 +196,7 @@ fn check_persistence(data: &Path, settings: &Settings) -> Option<Finding> {
 }
 
 fn check_ports(settings: &Settings) -> impl Iterator<Item = Finding> {
-    settings.listened().filter_map(|(variable, url)| {
+    settings.bound_urls().filter_map(|(variable, url)| {
         let error = listen::obstacle(url.addresses(), &settings.listen)?;
         let socket = &settings.admin.socket;
         let (reason, remedy) = match error.kind() {

@@ -9,7 +9,7 @@ use metastore_settings::{
 use tokio::time::{Instant, sleep};
 
 use super::core::{self, CoreState};
-use super::machine::{self, Machine};
+use super::machine::{self, MachineFindings};
 
 /// How long the sidecar waits for a starting core to answer. Core binds its ports before it
 /// answers, so until then another program seems to occupy them.
@@ -33,7 +33,7 @@ pub async fn report(review: Review) -> Report {
     // a check of the defaults would mislead. For example, it would report the default port as
     // occupied, although the units' own core holds it.
     let machine = if misses_unit_settings(settings) {
-        Machine::default()
+        MachineFindings::default()
     } else {
         machine::check(settings).await
     };
@@ -41,7 +41,7 @@ pub async fn report(review: Review) -> Report {
     combine(review, machine, core)
 }
 
-pub(super) fn combine(review: Review, machine: Machine, core: CoreState) -> Report {
+pub(super) fn combine(review: Review, machine: MachineFindings, core: CoreState) -> Report {
     let Review { settings, errors: settings_errors, mut warnings } = review;
     // An invalid variable has fallen back to its default. Findings about that default would
     // mislead, so they are dropped.
@@ -65,7 +65,7 @@ pub(super) fn combine(review: Review, machine: Machine, core: CoreState) -> Repo
 /// Checks the machine before the sidecar starts. Returns the warnings, or the errors if there are
 /// any and core is not running.
 pub async fn at_start(settings: &Settings) -> Result<Vec<Warning>, Vec<Finding>> {
-    let Machine { errors, warnings, .. } = machine::check(settings).await;
+    let MachineFindings { errors, warnings, .. } = machine::check(settings).await;
     if !errors.is_empty()
         && let Err(core) = wait_for_core(settings).await
     {

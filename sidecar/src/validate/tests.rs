@@ -3,7 +3,7 @@ use std::ffi::OsString;
 use metastore_settings::{Finding, Review, review};
 
 use super::core::{self, CoreState};
-use super::machine::Machine;
+use super::machine::MachineFindings;
 use super::print;
 use super::report::{Report, at_start, combine};
 use crate::reload::Warnings;
@@ -14,9 +14,9 @@ pub(super) fn reviewed(vars: &[(&str, &str)]) -> Review {
 }
 
 /// A machine with one error and one warning.
-fn machine() -> Machine {
+fn machine() -> MachineFindings {
     let finding = |variable, reason| Finding::of_name(variable, reason, "set another one");
-    Machine {
+    MachineFindings {
         errors: vec![finding("METASTORE_LISTEN_CLIENT_URLS", "another process listens")],
         warnings: vec![finding("METASTORE_DATA_DIR", "it is in memory")],
         default_quota: None,
@@ -135,7 +135,7 @@ fn the_json_has_a_form_that_stays() {
 #[test]
 fn a_quota_of_0_is_explained() {
     let shown = |quota: &str, default_quota| {
-        let machine = Machine { default_quota, ..Machine::default() };
+        let machine = MachineFindings { default_quota, ..MachineFindings::default() };
         let vars = [("METASTORE_QUOTA_BACKEND_BYTES", quota)];
         let report = combine(reviewed(&vars), machine, CoreState::Absent);
         let text = print::text(&report, true);

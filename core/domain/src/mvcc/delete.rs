@@ -19,41 +19,74 @@ use super::Writer;
 /// A part of a range ends once its rows have reached this size.
 const PART_BYTES: usize = 4 << 20;
 
+/// The first rows of a range.
+struct Part {
+    rows: Vec<KeyValue>,
+    /// The rest of the range, if it contains more keys.
+    rest: Option<KeyRange>,
+}
+
+/// The first and the last key of a run of adjacent keys. Their deletes are in the history, and
+/// one range delete will remove the keys.
+struct Span {
+    first: Bytes,
+    last: Bytes,
+}
+
 /// Deletes every key of the range, ascending, all at one revision. If there is no key, no revision
 /// is made.
 pub fn range<V: View>(
     writer: &mut Writer<'_, '_, V>,
     delete: &DeleteRange,
 ) -> Result<Deleted, Fault> {
+    // The metrics count a DeleteRange as one delete, however many keys it removes.
     writer.tally().deletes += 1;
     writer.tally().previous_reads += u32::from(delete.prev_kv);
+    // The response reads the deleted versions later, from this position of the history on.
     let previous = delete.prev_kv.then(|| writer.next_position());
     let keys_max = writer.keys_per_part();
-    let Part { mut rows, mut rest } = read_part(writer.view(), &delete.range, keys_max)?;
-    let mut count = rows.len() as i64;
-    let (Some(first), Some(_)) = (rows.first(), &rest) else {
-        // All keys fit in one part, so each is removed by a mutation of its own.
-        for kv in rows {
-            writer.remove(kv.key, kv.version);
+    let first_part = read_part(writer.view(), &delete.range, keys_max)?;
+    let count = match first_part.rows.first() {
+        Some(first_row) if first_part.rest.is_some() => {
+            let first_key = first_row.key.clone();
+            delete_range_in_parts(writer, first_key, first_part, keys_max)?
         }
-        return Ok(Deleted { count, previous });
+        _ => {
+            // All keys fit in one part, so each is removed by a mutation of its own.
+            let count = first_part.rows.len() as i64;
+            for kv in first_part.rows {
+                writer.remove(kv.key, kv.version);
+            }
+            count
+        }
     };
+    Ok(Deleted { count, previous })
+}
 
-    // Each part only logs its deletes. One range delete then removes the keys of all parts.
-    let first = first.key.clone();
+/// Deletes a range that has several parts and begins with the key `first`. Each part only adds its
+/// deletes to the history. One range delete then removes the keys of all parts. Returns the number
+/// of keys.
+fn delete_range_in_parts<V: View>(
+    writer: &mut Writer<'_, '_, V>,
+    first: Bytes,
+    first_part: Part,
+    keys_max: usize,
+) -> Result<i64, Fault> {
+    let Part { mut rows, mut rest } = first_part;
+    let mut count = rows.len() as i64;
     let mut last = first.clone();
     loop {
         if let Some(kv) = rows.last() {
             last = kv.key.clone();
         }
-        log_deletes(writer, rows);
+        add_deletes_to_history(writer, rows);
         let Some(range) = rest else { break };
         writer.spill()?;
         Part { rows, rest } = read_part(writer.view(), &range, keys_max)?;
         count += rows.len() as i64;
     }
     writer.remove_range(first, last);
-    Ok(Deleted { count, previous })
+    Ok(count)
 }
 
 /// Deletes the first `limit` keys of a lease. Returns whether those were all of its keys.
@@ -65,12 +98,13 @@ pub fn of_lease<V: View>(
     lease: i64,
     limit: usize,
 ) -> Result<bool, Fault> {
+    // The writer must know that the following deletes belong to the revocation of this lease.
     writer.set_ending_lease(lease);
     let keys_max = writer.keys_per_part();
     let (mut keys, mut has_more) = writer.view().lease_keys(lease, &[], keys_max.min(limit))?;
     if !has_more {
         // All keys fit in one part, so each is removed by a mutation of its own.
-        count_deletes(writer, &keys);
+        tally_lease_deletes(writer, &keys);
         for key in keys {
             remove_if_live(writer, key.clone())?;
             writer.record(Mutation::Detach { lease, key });
@@ -78,11 +112,13 @@ pub fn of_lease<V: View>(
         return Ok(true);
     }
 
+    // The keys need several parts, or exceed `limit`. Adjacent keys are collected in a span across
+    // parts, and one mutation finally detaches all deleted keys from the lease.
     let mut span = None;
     let mut remaining_limit = limit;
     loop {
         remaining_limit -= keys.len();
-        count_deletes(writer, &keys);
+        tally_lease_deletes(writer, &keys);
         let last = keys.last().cloned().unwrap_or_default();
         span = delete_leased_part(writer, span, keys)?;
         if !has_more || remaining_limit == 0 {
@@ -98,16 +134,10 @@ pub fn of_lease<V: View>(
     }
 }
 
-fn count_deletes<V: View>(writer: &mut Writer<'_, '_, V>, keys: &[Bytes]) {
+/// Counts each key of a lease as one delete in the metrics.
+fn tally_lease_deletes<V: View>(writer: &mut Writer<'_, '_, V>, keys: &[Bytes]) {
     let deletes = &mut writer.tally().deletes;
     *deletes = deletes.saturating_add(u32::try_from(keys.len()).unwrap_or(u32::MAX));
-}
-
-/// The first and the last key of a run of adjacent keys. Their deletes are in the event log, and
-/// one range delete will remove the keys.
-struct Span {
-    first: Bytes,
-    last: Bytes,
 }
 
 /// Deletes some keys of a lease, in ascending order. If no other live key lies between them, they
@@ -123,14 +153,14 @@ fn delete_leased_part<V: View>(
     };
     if let Some(span) = span {
         if let Some(rows) = read_if_adjacent(writer.view(), successor(&span.last), &keys)? {
-            log_deletes(writer, rows);
+            add_deletes_to_history(writer, rows);
             return Ok(Some(Span { first: span.first, last }));
         }
         // The span cannot be extended to these keys, so it is complete.
         writer.remove_range(span.first, span.last);
     }
     if let Some(rows) = read_if_adjacent(writer.view(), first.clone(), &keys)? {
-        log_deletes(writer, rows);
+        add_deletes_to_history(writer, rows);
         return Ok(Some(Span { first, last }));
     }
     for key in keys {
@@ -141,7 +171,7 @@ fn delete_leased_part<V: View>(
 
 /// Records the deletes of `rows` in the history. The keys stay live until the caller removes their
 /// range.
-fn log_deletes<V: View>(writer: &mut Writer<'_, '_, V>, rows: Vec<KeyValue>) {
+fn add_deletes_to_history<V: View>(writer: &mut Writer<'_, '_, V>, rows: Vec<KeyValue>) {
     for KeyValue { key, version } in rows {
         writer.log_delete(key, version);
     }
@@ -156,17 +186,18 @@ fn read_if_adjacent(
 ) -> Result<Option<Vec<KeyValue>>, Fault> {
     let Some(last) = keys.last() else { return Ok(None) };
     let mut found = Vec::with_capacity(keys.len());
+    let mut has_other_key = false;
     view.scan(&KeyRange::spanning(start, last), Detail::Heads, &mut |row| {
         let expected_key = keys.get(found.len());
         if expected_key.is_none_or(|key| key.as_ref() != row.key) {
-            // This makes the comparison of the lengths below fail.
-            found.clear();
+            has_other_key = true;
             return ControlFlow::Break(());
         }
         found.push(row.to_owned());
         ControlFlow::Continue(())
     })?;
-    Ok((found.len() == keys.len()).then_some(found))
+    let are_adjacent = !has_other_key && found.len() == keys.len();
+    Ok(are_adjacent.then_some(found))
 }
 
 fn remove_if_live<V: View>(writer: &mut Writer<'_, '_, V>, key: Bytes) -> Result<(), Fault> {
@@ -174,13 +205,6 @@ fn remove_if_live<V: View>(writer: &mut Writer<'_, '_, V>, key: Bytes) -> Result
         writer.remove(key, version);
     }
     Ok(())
-}
-
-/// The first rows of a range.
-struct Part {
-    rows: Vec<KeyValue>,
-    /// The rest of the range, if it contains more keys.
-    rest: Option<KeyRange>,
 }
 
 /// Reads the first live keys of `range`, up to `limit` keys or about [`PART_BYTES`].

@@ -2,10 +2,12 @@
 //! leaves.
 //!
 //! Each of the four operations has a file. Puts and deletes change rows through `writer.rs`, which
-//! also makes their events and updates the numbers in `domain/src/kv/totals.rs`.
+//! also makes their events and updates the numbers in `domain/src/kv/totals.rs`. `framing.rs`
+//! encodes the rows of a response.
 
 pub mod compact;
 pub mod delete;
+pub mod framing;
 pub mod put;
 pub mod range;
 mod writer;

@@ -6,11 +6,8 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
-use bytes::{BufMut, BytesMut};
-
 use crate::command::{Range, Sort, SortTarget};
 use crate::kv::version::Fields;
-use crate::kv::version::{KEY_TAG, put_varint, varint_len};
 use crate::view::{Detail, Visit};
 use crate::{At, Fault, KeyValue, Order, RowRef, Timeline, Version};
 
@@ -37,8 +34,8 @@ pub fn order(query: &Range) -> Order {
     if is_descending { Order::Descending } else { Order::Ascending }
 }
 
-/// The `count` of a response. If the whole range was read, `rows_read` is the number of rows that
-/// passed the filters, which may save a second scan.
+/// The `count` of a response. `rows_read` is the number of rows that passed the filters, or `None`
+/// if the read stopped before the end of the range. Knowing it may save a second scan.
 pub fn count(
     view: &impl Timeline,
     query: &Range,
@@ -84,10 +81,10 @@ pub fn read_page(
     Ok(more)
 }
 
-/// Sorts the rows of a query by a field other than the key, and returns them up to the limit. Large
-/// values are read only if the rows are sorted by value. Returns `None` if the rows need more than
-/// `bytes_max` of memory.
-pub fn arrange(
+/// Sorts the rows of a query in memory, and returns them up to the limit. This is needed unless the
+/// query [`is_by_key`]. Large values are read only if the rows are sorted by value. Returns `None`
+/// if the rows need more than `bytes_max` of memory.
+pub fn read_sorted(
     view: &impl Timeline,
     query: &Range,
     at: At,
@@ -207,30 +204,4 @@ fn with_lease_only(kv: &KeyValue) -> KeyValue {
     let lease = fields.lease;
     let version = Version::encode(fields.create, modified, fields.version, &[], lease);
     KeyValue { key: kv.key.clone(), version }
-}
-
-/// Appends a row as a `KeyValue` message in a repeated protobuf field: `tag`, length, message.
-pub fn put_framed(out: &mut BytesMut, tag: u8, row: RowRef<'_>) {
-    let key_len = row.key.len();
-    let len = key_value_len(row);
-    out.reserve(1 + varint_len(len as u64) + len);
-    out.put_u8(tag);
-    put_varint(out, len as u64);
-    out.put_u8(KEY_TAG);
-    put_varint(out, key_len as u64);
-    out.put_slice(row.key);
-    out.put_slice(row.fields);
-}
-
-/// The number of bytes that [`put_framed`] writes for the whole row. The value is counted even if
-/// it is stored apart and has not been read.
-pub fn framed_len(row: RowRef<'_>) -> usize {
-    let len = key_value_len(row);
-    1 + varint_len(len as u64) + len
-}
-
-/// The length of the `KeyValue` message: the key's one-byte tag, its length, the key, and the other
-/// fields.
-fn key_value_len(row: RowRef<'_>) -> usize {
-    1 + varint_len(row.key.len() as u64) + row.key.len() + row.whole_len()
 }

@@ -16,15 +16,19 @@ use tokio::task::AbortHandle;
 use tonic::Status;
 
 use super::observe;
-use crate::api::worker::state::{AS_MEMBER, Worker};
+use crate::api::worker::proposals::AS_MEMBER;
+use crate::api::worker::state::Worker;
 use crate::replica::MemberStatus;
 
 /// How long core holds a disk alarm. A sidecar that still wants the alarm raises it again.
 const HOLD: Duration = Duration::from_secs(300);
 
-/// Serves the RPC. Contains the timer task that ends the current hold, if there is one.
+/// Serves the RPC.
 #[derive(Debug, Default)]
-pub(super) struct Alarms(Mutex<Option<AbortHandle>>);
+pub(super) struct Alarms {
+    /// The task that ends the current hold, if there is one.
+    hold_timer: Mutex<Option<AbortHandle>>,
+}
 
 impl Alarms {
     pub(super) async fn change(
@@ -47,9 +51,10 @@ impl Alarms {
         }
         let member = worker.context.identity.member_id;
         let kind = AlarmKind::NoSpace;
-        let command = match request.raise {
-            true => Command::RaiseAlarm { member, kind, cause },
-            false => Command::ClearAlarm { member, kind, cause },
+        let command = if request.raise {
+            Command::RaiseAlarm { member, kind, cause }
+        } else {
+            Command::ClearAlarm { member, kind, cause }
         };
         worker.propose(command, AS_MEMBER).await?;
         Ok(pb::AlarmResponse { alarms: status.alarms().into_iter().map(observe::alarm).collect() })
@@ -57,7 +62,7 @@ impl Alarms {
 
     /// Starts a new hold of [`HOLD`] if `is_held` is true, and otherwise ends the current hold.
     fn set_hold(&self, status: &Arc<MemberStatus>, is_held: bool) {
-        let mut timer = self.0.lock();
+        let mut timer = self.hold_timer.lock();
         if let Some(earlier) = timer.take() {
             earlier.abort();
         }

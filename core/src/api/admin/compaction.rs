@@ -11,7 +11,8 @@ use metastore_settings::{CompactionSettings, compaction as policy};
 use tokio::time::{Instant, sleep};
 
 use super::observe::history;
-use crate::api::worker::state::{AS_MEMBER, Worker};
+use crate::api::worker::proposals::AS_MEMBER;
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::{Phase, Role};
 

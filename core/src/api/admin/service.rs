@@ -21,7 +21,8 @@ use crate::api::auth::passwords;
 use crate::api::status;
 use crate::api::usage::quotas;
 use crate::api::worker::context::Context;
-use crate::api::worker::state::{AS_MEMBER, Worker};
+use crate::api::worker::proposals::AS_MEMBER;
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::MemberStatus;
 
@@ -190,7 +191,7 @@ impl Admin for AdminService {
             Err(errors) => response.mistakes = sentences(&errors),
         }
         let settings = worker.context.settings();
-        let effective = settings.effective.iter().filter(|it| it.variable.is_at_run_time());
+        let effective = settings.effective.iter().filter(|it| it.variable.is_reloadable());
         let setting = |effective: &Effective| pb::Setting {
             name: effective.variable.name.to_owned(),
             text: effective.redacted().unwrap_or_default(),

@@ -18,7 +18,8 @@ use super::service::AdminService;
 use crate::api::auth::audit::Actor;
 use crate::api::error::RequestError;
 use crate::api::read_pool::on_pool;
-use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
+use crate::api::worker::proposals::{AS_MEMBER, ProposeOptions};
+use crate::api::worker::state::Worker;
 use crate::replica::Unreadable;
 
 /// The most proposals that one call has in flight. They bypass the limit of the proposal queue, so
@@ -38,7 +39,7 @@ impl pb::undo_server::Undo for AdminService {
         worker.linearize().await?;
         let scope = Scope { prefix, segment };
         let reader = worker.context.replica.reader.clone();
-        let page = on_pool(move || match reader.page(&scope, from, revision) {
+        let page = on_pool(move || match reader.undo_page(&scope, from, revision) {
             Err(Unreadable::Rejected(_)) => Ok(None),
             read => read.map(Some),
         });
@@ -219,7 +220,7 @@ async fn propose_writes(
         }
     };
     let propose = |(target, command, reservation)| async move {
-        let options = ProposeOptions { in_prefixes: Some(reservation), ..AS_MEMBER };
+        let options = ProposeOptions { prefix_reservation: Some(reservation), ..AS_MEMBER };
         match worker.propose(command, options).await {
             Ok(executed) => Some((target, executed.response, executed.revision)),
             Err(error) => {

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use bytes::{BufMut, Bytes, BytesMut};
 use metastore_domain::RowRef;
 use metastore_domain::kv::version::{APART_BYTES, put_varint};
-use metastore_domain::mvcc::range::{framed_len, put_framed};
+use metastore_domain::mvcc::framing::{framed_len, put_framed};
 use metastore_domain::view::Detail;
 use metastore_messages::failpoints::Limit;
 use prost::Message;

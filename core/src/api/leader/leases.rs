@@ -31,10 +31,11 @@ use tonic::{Code, Status};
 use super::client;
 use crate::api::error::RequestError;
 use crate::api::status;
+use crate::api::transport::peer::Peer;
 use crate::api::transport::peer_errors;
-use crate::api::transport::peers::Peer;
 use crate::api::worker::context::Context;
-use crate::api::worker::state::{AS_MEMBER, Worker};
+use crate::api::worker::proposals::AS_MEMBER;
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::{Unavailable, Unreadable};
 

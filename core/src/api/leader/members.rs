@@ -29,10 +29,11 @@ use crate::api::transport::{
     RESPONSE_TIMEOUT, call_with_timeout, handshake, may_be_of_original, peer_errors,
 };
 use crate::api::worker::context::Context;
-use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
+use crate::api::worker::proposals::{AS_MEMBER, ProposeOptions};
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::{Role, Unavailable};
-use crate::rpc::connect::{is_of_transport, was_never_sent};
+use crate::rpc::connect::{is_transport_failure, was_never_sent};
 use crate::rpc::names::have_same_address;
 
 /// The pause before the next leader is asked.
@@ -147,7 +148,7 @@ async fn attempt_change(
     match answered.map_err(|_late| Unavailable::TimedOut)? {
         Ok(response) => Ok(response.into_inner()),
         Err(error) if was_never_sent(&error) => Err(Unavailable::NoLeader.into()),
-        Err(error) if is_of_transport(&error) => Err(Unavailable::ConnectionLost.into()),
+        Err(error) if is_transport_failure(&error) => Err(Unavailable::ConnectionLost.into()),
         Err(error) => Err(peer_errors::decode(error)),
     }
 }
@@ -230,7 +231,7 @@ pub async fn change_as_leader(
     let mut was_presence_checked = false;
     if request.kind() == Kind::Join {
         let admitted = admit(context, &request).await?;
-        if admitted.replaces {
+        if admitted.adds_applicant {
             check_present(&request).await?;
             was_presence_checked = true;
         }
@@ -239,8 +240,8 @@ pub async fn change_as_leader(
     // one.
     let one_at_a_time = timeout(context.request_timeout(), context.changing_members.lock()).await;
     let _guard = one_at_a_time.map_err(|_late| Unavailable::TimedOut)?;
-    let Admitted { id, changes, replaces } = admit(context, &request).await?;
-    if replaces {
+    let Admitted { id, changes, adds_applicant } = admit(context, &request).await?;
+    if adds_applicant {
         if !was_presence_checked {
             // The list has changed meanwhile. `NotLeader` makes the caller ask again.
             return Err(RequestError::NotLeader);

@@ -21,12 +21,15 @@ pub struct TooMany {
 /// An admitted call, with the byte rate limits to which its request and response are charged.
 #[derive(Debug, Default)]
 pub struct Admission {
+    /// The limits that may delay or refuse calls, if there are any.
     pub(super) enforced: Option<Arc<[Arc<Rate>]>>,
     /// Trial rules only count what they would delay or refuse.
     pub(super) trial: Option<Arc<[Arc<Rate>]>>,
 }
 
 impl Admission {
+    /// Charges bytes of the request. A rule that limits each client separately finds this client's
+    /// account by `slot_index`.
     pub(super) fn charge_request(&self, client: &Client, bytes: usize) {
         for rates in [&self.enforced, &self.trial] {
             let Some(rates) = rates else { continue };
@@ -74,7 +77,7 @@ impl Drop for Reservation {
         for rate in self.rates.iter() {
             rate.wait_ends(slot_index);
             if !is_due {
-                rate.refund(slot_index, self.bytes);
+                rate.refund_abandoned(slot_index, self.bytes);
             }
         }
     }

@@ -17,8 +17,9 @@ use tokio::time::timeout;
 
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, handshake};
 use crate::api::transport::known;
-use crate::api::transport::peers::Peer;
-use crate::api::worker::state::{AS_MEMBER, Worker};
+use crate::api::transport::peer::Peer;
+use crate::api::worker::proposals::AS_MEMBER;
+use crate::api::worker::state::Worker;
 use crate::replica::Role;
 
 /// At most this many URLs of a claim are tried.

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::context::Context;
-use super::state::{Executed, ProposeOptions, Worker};
+use super::proposals::{Executed, ProposeOptions};
+use super::state::Worker;
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::{Credentials, Remote};
 use crate::api::error::RequestError;

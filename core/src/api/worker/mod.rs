@@ -1,13 +1,18 @@
 //! A worker is a thread that serves client connections. This folder contains the state of one
 //! worker (`state.rs`), the context that all workers share (`context.rs`), a worker's watchers
-//! (`watchers/`), and the code with which a request waits for the replica.
+//! (`watchers/`), and the code with which a request waits for the replica (`proposals.rs`,
+//! `linearize.rs`).
 
 pub(super) mod call;
 pub mod context;
+mod disk_space;
 mod dismissal;
 pub mod header;
 pub mod level_check;
+mod linearize;
 pub(super) mod mailbox;
+mod proposal_permits;
+pub mod proposals;
 pub(super) mod queues;
 mod quotas;
 pub mod read_pools;
@@ -19,5 +24,5 @@ mod settings;
 mod single_flight;
 pub mod state;
 mod token_renewal;
-pub mod waiting;
+mod waiting;
 pub(super) mod watchers;

@@ -4,7 +4,8 @@
 use metastore_settings::{Change, ConfigError, Process, Settings, Variable, Warning};
 
 use super::context::{Context, Variables};
-use super::state::{AS_MEMBER, Worker};
+use super::proposals::AS_MEMBER;
+use super::state::Worker;
 use crate::api::usage;
 
 /// Variables on which the quota depends.

@@ -7,7 +7,8 @@ use metastore_domain::Command;
 use metastore_domain::command::TokenChange;
 use tokio::time::sleep;
 
-use super::state::{AS_MEMBER, Worker};
+use super::proposals::AS_MEMBER;
+use super::state::Worker;
 use crate::api::auth::simple::Timing;
 use crate::api::error::RequestError;
 use crate::replica::Role;

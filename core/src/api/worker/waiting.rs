@@ -6,74 +6,87 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::replica::write::proposer::counter;
+use crate::api::limits::Permit;
+use crate::replica::Outcome;
+use crate::replica::prefix_quota::Reservation;
+use crate::replica::write::proposer;
 
-/// The waiting requests, indexed by the counter that identifies their proposal and its outcome `T`.
-/// `K` is what a request has reserved, such as its permit. It is kept until the outcome arrives,
-/// even if the client has given up, because the replica still works on the proposal.
+/// What a request has reserved for its proposal. It is kept until the outcome arrives, even if the
+/// client has given up, because the replica still works on the proposal. Dropping it releases both
+/// reservations.
 #[derive(Debug)]
-pub struct Waiting<T, K> {
-    thread: usize,
-    inner: Mutex<Inner<T, K>>,
+pub(super) struct HeldUntilOutcome {
+    pub(super) _permit: Option<Permit>,
+    pub(super) _prefix_reservation: Reservation,
+}
+
+/// The waiting requests, indexed by *counter*: the number that identifies a proposal and its
+/// outcome within this member.
+#[derive(Debug)]
+pub(super) struct WaitingProposals {
+    worker_number: usize,
+    inner: Mutex<Inner>,
 }
 
 #[derive(Debug)]
-struct Inner<T, K> {
+struct Inner {
+    /// The number of tickets so far.
     issued: u64,
     /// Outcomes come in the order of their counters, so a tree touches less memory than a hash map.
-    pending: BTreeMap<u64, Pending<T, K>>,
+    pending: BTreeMap<u64, Pending>,
 }
 
 #[derive(Debug)]
-struct Pending<T, K> {
+struct Pending {
     /// Nothing receives the outcome if the request was cancelled.
-    sender: oneshot::Sender<T>,
-    _kept: K,
+    sender: oneshot::Sender<Outcome>,
+    _held: HeldUntilOutcome,
 }
 
 /// One waiting request.
 #[derive(Debug)]
-pub struct Ticket<T> {
-    pub counter: u64,
-    receiver: oneshot::Receiver<T>,
+pub(super) struct Ticket {
+    pub(super) counter: u64,
+    receiver: oneshot::Receiver<Outcome>,
 }
 
-impl<T, K> Waiting<T, K> {
-    pub fn new(thread: usize) -> Arc<Self> {
+impl WaitingProposals {
+    pub(super) fn new(worker_number: usize) -> Arc<Self> {
         let inner = Inner { issued: 0, pending: BTreeMap::new() };
-        Arc::new(Self { thread, inner: Mutex::new(inner) })
+        Arc::new(Self { worker_number, inner: Mutex::new(inner) })
     }
 
     /// Registers a request under a new counter.
-    pub fn issue(&self, kept: K) -> Ticket<T> {
+    pub(super) fn issue(&self, held: HeldUntilOutcome) -> Ticket {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.inner.lock();
         inner.issued += 1;
-        let counter = counter(self.thread, inner.issued);
-        inner.pending.insert(counter, Pending { sender, _kept: kept });
+        let counter = proposer::counter(self.worker_number, inner.issued);
+        inner.pending.insert(counter, Pending { sender, _held: held });
         drop(inner);
         Ticket { counter, receiver }
     }
 
     /// Removes a request for which no outcome will arrive, and releases what it has reserved.
-    pub fn withdraw(&self, counter: u64) {
-        let withdrawn = self.inner.lock().pending.remove(&counter);
-        // Dropped after the unlock, because dropping the `K` may wake other requests.
-        drop(withdrawn);
+    pub(super) fn remove(&self, counter: u64) {
+        let removed = self.inner.lock().pending.remove(&counter);
+        // Dropped after the unlock, because releasing a permit may wake other requests.
+        drop(removed);
     }
 
-    pub fn complete(&self, counter: u64, outcome: T) {
-        let waiting = self.inner.lock().pending.remove(&counter);
-        if let Some(waiting) = waiting {
+    /// Sends a request its outcome, and releases what it has reserved.
+    pub(super) fn complete(&self, counter: u64, outcome: Outcome) {
+        let pending = self.inner.lock().pending.remove(&counter);
+        if let Some(pending) = pending {
             // The request may have been cancelled.
-            drop(waiting.sender.send(outcome));
+            drop(pending.sender.send(outcome));
         }
     }
 }
 
-impl<T> Ticket<T> {
+impl Ticket {
     /// Waits for the outcome. Returns `None` if the worker ends first.
-    pub async fn outcome(&mut self) -> Option<T> {
+    pub(super) async fn outcome(&mut self) -> Option<Outcome> {
         (&mut self.receiver).await.ok()
     }
 }

@@ -1,5 +1,9 @@
-//! The short reads of a [`Reader`] besides ranges and events: users, roles and tokens, the queue of
-//! a lock or an election, and the keys that the leader of a standby and `undo` compare.
+//! The reads of a [`Reader`] other than ranges and events. They serve authentication, a standby,
+//! the command `undo`, and the queues of locks and elections, in this order.
+//!
+//! Each result passes through `Reader::report`, directly or in `Reader::read_guarded`. That calls
+//! the reader's fault hook if the read has failed, and returns the result unchanged. The guard of
+//! `Reader::keep` delays compactions from removing rows during a read.
 
 use std::ops::ControlFlow;
 
@@ -18,10 +22,11 @@ use crate::store::read::key_history::{key_written_at, last_written_keys};
 use crate::store::read::undo::{self, Deletions};
 use crate::store::read::users;
 
-/// A queue of a lock or an election is short if its keys take less than this. Each key counts as
-/// its length plus `ROW_BYTES`, so a short queue has fewer than 256 keys.
-const SHORT_BYTES: usize = 256 * ROW_BYTES;
-const ROW_BYTES: usize = 1 << 10;
+/// The cost of reading one key of a queue, in addition to the key's length in bytes.
+const COST_PER_KEY: usize = 1 << 10;
+/// The queue of a lock or an election is short if reading it costs less than this. So a short queue
+/// has fewer than 256 keys.
+const SHORT_QUEUE_COST: usize = 256 * COST_PER_KEY;
 
 impl Reader {
     /// Checks the rights of `caller` against the newest state.
@@ -36,12 +41,12 @@ impl Reader {
                 self.store.at_one_moment(|rows| rows.lease_keys(lease, from, 1))?;
             Ok(keys.pop())
         };
-        // A failed read is returned here, and a refusal on the next line.
-        let checked = self.report(self.status.auth().check(caller, request, &first_key))?;
-        Ok(checked.map_err(Rejection::Auth)?)
+        let granted_or_denied =
+            self.report(self.status.auth().check(caller, request, &first_key))?;
+        granted_or_denied.map_err(|denial| Rejection::Auth(denial).into())
     }
 
-    /// The simple token with this hash.
+    /// The stored token with this hash. Only etcd's "simple" tokens are stored, and JWTs are not.
     pub fn token(&self, hash: &TokenHash) -> Result<Option<Token>, Fault> {
         self.report(users::token(self.store.engine().newest(), hash))
     }
@@ -66,14 +71,15 @@ impl Reader {
         self.report(self.store.at_one_moment(|rows| key_written_at(rows, revision)))
     }
 
-    /// The keys of the last change and of the last put; none without history.
+    /// The keys of the last change and of the last put; none without history. A standby
+    /// compares these keys with its source, to verify that both have the same history.
     pub fn last_written_keys(&self) -> Result<Vec<Bytes>, Fault> {
         self.report(self.store.at_one_moment(last_written_keys))
     }
 
-    /// Reads one page of the keys of `scope` at `revision`, starting at the key `from`. The
-    /// revision 0 means the newest revision.
-    pub fn page(&self, scope: &Scope, from: Bytes, revision: i64) -> Result<Page, Unreadable> {
+    /// Reads one page of the keys of `scope` at `revision` for `undo`, starting at the key `from`.
+    /// The revision 0 means the newest revision.
+    pub fn undo_page(&self, scope: &Scope, from: Bytes, revision: i64) -> Result<Page, Unreadable> {
         let oldest = if revision > 0 { revision } else { self.status.visible_revision() };
         self.read_guarded(&self.keep(), oldest, |rows| {
             let state = rows.state()?;
@@ -96,7 +102,8 @@ impl Reader {
         })
     }
 
-    /// Whether `key`, which was put at `revision`, has since been deleted or marked for deletion.
+    /// Whether `key`, which was put at `revision`, has since been deleted, or has become a
+    /// Kubernetes object that is terminating.
     pub fn is_deleted_after(&self, key: &[u8], revision: i64) -> Result<bool, Unreadable> {
         self.read_guarded(&self.keep(), self.status.visible_revision(), |rows| {
             Ok(undo::is_deleted_after(rows, key, revision)?)
@@ -105,12 +112,12 @@ impl Reader {
 
     /// Whether `range` has so few keys that a serving thread may read them itself.
     pub fn is_short_queue(&self, range: &KeyRange) -> Result<bool, Fault> {
-        let mut left = SHORT_BYTES;
+        let mut cost_left = SHORT_QUEUE_COST;
         self.report(self.store.newest().scan(range, Detail::Heads, &mut |row| {
-            left = left.saturating_sub(row.key.len() + ROW_BYTES);
-            if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            cost_left = cost_left.saturating_sub(row.key.len() + COST_PER_KEY);
+            if cost_left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         }))?;
-        Ok(left > 0)
+        Ok(cost_left > 0)
     }
 
     /// The key of `range` with the lowest create revision. Reads every key of the range.

@@ -1,5 +1,6 @@
 //! Cursors that read the rows of a response in slices, because the rows may be too many to keep in
-//! memory. Each cursor holds a [`Kept`] guard, which protects its rows from compactions.
+//! memory. Each cursor holds a [`Kept`] guard, which protects its rows from compactions. The guard
+//! expires if a compaction stops waiting for it, and a read of compacted rows then fails.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -60,7 +61,7 @@ pub enum Taken {
 
 impl Taken {
     /// Increments `taken` if the row was taken. Returns whether to continue.
-    fn add_to(self, taken: &mut i64) -> ControlFlow<()> {
+    fn count_and_flow(self, taken: &mut i64) -> ControlFlow<()> {
         if self != Self::Refused {
             *taken += 1;
         }
@@ -103,10 +104,11 @@ pub struct Listing {
     /// The part of the range that is not read yet.
     rest: KeyRange,
     /// The number of rows that the limit still allows. A sorted listing does not count it down.
-    left: i64,
+    limit_left: i64,
     /// The number of rows that the caller has taken so far.
-    taken: i64,
+    rows_taken: i64,
     /// Whether the range has rows after those that were taken, even if the limit excludes them.
+    /// This is the field `more` of the response, whereas [`Slices::has_more`] respects the limit.
     has_rows_after: bool,
     /// All rows, if they are sorted by something else than the key.
     sorted: Option<Sorted>,
@@ -127,8 +129,8 @@ impl Listing {
             before,
             store_revision: 0,
             rest: query.range.clone(),
-            left: if query.limit > 0 { query.limit } else { i64::MAX },
-            taken: 0,
+            limit_left: if query.limit > 0 { query.limit } else { i64::MAX },
+            rows_taken: 0,
             has_rows_after: !query.count_only && !query.range.is_empty(),
             sorted: None,
             kept,
@@ -138,14 +140,16 @@ impl Listing {
 
     /// Whether the first rows that are read are the first of the response: there is no filter, and
     /// no other order.
-    pub fn is_unfiltered_by_key(&self) -> bool {
+    pub fn is_in_key_order_without_filter(&self) -> bool {
         range::is_by_key(&self.query) && !self.query.is_filtered()
     }
 
-    /// Whether [`Self::summary`] is quick: all keys were read, or the revision is recent.
+    /// Whether [`Self::summary`] is quick: all keys were read, or the revision is the newest or a
+    /// recent one.
     pub fn is_count_cheap(&self) -> bool {
         let is_whole = !self.has_rows_after && !self.query.count_only && !self.query.is_filtered();
-        is_whole || self.query.revision <= 0 || self.reader.is_recent(self.query.revision)
+        let reads_newest = self.query.revision <= 0;
+        is_whole || reads_newest || self.reader.is_recent(self.query.revision)
     }
 
     /// Returns the `more` and `count` fields of the response, and the store's revision at the first
@@ -154,10 +158,16 @@ impl Listing {
         if let Some(Sorted { summary, .. }) = self.sorted {
             return Ok((summary, self.store_revision));
         }
+        let summary = Summary { more: self.has_rows_after, count: self.count_keys()? };
+        Ok((summary, self.store_revision))
+    }
+
+    /// Returns the number of keys in the range, regardless of the limit and the filters.
+    fn count_keys(&mut self) -> Result<i64, Unreadable> {
         let more = self.has_rows_after;
-        // If all rows were read, their number may save a second scan.
-        let total_rows = (!more && !self.query.count_only).then_some(self.taken);
-        let is_page = more && self.query.revision > 0 && self.is_unfiltered_by_key();
+        // If all rows were read, their number saves a second scan, unless the query has filters.
+        let total_rows = (!more && !self.query.count_only).then_some(self.rows_taken);
+        let is_page = more && self.query.revision > 0 && self.is_in_key_order_without_filter();
         // If this listing is one page of a list and another page follows, its count may be cached,
         // and it caches the count for the next page. The cache is keyed by the position that is
         // read.
@@ -173,9 +183,9 @@ impl Listing {
             })?,
         };
         if let Some(before) = page_position {
-            self.reader.page_counts.note(before, &self.rest, count - self.taken);
+            self.reader.page_counts.note(before, &self.rest, count - self.rows_taken);
         }
-        Ok((Summary { more, count }, self.store_revision))
+        Ok(count)
     }
 
     /// Runs `read` on a snapshot, and passes it the point in history that this listing reads.
@@ -185,9 +195,13 @@ impl Listing {
     ) -> Result<T, Unreadable> {
         let reader = self.reader.clone();
         let kept = self.kept.clone();
-        // Before the first read no revision is pinned, and `i64::MIN` counts as compacted as soon
-        // as the guard has expired.
-        let oldest = self.before.map_or(i64::MIN, |before| before.main - 1);
+        // If the guard has expired, the read fails if the revision `oldest` is compacted.
+        let oldest = match self.before {
+            // The rows before a position may belong to the preceding revision.
+            Some(before) => before.main - 1,
+            // No revision is pinned yet, so an expired guard always fails the read.
+            None => i64::MIN,
+        };
         reader.read_guarded(&kept, oldest, |rows| {
             let at = self.pin_moment(rows)?;
             read(self, rows, at)
@@ -211,16 +225,17 @@ impl Listing {
     }
 
     fn read_by_key(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
-        let page = Range { range: self.rest.clone(), limit: self.left, ..self.query.clone() };
+        let page = Range { range: self.rest.clone(), limit: self.limit_left, ..self.query.clone() };
         let mut taken = 0;
-        // The key of the row at which the read stops. Only that key is copied.
+        // The key of the row at which the read stops. Only that key is copied. It stays empty if
+        // the range ends first, and `rest` is then not read again.
         let mut stop_key = Bytes::new();
         let mut is_refused = false;
         let more = self.read_rows(|_, rows, at| {
             let more = range::read_page(rows, &page, at, detail, &mut |row| {
                 let verdict = take(row);
                 is_refused = verdict == Taken::Refused;
-                let flow = verdict.add_to(&mut taken);
+                let flow = verdict.count_and_flow(&mut taken);
                 if flow.is_break() || taken == page.limit {
                     stop_key = Bytes::copy_from_slice(row.key);
                 }
@@ -229,8 +244,8 @@ impl Listing {
             Ok(more?)
         })?;
         self.has_rows_after = more || is_refused;
-        self.taken += taken;
-        self.left -= taken;
+        self.rows_taken += taken;
+        self.limit_left -= taken;
 
         // The rest includes a refused row, and excludes a taken one. The start of a range is
         // inclusive, and its end is exclusive.
@@ -254,7 +269,7 @@ impl Listing {
         }
         let mut sort = |bytes_max| {
             self.read_rows(|listing, rows, at| {
-                Ok(range::arrange(rows, &listing.query, at, bytes_max)?)
+                Ok(range::read_sorted(rows, &listing.query, at, bytes_max)?)
             })
         };
         // A sort returns `None` if its rows exceed the limit. It is then repeated with the high
@@ -273,16 +288,16 @@ impl Listing {
 
     fn read_sorted(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
         let sorted = self.sorted()?;
-        let begun = usize::try_from(self.taken).unwrap_or(usize::MAX);
+        let begun = usize::try_from(self.rows_taken).unwrap_or(usize::MAX);
         let mut taken = 0;
         self.read_rows(|_, rows, _| {
-            let left = sorted.iter().skip(begun);
-            let visited =
-                rows.visit_versions(left, detail, &mut |row| take(row).add_to(&mut taken));
+            let unread = sorted.iter().skip(begun);
+            let visited = rows
+                .visit_versions(unread, detail, &mut |row| take(row).count_and_flow(&mut taken));
             Ok(visited?)
         })?;
-        self.taken += taken;
-        self.has_rows_after = (self.taken as usize) < sorted.len();
+        self.rows_taken += taken;
+        self.has_rows_after = (self.rows_taken as usize) < sorted.len();
         Ok(())
     }
 }
@@ -304,7 +319,7 @@ impl Slices for Listing {
     }
 
     fn has_more(&self) -> bool {
-        self.has_rows_after && self.left > 0
+        self.has_rows_after && self.limit_left > 0
     }
 
     fn read(&mut self, detail: Detail, take: Take<'_>) -> Result<(), Unreadable> {
@@ -318,7 +333,7 @@ impl Slices for Listing {
         } else {
             self.read_sorted(detail, take)
         };
-        // The guard learns of the progress even if the read has failed.
+        // A compaction continues to wait for a guard whose reader makes progress.
         self.kept.advance(bytes);
         result
     }
@@ -357,7 +372,7 @@ impl Slices for Removed {
         self.reader.read_guarded(&self.kept, self.next.main - 1, |rows| {
             let ended = rows.ended(self.next, self.left, detail, &mut |row| {
                 bytes += row.key.len() + row.whole_len();
-                take(row).add_to(&mut taken)
+                take(row).count_and_flow(&mut taken)
             });
             Ok(ended?)
         })?;
@@ -393,12 +408,12 @@ impl Slices for Replaced {
         let whole = self.previous.as_ref().map(KeyValue::as_row).filter(RowRef::is_whole);
         if let Some(row) = whole {
             // There is no further row, so it does not matter whether the caller wants more.
-            let _wants_more = take(row).add_to(&mut taken);
+            let _wants_more = take(row).count_and_flow(&mut taken);
         } else {
             // A large value is stored apart from its version, and must be read from the store.
             self.reader.read_guarded(&self.kept, self.revision - 1, |rows| {
                 let visited = rows.visit_versions(&self.previous, detail, &mut |row| {
-                    take(row).add_to(&mut taken)
+                    take(row).count_and_flow(&mut taken)
                 });
                 Ok(visited?)
             })?;

@@ -4,7 +4,9 @@
 pub(super) mod alarms;
 pub(super) mod delete_cost;
 pub(super) mod disk_share;
+mod measurement;
 pub mod prefix_quota;
 pub(super) mod quota;
 pub(super) mod scratch;
+mod thresholds;
 pub(super) mod transfer_cost;

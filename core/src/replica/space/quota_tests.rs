@@ -5,6 +5,8 @@ use metastore_domain::mvcc::Totals;
 use metastore_domain::{KeyRange, Machine};
 
 use super::*;
+use crate::replica::space::disk_share::Inodes;
+use crate::replica::status::reservations::Level;
 use crate::store::engine::memory::MemoryEngine;
 
 const MIB: u64 = 1 << 20;
@@ -32,10 +34,10 @@ fn fixture(change: impl FnOnce(&mut DiskShare)) -> Fixture {
 
 /// Sets the bytes that must stay free.
 fn keep_free(quota: &Quota, keep_free_bytes: u64) {
-    let DiskLimits { disk, quota: bytes, .. } = &**quota.limits.load();
+    let DiskLimits { disk, quota_bytes, .. } = &**quota.limits.load();
     let DiskShare { quota_backend_bytes, capacity_bytes, .. } = *disk;
     let disk = DiskShare { directory: disk.directory.clone(), quota_backend_bytes, capacity_bytes };
-    quota.limits.store(Arc::new(DiskLimits { disk, quota: *bytes, keep_free_bytes }));
+    quota.limits.store(Arc::new(DiskLimits { disk, quota_bytes: *quota_bytes, keep_free_bytes }));
 }
 
 fn put(bytes: usize) -> Command {

@@ -34,7 +34,7 @@ impl MemberStatus {
     /// Whether the disk has space for the history that deleting all keys would write. If so, the
     /// space that an individual delete needs is not computed.
     pub fn has_space_to_delete_all(&self) -> bool {
-        self.space.can_delete_and_rewrite(self.contents.end_bytes.load(Ordering::Relaxed))
+        self.space.can_delete_and_rewrite(self.contents.delete_all_bytes.load(Ordering::Relaxed))
     }
 
     /// Bytes of history that can be read.
@@ -90,9 +90,9 @@ impl MemberStatus {
         self.contents.auth.load()
     }
 
-    /// The number of simple tokens.
+    /// The number of stored auth tokens, which etcd calls "simple" tokens.
     pub fn tokens(&self) -> usize {
-        self.contents.tokens.load(Ordering::Relaxed)
+        self.contents.simple_tokens.load(Ordering::Relaxed)
     }
 
     pub(in crate::replica) fn set_auth(&self, auth: &Auth) {
@@ -100,16 +100,18 @@ impl MemberStatus {
             self.contents.auth.store(Arc::clone(&auth.tables));
             self.notify();
         }
-        self.contents.tokens.store(auth.tokens.count(), Ordering::Relaxed);
+        self.contents.simple_tokens.store(auth.tokens.count(), Ordering::Relaxed);
     }
 
-    /// Publishes the totals, role, alarms, members and time marks of the state machine.
+    /// Publishes the totals, feature level, role, alarms, members and time marks of the state
+    /// machine.
     pub(in crate::replica) fn set_machine(&self, machine: &Machine) {
         let totals = &machine.totals;
         let contents = &self.contents;
         contents.keys.store(totals.live_rows, Ordering::Relaxed);
         contents.logical_bytes.store(totals.logical_bytes(), Ordering::Relaxed);
-        contents.end_bytes.store(totals.end_bytes, Ordering::Relaxed);
+        contents.delete_all_bytes.store(totals.end_bytes, Ordering::Relaxed);
+        // `dead` is all history that was ever written, and `forgotten` is its compacted part.
         contents.kept_bytes.store(totals.dead.bytes - totals.forgotten.bytes, Ordering::Relaxed);
         contents.compacted_bytes.store(totals.forgotten.bytes, Ordering::Relaxed);
         contents.lists.lock().marks = machine.marks.shared();

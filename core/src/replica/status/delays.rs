@@ -3,8 +3,8 @@
 //! On each tick, a member determines which members it waits for. A voter is *late* if it has been
 //! silent, or has not synced an entry, for too long. The leader waits for late voters only if the
 //! remaining voters are not a majority. It always waits for itself if its own disk is slow, because
-//! new proposals wait for its sync. A follower waits for a silent leader, and also receives the
-//! leader's list of late members.
+//! new proposals wait for its sync. A follower waits for a silent leader. It also receives the
+//! leader's list of late members, which is not handled here.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ pub struct Late {
     pub since_ms: i64,
 }
 
-/// What is known of one member.
+/// What is known of one member. The times are on the monotonic clock of this member.
 #[derive(Debug, Clone, Copy)]
 struct Seen {
-    heard_at: i64,
+    heard_at_ms: i64,
     /// An index that the member has to reach.
     awaited_index: u64,
     /// When the leader began to wait for that index.
-    awaited_since: i64,
+    awaited_since_ms: i64,
 }
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Delays {
     own_id: u64,
     /// A member is late after this time.
     late_ms: i64,
-    ticked_at: Option<i64>,
+    ticked_at_ms: Option<i64>,
     members: BTreeMap<u64, Seen>,
     /// The last known leader.
     leader: u64,
@@ -45,14 +45,14 @@ pub(crate) struct Delays {
 impl Delays {
     pub(crate) fn new(own_id: u64, heartbeat_ms: i64) -> Self {
         let late_ms = LATE_TICKS * heartbeat_ms;
-        Self { own_id, late_ms, ticked_at: None, members: BTreeMap::new(), leader: 0 }
+        Self { own_id, late_ms, ticked_at_ms: None, members: BTreeMap::new(), leader: 0 }
     }
 
     /// Records that a packet from `member` has arrived.
     pub(crate) fn record_packet(&mut self, member: u64, now_ms: i64) {
-        let new = Seen { heard_at: now_ms, awaited_index: 0, awaited_since: now_ms };
+        let new = Seen { heard_at_ms: now_ms, awaited_index: 0, awaited_since_ms: now_ms };
         let seen = self.members.entry(member).or_insert(new);
-        seen.heard_at = now_ms;
+        seen.heard_at_ms = now_ms;
     }
 
     /// Returns the members for which this member waits. `voters` has the id and the newest durable
@@ -65,14 +65,14 @@ impl Delays {
         voters: impl IntoIterator<Item = (u64, u64)>,
         last_index: u64,
     ) -> Vec<Late> {
-        let previous_tick = self.ticked_at.replace(now_ms);
-        if let Some(ticked_at) = previous_tick
-            && now_ms.saturating_sub(ticked_at) > self.late_ms
+        let previous_tick = self.ticked_at_ms.replace(now_ms);
+        if let Some(ticked_at_ms) = previous_tick
+            && now_ms.saturating_sub(ticked_at_ms) > self.late_ms
         {
             // This process was paused, or its thread was busy. So this member is late, and not the
             // others.
             self.members.clear();
-            return vec![Late { member: self.own_id, since_ms: ticked_at }];
+            return vec![Late { member: self.own_id, since_ms: ticked_at_ms }];
         }
         if raft_status.leader != 0 {
             self.leader = raft_status.leader;
@@ -90,11 +90,11 @@ impl Delays {
         // responds.
         for seen in self.members.values_mut() {
             seen.awaited_index = 0;
-            seen.awaited_since = now_ms;
+            seen.awaited_since_ms = now_ms;
         }
         match self.members.get(&self.leader) {
-            Some(leader) if now_ms - leader.heard_at > self.late_ms => {
-                vec![Late { member: self.leader, since_ms: leader.heard_at }]
+            Some(leader) if now_ms - leader.heard_at_ms > self.late_ms => {
+                vec![Late { member: self.leader, since_ms: leader.heard_at_ms }]
             }
             _ => Vec::new(),
         }
@@ -111,18 +111,19 @@ impl Delays {
         let mut late = Vec::new();
         for (member, durable) in voters {
             voter_count += 1;
-            let new = Seen { heard_at: now_ms, awaited_index: last_index, awaited_since: now_ms };
+            let new =
+                Seen { heard_at_ms: now_ms, awaited_index: last_index, awaited_since_ms: now_ms };
             let seen = self.members.entry(member).or_insert(new);
             if member == self.own_id {
                 // The leader sends itself no packets, and is never silent.
-                seen.heard_at = now_ms;
+                seen.heard_at_ms = now_ms;
             }
             if durable >= seen.awaited_index {
                 // The voter has reached its target. The next target is the current end of the log.
                 seen.awaited_index = last_index;
-                seen.awaited_since = now_ms;
+                seen.awaited_since_ms = now_ms;
             }
-            let since_ms = seen.heard_at.min(seen.awaited_since);
+            let since_ms = seen.heard_at_ms.min(seen.awaited_since_ms);
             if now_ms - since_ms > self.late_ms {
                 late.push(Late { member, since_ms });
             }

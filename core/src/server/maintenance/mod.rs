@@ -1,9 +1,11 @@
-//! Background work: flushes and log truncation (`upkeep.rs`), reclaiming disk space (`reclaim.rs`),
-//! reacting to a larger quota (`quota.rs`), detecting a stalled RocksDB (`stall.rs`), measuring
-//! usage by prefix (`usage.rs`), exporting traces (`traces.rs`), and warming the page cache
-//! (`warm.rs`).
+//! Background work: flushes and log truncation (`upkeep.rs`, `flushes.rs`), reclaiming disk space
+//! (`reclaim.rs`), reacting to a larger quota (`quota.rs`), detecting a stalled RocksDB
+//! (`stall.rs`), measuring usage by prefix (`usage.rs`), exporting traces (`traces.rs`), and
+//! warming the page cache (`warm.rs`).
 
+mod flushes;
 pub(super) mod quota;
+mod quota_scans;
 mod reclaim;
 pub(super) mod stall;
 pub(super) mod traces;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use metastore_domain::Mutation;
 use metastore_domain::command::{Compare, Operand, Range, Relation, Sort, SortTarget};
 use metastore_domain::effects::LoggedEvent;
-use metastore_domain::mvcc::range::{arrange, is_by_key, read_page};
+use metastore_domain::mvcc::range::{is_by_key, read_page, read_sorted};
 use metastore_domain::txn::compare;
 
 use super::*;
@@ -195,7 +195,7 @@ fn read(engine: &MemoryEngine, query: &Range, at: At) -> (Vec<String>, usize, us
     if is_by_key(query) {
         read_page(&rows, query, at, Detail::Whole, take).unwrap();
     } else {
-        let (kvs, _) = arrange(&rows, query, at, usize::MAX).unwrap().unwrap();
+        let (kvs, _) = read_sorted(&rows, query, at, usize::MAX).unwrap().unwrap();
         rows.visit_versions(&kvs, Detail::Whole, take).unwrap();
     }
     (keys, reads.rows.get(), reads.values.get())

@@ -19,11 +19,11 @@ pub struct Certificate {
     pub der: CertificateDer<'static>,
     pub(crate) names: Names,
     pub(crate) key: Key,
-    /// Unix time.
+    /// The end and the start of the validity period, in Unix time.
     pub not_after: i64,
     not_before: i64,
     pub(super) serial: Vec<u8>,
-    /// In DER. As in Go, names are compared byte by byte.
+    /// The names of the subject and the issuer, in DER. As in Go, names are compared byte by byte.
     pub(super) subject: Vec<u8>,
     pub(super) issuer: Vec<u8>,
     pub(super) extensions: Extensions,
@@ -50,15 +50,16 @@ impl fmt::Display for Certificate {
 
 impl Certificate {
     pub fn parse(der: &[u8]) -> Result<Self, Refusal> {
+        // The empty slice requires that no bytes follow the certificate.
         let Ok(([], x509)) = X509Certificate::from_der(der) else {
             return Err(Refusal::bad("a certificate in the chain is not valid X.509"));
         };
         let is_version_3 = x509.version() == X509Version::V3;
         // Like Go, core ignores extensions in versions 1 and 2, which do not define any.
-        let read = syntax::check_certificate(der)
+        let extensions_or_defect = syntax::check_certificate(der)
             .map_err(|part| format!("has an invalid {part}"))
             .and_then(|()| Extensions::read(if is_version_3 { x509.extensions() } else { &[] }));
-        let (mut extensions, mut defect) = match read {
+        let (mut extensions, mut defect) = match extensions_or_defect {
             Ok(extensions) => (extensions, None),
             Err(defect) => (Extensions::default(), Some(defect)),
         };

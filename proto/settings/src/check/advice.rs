@@ -7,7 +7,7 @@ use metastore_messages::free_space::keep_free_bytes;
 
 use super::rules::ELECTION_TIMEOUT_MAX;
 use super::tls;
-use crate::effective::Way;
+use crate::effective::ConfigStyle;
 use crate::finding::Warning;
 use crate::settings::{Settings, TXN_OPS_MAX};
 use crate::settings::{auth, traces};
@@ -73,7 +73,7 @@ const RULES: [Rule; 30] = [
 
 pub(crate) fn warnings(fields: &Fields, settings: &Settings) -> Vec<Warning> {
     let ruled = RULES.iter().filter_map(|rule| rule(fields, settings));
-    ruled.chain(auth::wrong_cost(fields)).chain(tls::warnings(fields, settings)).collect()
+    ruled.chain(auth::bcrypt_cost_warning(fields)).chain(tls::warnings(fields, settings)).collect()
 }
 
 fn many_segments(fields: &Fields, settings: &Settings) -> Option<Warning> {
@@ -104,11 +104,13 @@ fn advised_memory_mib(base_mib: u128, segments: u128) -> u128 {
 /// Explains why etcd's defaults apply instead of metastore's own. They apply as soon as the program
 /// is configured in one of etcd's ways.
 fn why_etcd_defaults_apply(settings: &Settings) -> &'static str {
-    match settings.way {
-        // The callers never pass `Way::Own`, with which etcd's defaults do not apply.
-        Way::Flags | Way::Own => "the program was started with a flag or under the name etcd",
-        Way::Variables => "an ETCD_ variable is set",
-        Way::File => "a YAML file is used",
+    match settings.config_style {
+        // The callers never pass `ConfigStyle::Own`, with which etcd's defaults do not apply.
+        ConfigStyle::Flags | ConfigStyle::Own => {
+            "the program was started with a flag or under the name etcd"
+        }
+        ConfigStyle::Variables => "an ETCD_ variable is set",
+        ConfigStyle::Yaml => "a YAML file is used",
     }
 }
 
@@ -179,7 +181,7 @@ fn advertises_any_address(fields: &Fields, settings: &Settings) -> Option<Warnin
     let given = &fields.advertise_client_urls;
     let field = if given.is_given() { given } else { &fields.listen_client_urls };
     let advertised = &settings.member.advertise_client_urls;
-    let unreachable = advertised.iter().find_map(|url| urls::unreachable(url))?;
+    let unreachable = advertised.iter().find_map(|url| urls::why_unreachable(url))?;
     let reason = format!(
         "{unreachable}. So core tells each client the address that it used; other clients may not reach that"
     );
@@ -193,7 +195,7 @@ fn advertises_any_peer_address(fields: &Fields, settings: &Settings) -> Option<W
     let given = &fields.initial_advertise_peer_urls;
     let field = if given.is_given() { given } else { &fields.initial_cluster };
     let advertised = &settings.member.advertise_peer_urls;
-    let unreachable = advertised.iter().find_map(|url| urls::unreachable(url))?;
+    let unreachable = advertised.iter().find_map(|url| urls::why_unreachable(url))?;
     let remedy = "write a name of this host before you add a member on another host";
     Some(field.finding(unreachable, remedy))
 }

@@ -2,7 +2,7 @@
 //! can set defaults with `METASTORE_DEFAULT_` variables. After those, etcd's defaults apply if the
 //! program was configured with etcd's flags, variables or YAML file.
 
-use crate::effective::{Effective, Known, ValueSource, Way};
+use crate::effective::{ConfigStyle, Effective, EffectiveValues, ValueSource};
 use crate::table::{DATA_DIR, Field, Fields};
 use crate::value::parse;
 use crate::variable::Variable;
@@ -21,14 +21,14 @@ const ETCD_DEFAULTS: [(&str, &str); 3] = [
 
 /// Adds the defaults for variables that are missing from `known`. `given` contains the same values
 /// as `known`, as struct fields.
-pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
+pub(crate) fn add(known: &mut EffectiveValues, given: &Fields, config_style: ConfigStyle) {
     let text = |field: &Field| field.is_given().then(|| field.text().to_owned());
     if let Some(path) = text(&given.default_data_dir) {
         set_if_absent(known, DATA_DIR, path, ValueSource::Installation);
     }
     // An image's default listen URLs do not apply with flags or a YAML file. There, as in etcd,
     // omitting the URLs means localhost, even if the container uses the host's network.
-    let uses_installation_urls = matches!(way, Way::Own | Way::Variables);
+    let uses_installation_urls = matches!(config_style, ConfigStyle::Own | ConfigStyle::Variables);
     if uses_installation_urls && let Some(urls) = text(&given.default_listen_client_urls) {
         set_if_absent(known, LISTEN, urls, ValueSource::Installation);
     }
@@ -39,7 +39,7 @@ pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
     {
         known.remove(CLUSTER);
     }
-    if way == Way::Own {
+    if config_style == ConfigStyle::Own {
         return;
     }
 
@@ -64,12 +64,12 @@ pub(crate) fn add(known: &mut Known, given: &Fields, way: Way) {
 }
 
 /// etcd's default data directory.
-pub(crate) fn data_dir(known: &Known) -> String {
+pub(crate) fn data_dir(known: &EffectiveValues) -> String {
     format!("{}.etcd", known.get("METASTORE_NAME").map_or("default", Effective::text))
 }
 
 /// Sets a variable that is not set yet.
-fn set_if_absent(known: &mut Known, name: &str, text: String, source: ValueSource) {
+fn set_if_absent(known: &mut EffectiveValues, name: &str, text: String, source: ValueSource) {
     if let Some(row) = Variable::find(name) {
         known.entry(row.name).or_insert_with(|| Effective::new(row, text, source));
     }

@@ -1,6 +1,6 @@
 //! One setting of etcd, as the operator wrote it.
 
-use crate::effective::{ValueSource, Written};
+use crate::effective::{EtcdSpelling, ValueSource};
 use crate::finding::{ConfigError, Finding};
 use crate::table::flags::Flag;
 
@@ -12,7 +12,7 @@ pub(crate) struct Entry {
     /// this entry.
     pub(crate) text: Result<String, ConfigError>,
     pub(crate) source: ValueSource,
-    pub(crate) written: Written,
+    pub(crate) written: EtcdSpelling,
 }
 
 impl Entry {
@@ -22,7 +22,7 @@ impl Entry {
     }
 }
 
-impl Written {
+impl EtcdSpelling {
     /// Builds a finding that names the setting as the operator wrote it, and omits the value.
     pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
         let written_as = self.place.is_some().then(|| self.to_string());

@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use super::entry::Entry;
-use crate::effective::{ValueSource, Written};
+use crate::effective::{EtcdSpelling, ValueSource};
 use crate::finding::{ConfigError, Finding, Findings};
 use crate::table::PREFIX;
 use crate::table::flags::Flag;
@@ -74,7 +74,7 @@ pub fn is_flag(name: &str) -> bool {
 /// If the line begins with a subcommand, `is_setting(subcommand, flag_name)` selects etcd's flags.
 /// Otherwise all arguments are etcd's flags, unless one of them asks for help or the version; only
 /// that request is then returned.
-pub fn divide(
+pub fn split_arguments(
     words: Vec<OsString>,
     is_setting: impl Fn(&str, &str) -> bool,
 ) -> (Vec<OsString>, Vec<OsString>) {
@@ -144,7 +144,7 @@ pub(crate) fn read(words: &[OsString], findings: &mut Findings) -> Vec<Entry> {
             continue;
         };
 
-        let written = Written::named(format!("--{}", argument.name));
+        let written = EtcdSpelling::named(format!("--{}", argument.name));
         let implied_value = flag.is_switch.then_some(OsStr::new("true"));
         let Some(value) = argument.value.or(separate_value).or(implied_value) else {
             let remedy = format!("write {written}=VALUE");

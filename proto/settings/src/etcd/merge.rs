@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::entry::Entry;
 use super::yaml;
-use crate::effective::{Effective, Known, ValueSource, Way};
+use crate::effective::{ConfigStyle, Effective, EffectiveValues, ValueSource};
 use crate::finding::{Finding, Findings};
 use crate::table::flags::ETCD_PREFIX;
 use crate::table::unknown::{self, Verdict};
@@ -18,7 +18,7 @@ use crate::variable::Variable;
 
 /// Adds etcd's settings to the `METASTORE_` variables that are known already.
 pub(crate) struct Merge<'m> {
-    pub(crate) known: &'m mut Known,
+    pub(crate) known: &'m mut EffectiveValues,
     pub(crate) findings: &'m mut Findings,
     /// Variables of the table whose value cannot be read.
     pub(crate) refused: &'m mut Vec<&'static str>,
@@ -36,18 +36,18 @@ impl Merge<'_> {
         flags: Option<Vec<Entry>>,
         variables: Vec<Entry>,
         read_file: impl Fn(&Path) -> io::Result<String>,
-    ) -> Way {
+    ) -> ConfigStyle {
         // A variable that metastore ignores must not select etcd's defaults, which would move the
         // data directory and turn compaction off.
         let has_supported_variable = variables.iter().any(|entry| entry.flag.variable().is_some());
         // If METASTORE_DATA_DIR is set, `ETCD_` variables do not select etcd's defaults either, so
         // that an installation from an older release keeps its defaults.
-        let way = if flags.is_some() {
-            Way::Flags
+        let config_style = if flags.is_some() {
+            ConfigStyle::Flags
         } else if has_supported_variable && !self.known.contains_key(DATA_DIR) {
-            Way::Variables
+            ConfigStyle::Variables
         } else {
-            Way::Own
+            ConfigStyle::Own
         };
 
         let is_config_file = |entry: &Entry| entry.flag.name == "config-file";
@@ -56,22 +56,23 @@ impl Merge<'_> {
         // The reversal adds `--config-file` before `ETCD_CONFIG_FILE`, so the flag wins. As in
         // etcd, giving both is not an error.
         for entry in paths.into_iter().rev() {
-            self.add(entry, way);
+            self.add(entry, config_style);
         }
         let Some(config_file) = self.known.get(CONFIG_FILE).cloned() else {
             for entry in self.resolve_conflicts(entries) {
-                self.add(entry, way);
+                self.add(entry, config_style);
             }
-            return way;
+            return config_style;
         };
 
         // Like the `ETCD_` variables, the file does not select etcd's defaults if
         // METASTORE_DATA_DIR is set.
-        let keeps_own_defaults = way == Way::Own && self.known.contains_key(DATA_DIR);
-        let way = if keeps_own_defaults { Way::Own } else { Way::File };
+        let keeps_own_defaults =
+            config_style == ConfigStyle::Own && self.known.contains_key(DATA_DIR);
+        let config_style = if keeps_own_defaults { ConfigStyle::Own } else { ConfigStyle::Yaml };
         let content = read_file(Path::new(config_file.text()));
-        self.add_config_file(&config_file, content, entries, way);
-        way
+        self.add_config_file(&config_file, content, entries, config_style);
+        config_style
     }
 
     /// Adds the keys of the YAML file. `entries` contains the flags and the `ETCD_` variables.
@@ -80,7 +81,7 @@ impl Merge<'_> {
         config_file: &Effective,
         content: io::Result<String>,
         entries: Vec<Entry>,
-        way: Way,
+        config_style: ConfigStyle,
     ) {
         // The file disables all other entries except the root password, which Bitnami's image also
         // reads when there is a file.
@@ -108,7 +109,7 @@ impl Merge<'_> {
             Some(keys) => self.warn_of_blank_data_dir(keys),
         }
         for entry in keys.unwrap_or_default().into_iter().chain(kept) {
-            self.add(entry, way);
+            self.add(entry, config_style);
         }
     }
 
@@ -154,7 +155,7 @@ impl Merge<'_> {
 
     /// Adds the entry to `known`, unless it is blank or overridden. If the setting already has a
     /// value, only a flag replaces that value.
-    fn add(&mut self, entry: Entry, way: Way) {
+    fn add(&mut self, entry: Entry, config_style: ConfigStyle) {
         if entry.is_blank() {
             return;
         }
@@ -170,7 +171,7 @@ impl Merge<'_> {
 
         // Older releases ignore `ETCD_FORCE_NEW_CLUSTER`, so a running cluster may have it set by
         // mistake. Obeying it after an upgrade would split that cluster.
-        if way == Way::Own && entry.flag.name == "force-new-cluster" {
+        if config_style == ConfigStyle::Own && entry.flag.name == "force-new-cluster" {
             let reason = format!("beside {DATA_DIR} it has no effect: it would split a cluster");
             let remedy = format!("remove it, or set {}", row.name);
             return self.findings.warning(entry.written.finding(reason, remedy));
@@ -204,7 +205,11 @@ impl Merge<'_> {
 }
 
 /// Returns the value that the setting of `entry` already has. `row` is the entry's variable.
-fn find_same_setting<'k>(known: &'k Known, entry: &Entry, row: &Variable) -> Option<&'k Effective> {
+fn find_same_setting<'k>(
+    known: &'k EffectiveValues,
+    entry: &Entry,
+    row: &Variable,
+) -> Option<&'k Effective> {
     known.values().find(|existing| {
         if entry.flag.is_of_bitnami() {
             // The password and its file are one setting. Only a `METASTORE_` variable counts here.

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use crate::table::etcd::fate;
 use crate::table::flags::Flag;
-use crate::{Finding, Input, LogFormat, Review, Settings, divide};
+use crate::{Finding, Input, LogFormat, Review, Settings, split_arguments};
 
 const FILE: &str = "--config-file c.yml";
 
@@ -94,7 +94,7 @@ fn a_question_counts_where_a_flag_may_stand() {
         ("-- --help", ""),
         ("validate --name a --explain", "validate --explain"),
     ] {
-        assert_eq!(divide(words(line), |_, name| name == "name").1, words(own), "{line}");
+        assert_eq!(split_arguments(words(line), |_, name| name == "name").1, words(own), "{line}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::entry::Entry;
 use super::tree::{self, Malformed, Node, Value};
 use crate::check::suspects::is_invisible;
-use crate::effective::{ValueSource, Written};
+use crate::effective::{EtcdSpelling, ValueSource};
 use crate::finding::{ConfigError, Finding, Findings};
 use crate::shown::without_url_users;
 use crate::table::flags::{CLIENT_BLOCK, Flag, IN_BLOCKS, PEER_BLOCK, key_of};
@@ -147,8 +147,8 @@ impl Reader<'_> {
         first.chars().take(KEY_MAX).collect::<String>().to_ascii_lowercase()
     }
 
-    fn written(&self, name: String, key: &Node) -> Written {
-        Written { name, place: Some(format!("{} line {}", self.file, key.line)) }
+    fn written(&self, name: String, key: &Node) -> EtcdSpelling {
+        EtcdSpelling { name, place: Some(format!("{} line {}", self.file, key.line)) }
     }
 
     fn read_top_level_key(&mut self, key: &Node, value: &Node) {
@@ -184,7 +184,7 @@ impl Reader<'_> {
         }
     }
 
-    fn read_block(&mut self, block: &Written, value: &Node) {
+    fn read_block(&mut self, block: &EtcdSpelling, value: &Node) {
         if !matches!(value.value, Value::Map(_) | Value::Null) {
             let remedy = "write keys such as cert-file below it, indented";
             self.findings.error(|| block.finding("it is not a map", remedy));
@@ -205,7 +205,7 @@ impl Reader<'_> {
         }
     }
 
-    fn add(&mut self, flag: Option<Flag>, written: Written, value: &Node) {
+    fn add(&mut self, flag: Option<Flag>, written: EtcdSpelling, value: &Node) {
         let Some(flag) = flag else {
             if !is_blank_or_false(value) {
                 self.findings.warning(unknown_key_warning(&written));
@@ -220,7 +220,7 @@ impl Reader<'_> {
 
 /// Builds the warning for an unknown key. It is not an error, because etcd ignores unknown keys,
 /// and core must start with any file that etcd accepts.
-fn unknown_key_warning(written: &Written) -> Finding {
+fn unknown_key_warning(written: &EtcdSpelling) -> Finding {
     let nearest = Flag::nearest(&written.name).map(key_of).filter(|key| *key != written.name);
     let remedy = nearest.map_or("remove it".to_owned(), |key| format!("did you mean {key}?"));
     written.finding("there is no such key, so it has no effect", remedy)

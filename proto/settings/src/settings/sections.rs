@@ -1,4 +1,6 @@
 //! The parsed settings: one small struct for each component that needs settings.
+//!
+//! *The table* (`crate::table`) lists every `METASTORE_` variable with its default.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use super::sidecar::SidecarSettings;
 use super::tls::TlsSettings;
 use super::traces::TraceSettings;
 use super::usage::UsageSettings;
-use crate::effective::{Effective, ValueSource, Way};
+use crate::effective::{ConfigStyle, Effective, ValueSource};
 use crate::finding::{ConfigError, Finding};
 use crate::shown::shortened;
 use crate::table::Fields;
@@ -35,15 +37,17 @@ const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 /// The quota if METASTORE_QUOTA_BACKEND_BYTES is 0: 80 % of the volume, or of the capacity that is
 /// configured for this member. A share is counted in hundredths of a percent.
 pub const DEFAULT_QUOTA: Share = Share::Part(8000);
-/// A larger request, or transaction, would not fit in memory.
+/// A larger request would not fit in memory.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
+/// A transaction with more operations would not fit in memory.
 pub(crate) const TXN_OPS_MAX: usize = 1_000_000;
 /// What 0 means for METASTORE_SNAPSHOT_CATCHUP_ENTRIES, as in etcd.
-const CATCHUP_ENTRIES: u64 = 5000;
+const DEFAULT_CATCHUP_ENTRIES: u64 = 5000;
 /// What 0 means for METASTORE_WARNING_UNARY_REQUEST_DURATION, as in etcd.
-const SLOW_REQUEST: Duration = Duration::from_millis(300);
-/// What 0 means for METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL, as in etcd, and its least value.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
+const DEFAULT_SLOW_REQUEST: Duration = Duration::from_millis(300);
+/// What 0 means for METASTORE_WATCH_PROGRESS_NOTIFY_INTERVAL, as in etcd.
+const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
+/// A shorter interval is raised to this one.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// All settings of core and the sidecar.
@@ -81,7 +85,9 @@ pub struct Settings {
     /// Every variable with its effective text and where it comes from, in the table's order.
     pub effective: Vec<Effective>,
     pub suspects: Suspects,
-    pub(crate) way: Way,
+    /// How the program was configured: with its own variables, or with etcd's flags, variables or
+    /// YAML file.
+    pub(crate) config_style: ConfigStyle,
 }
 
 /// Signs that the settings may select the wrong data directory, or may not allow a first start.
@@ -102,8 +108,9 @@ pub struct Suspects {
     pub(crate) legacy_data_dir: Option<PathBuf>,
     /// The setting for the data directory is invalid, so the intended directory is unknown.
     pub(crate) is_data_dir_unknown: bool,
-    /// The directory that would be used if etcd's settings were removed, or added. If it contains a
-    /// store and the data directory is empty, the operator probably means that store.
+    /// The directory that would be used with the other set of defaults: metastore's if etcd's apply
+    /// now, and the reverse. If it contains a store and the data directory is empty, the operator
+    /// probably means that store.
     pub(crate) other_data_dir: Option<PathBuf>,
 }
 
@@ -234,7 +241,7 @@ impl Settings {
     /// Whether etcd's defaults apply. They do if the program was started with any flag. If
     /// METASTORE_DATA_DIR is not set, they also apply with a YAML file or an `ETCD_` variable.
     pub fn is_like_etcd(&self) -> bool {
-        self.way != Way::Own
+        self.config_style != ConfigStyle::Own
     }
 
     /// Whether the variable has etcd's default, in place of the table's.
@@ -250,7 +257,7 @@ impl Settings {
     }
 
     /// The URLs that core binds at its start, each with its variable.
-    pub fn listened(&self) -> impl Iterator<Item = (&'static str, &ListenUrl)> {
+    pub fn bound_urls(&self) -> impl Iterator<Item = (&'static str, &ListenUrl)> {
         let listen = &self.listen;
         let peer_urls = if self.expects_peers() { listen.peer_urls.as_slice() } else { &[] };
         let all = [
@@ -273,7 +280,8 @@ impl Settings {
         self.tls.peer.serves_tls || listed.any(|url| url.starts_with("https://"))
     }
 
-    /// A finding about a variable of the table, with the effective value.
+    /// A finding about a variable of the table, with the effective value. It names each setting in
+    /// the operator's spelling, such as etcd's flag.
     pub fn finding(
         &self,
         variable: &str,
@@ -290,14 +298,14 @@ impl Settings {
     pub(crate) fn parse(
         fields: &Fields,
         effective: Vec<Effective>,
-        way: Way,
+        config_style: ConfigStyle,
         errors: &mut Vec<ConfigError>,
     ) -> Self {
         let mut listen = ListenSettings::parse(fields, errors);
         let capacity_bytes = fields.disk_capacity_bytes.take(errors, parse::bytes);
         let member = MemberSettings::parse(fields, &listen, errors);
         if listen.peer_urls.is_empty() {
-            listen.peer_urls = urls::listened_for_peers(&member.advertise_peer_urls);
+            listen.peer_urls = urls::default_listen_peer_urls(&member.advertise_peer_urls);
         }
         let mut settings = Self {
             pod: PodSettings::parse(fields, &member.name, &member.advertise_peer_urls, errors),
@@ -331,12 +339,14 @@ impl Settings {
             env_file: fields.env_file.take_optional(errors, parse::text).map(PathBuf::from),
             config_file: fields.config_file.take_optional(errors, parse::text).map(PathBuf::from),
             effective,
+            // `read.rs` fills in these two afterwards.
             etcd_wal_dir: None,
             suspects: Suspects::default(),
-            way,
+            config_style,
         };
         settings.listen.ipv6_ports = settings.ipv6_ports(fields);
         if settings.is_like_etcd() {
+            // With auto TLS, etcd ignores the settings that verify other members.
             settings.tls.peer.drop_checks_of_auto_tls();
         }
         settings.with_computed_defaults()
@@ -399,6 +409,7 @@ impl MemberSettings {
             .or_else(|| own_entry.map(|member| member.peer_urls.clone()))
             .unwrap_or_else(|| vec![DEFAULT_PEER_URL.to_owned()]);
 
+        // A list from before the cluster's move to TLS still has `http` URLs, which become `https`.
         let mut cluster = urls::moved_to_tls(listed, &name, &advertise_peer_urls);
         let is_listed = !cluster.is_empty();
         if !is_listed {
@@ -470,13 +481,14 @@ impl RaftSettings {
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         let heartbeat_interval = fields.heartbeat_interval.take(errors, parse::milliseconds);
         let election_timeout = fields.election_timeout.take(errors, parse::milliseconds);
+        // `signed_duration` accepts a negative duration, as etcd does, and returns 0 for it.
         let corrupt_check_time = fields.corrupt_check_time.take(errors, parse::signed_duration);
         let entries = fields.snapshot_catchup_entries.take(errors, parse::count(0..=u64::MAX));
         Self {
             heartbeat_interval,
             election_timeout,
             corrupt_check_time,
-            snapshot_catchup_entries: if entries == 0 { CATCHUP_ENTRIES } else { entries },
+            snapshot_catchup_entries: if entries == 0 { DEFAULT_CATCHUP_ENTRIES } else { entries },
             log_compression: fields.raft_log_compression.take(errors, RaftLogCompression::parse),
         }
     }
@@ -524,7 +536,7 @@ impl WarningSettings {
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         let unary = fields.warning_unary_request_duration.take(errors, parse::signed_duration);
         Self {
-            unary_request_duration: if unary.is_zero() { SLOW_REQUEST } else { unary },
+            unary_request_duration: if unary.is_zero() { DEFAULT_SLOW_REQUEST } else { unary },
             apply_duration: fields.warning_apply_duration.take(errors, parse::signed_duration),
         }
     }
@@ -535,7 +547,7 @@ impl WatchSettings {
         let interval = fields.watch_progress_notify_interval.take(errors, parse::signed_duration);
         Self {
             progress_notify_interval: match interval {
-                Duration::ZERO => PROGRESS_INTERVAL,
+                Duration::ZERO => DEFAULT_PROGRESS_INTERVAL,
                 interval => interval.max(PROGRESS_INTERVAL_MIN),
             },
         }

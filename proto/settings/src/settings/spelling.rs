@@ -3,7 +3,7 @@
 //! `METASTORE_DATA_DIR` is shown as `--data-dir`.
 
 use super::sections::Settings;
-use crate::effective::{Effective, Way};
+use crate::effective::{ConfigStyle, Effective};
 use crate::finding::Finding;
 use crate::table::PREFIX;
 use crate::table::flags::{ETCD_PREFIX, Flag, key_of};
@@ -53,11 +53,11 @@ impl Settings {
             return None;
         }
         let flag = Flag::of_variable(effective.variable)?;
-        match self.way {
-            Way::Own => None,
-            Way::Flags => Some(format!("--{}", flag.name)),
-            Way::Variables => Some(flag.with_prefix(ETCD_PREFIX)),
-            Way::File => Some(key_of(flag)),
+        match self.config_style {
+            ConfigStyle::Own => None,
+            ConfigStyle::Flags => Some(format!("--{}", flag.name)),
+            ConfigStyle::Variables => Some(flag.with_prefix(ETCD_PREFIX)),
+            ConfigStyle::Yaml => Some(key_of(flag)),
         }
     }
 }

@@ -25,7 +25,8 @@ use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::api::worker::state::{AS_MEMBER, ProposeOptions, Worker};
+use crate::api::worker::proposals::{AS_MEMBER, ProposeOptions};
+use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::log_throttle::LogThrottle;
 

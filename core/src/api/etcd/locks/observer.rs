@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use metastore_domain::auth::Need;
 use metastore_domain::command::Access;
 use metastore_domain::lease::locks::{News, Place, commands};
-use metastore_domain::mvcc::range::{framed_len, put_framed};
+use metastore_domain::mvcc::framing::{framed_len, put_framed};
 use metastore_domain::{KeyRange, KeyValue, Revision};
 use metastore_messages::v3electionpb as pb;
 use prost::Message;
@@ -160,7 +160,7 @@ async fn read_version(call: &Call, place: &Place) -> Result<Option<LeaderVersion
     let context = &call.worker.context;
     let mut memory = call.memory(Held::Responses);
     loop {
-        let (Some(version), revision) = calls::read(context, place)? else { return Ok(None) };
+        let (Some(version), revision) = calls::read_place(context, place)? else { return Ok(None) };
         let kv = KeyValue { key: place.key.clone(), version };
         let bytes = counted_bytes(&kv);
         if memory.reach(bytes) {

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use super::directory::LogDirectory;
 use super::segment::Segment;
 
-/// The capacity of the queue of truncations. There is about one truncation per second. If the queue
-/// is full, the caller blocks.
+/// The capacity of the queue of tasks. Each truncation of the log adds a task, about once a second.
+/// If the queue is full, the caller blocks.
 const WAITING_MAX: usize = 64;
 
 enum Task {
@@ -69,9 +69,9 @@ impl Retirer {
 
     /// Waits until all queued segments are gone.
     pub(super) fn flush(&self) -> Result<(), Fault> {
-        let (done, is_done) = sync_channel(0);
-        self.send(Task::Flush(done));
-        let _dropped = is_done.recv();
+        let (sender, receiver) = sync_channel(0);
+        self.send(Task::Flush(sender));
+        let _dropped = receiver.recv();
         self.check()
     }
 

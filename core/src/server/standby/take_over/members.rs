@@ -20,8 +20,9 @@ use crate::source::{Report, SourceClient, SourceError, Token};
 /// clients' writes may be waiting for the take-over.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout of a URL that has failed before, while the leader responds at another one.
-const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
+/// Replaces `CONNECT_TIMEOUT` if the leader has responded in the last survey. Only the URLs that
+/// failed in that survey need a new connection.
+const RECONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) struct Members<'w> {
     pub worker: &'w Worker,
@@ -42,14 +43,15 @@ struct Endpoint {
     member: Option<u64>,
 }
 
-/// The best report of a survey: from the member of a fenced source if there is one, otherwise from
-/// the leader, otherwise from any member.
+/// The best report of a survey: from a member that shows the source to be fenced if there is one,
+/// otherwise from the leader, otherwise from any member.
 pub(super) struct Survey<'w> {
     pub source: SourceState,
+    /// etcd's form of the member list, which also contains the names and the URLs.
     pub members: Vec<pb::Member>,
     /// The session with the member that has reported.
     pub session: Session<'w>,
-    /// The checks set this if the source is metastore.
+    /// How the source describes itself. `checks.rs` sets this if the source is metastore.
     pub description: Option<Description>,
 }
 
@@ -107,7 +109,8 @@ impl<'w> Members<'w> {
     /// Asks at all URLs at once. Returns the answers, and stores the errors in `failures`.
     async fn ask_all(&mut self) -> Vec<Answer> {
         let context = &*self.worker.context;
-        let connect_timeout = if self.leader_responded { RETRY_TIMEOUT } else { CONNECT_TIMEOUT };
+        let connect_timeout =
+            if self.leader_responded { RECONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         // Prefer an existing token to a login, which requires the source's quorum.
         let token = self.token.clone().or_else(|| context.following.token.lock().clone());
         let endpoints = self.endpoints.iter_mut();

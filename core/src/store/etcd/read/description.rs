@@ -14,7 +14,8 @@ use crate::store::etcd::layout::{BUCKET_ALARM, BUCKET_MEMBERS, BUCKET_META, STOR
 /// Members beyond this number are not shown. No real cluster has that many.
 const MEMBERS_MAX: usize = 100;
 
-/// The hash, the size and the version are the same as `etcdutl snapshot status` prints.
+/// The summary of an etcd database. The hash, the size and the version are the same as
+/// `etcdutl snapshot status` prints.
 #[derive(Debug, Clone, Default)]
 pub struct Description {
     /// CRC-32C of the name, the keys and the values of each bucket.
@@ -41,7 +42,7 @@ struct MemberRow {
 }
 
 impl Description {
-    /// Reads all rows.
+    /// Builds the description. This reads every row of the database, because the hash covers all.
     pub fn read(bolt: &Bolt<'_>) -> Result<Self, Fault> {
         let mut description = Self { bytes: bolt.bytes(), ..Self::default() };
         bolt.buckets(&mut |bucket| description.add_bucket(bolt, bucket))?;

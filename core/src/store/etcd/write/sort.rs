@@ -17,6 +17,7 @@ pub(super) const MEMORY_BYTES: usize = 8 << 20;
 /// position and length that occur in practice need more.
 const HEAD_LEN: usize = 20;
 
+/// Wraps the general sorter of `disk/sort.rs`, and reserves the disk space for its scratch file.
 pub(super) struct Sorter<'s> {
     supervisor: &'s mut dyn Supervisor,
     directory: &'s Path,
@@ -91,13 +92,14 @@ impl<'s> Sorter<'s> {
         self.supervisor.check()?;
         if self.available_at_refusal.is_none() {
             let reservation = self.supervisor.reserve(self.needed - self.reserved);
-            if let Err(unreserved) = reservation {
-                self.available_at_refusal = Some(self.reserved + unreserved);
+            if let Err(still_available) = reservation {
+                self.available_at_refusal = Some(self.reserved + still_available);
                 // The sort will fail. Dropping the old sorter frees its scratch file at once.
                 self.records = sort::Sorter::default();
             }
         }
         if self.available_at_refusal.is_some() {
+            // Space was refused, either just now or for an earlier run.
             self.records.discard();
             return Ok(());
         }
@@ -157,7 +159,7 @@ impl Body<'_> {
         Ok(bytes)
     }
 
-    /// Passes the next `len` bytes to `put`.
+    /// Passes the next `len` bytes to the callback `put`, in one or more pieces.
     pub(super) fn copy(&mut self, mut len: usize, put: Put<'_>) -> Result<(), WriteError> {
         let unreadable = |error| scratch_fault(self.directory, "read", &error);
         while len > 0 {

@@ -89,7 +89,8 @@ pub async fn on_pool<T: Send + 'static>(
     on_pool_thread(read).await?.map_err(|error| status::unreadable(&error))
 }
 
-/// As [`on_pool`], for any result. It fails only if the worker is stopping.
+/// Like [`on_pool`], but returns the result of `read` as it is, without converting its error to a
+/// status. It fails only if the worker is stopping.
 pub async fn on_pool_thread<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {

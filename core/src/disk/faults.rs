@@ -50,7 +50,7 @@ pub(crate) fn directory_fault(path: &Path, error: &io::Error) -> Fault {
 /// Builds the fault for an error of the operating system, with the remedy for its `kind`. `what`
 /// names the file and contains the text of the error.
 pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
-    let (kind, remedy) = match kind {
+    let (fault_kind, remedy) = match kind {
         ErrorKind::NotFound | ErrorKind::InvalidData => return damaged(what),
         ErrorKind::PermissionDenied => (
             FaultKind::Unusable,
@@ -65,7 +65,7 @@ pub(crate) fn disk_fault(what: String, kind: ErrorKind) -> Fault {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (FaultKind::Full, Remedy::FreeSpace),
         _ => (FaultKind::Disk, "check the disk, and the log of the kernel".into()),
     };
-    Fault::new(kind, what).with_remedy(remedy)
+    Fault::new(fault_kind, what).with_remedy(remedy)
 }
 
 /// If `fault` reports a full disk and the volume with `path` has few free inodes, replaces the

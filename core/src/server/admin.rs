@@ -36,14 +36,14 @@ const PENDING_RESETS_MAX: usize = 1024;
 /// [`Worker`], through which it submits proposals, later through a channel.
 pub(super) struct AdminThread {
     pub service: AdminService,
-    worker: oneshot::Sender<Arc<Worker>>,
+    worker_sender: oneshot::Sender<Arc<Worker>>,
 }
 
 impl AdminThread {
     /// Gives the thread its worker, once the store is open.
     pub(super) fn connect(self, worker: Arc<Worker>) {
         // The send cannot fail, because the thread lives as long as the process.
-        drop(self.worker.send(worker));
+        drop(self.worker_sender.send(worker));
     }
 }
 
@@ -53,12 +53,12 @@ pub(super) fn start(settings: &Settings, status: Arc<MemberStatus>) -> Result<Ad
     let listener = bind(&settings.admin.socket)?;
     let group = std::fs::metadata(&settings.admin.socket).ok().map(|it| it.gid());
     let service = AdminService::new(status, settings.member.name.clone());
-    let (worker, worker_receiver) = oneshot::channel();
-    let served = service.clone();
+    let (worker_sender, worker_receiver) = oneshot::channel();
+    let thread_service = service.clone();
     spawn_serving("admin".to_owned(), 1, move |runtime| {
-        runtime.block_on(serve(served, listener, group, worker_receiver));
+        runtime.block_on(serve(thread_service, listener, group, worker_receiver));
     })?;
-    Ok(AdminThread { service, worker })
+    Ok(AdminThread { service, worker_sender })
 }
 
 fn bind(path: &Path) -> Result<StdListener, Fault> {
@@ -102,10 +102,10 @@ async fn serve(
     group: Option<u32>,
     worker_receiver: oneshot::Receiver<Arc<Worker>>,
 ) {
-    let shared = service.clone();
+    let task_service = service.clone();
     tokio::spawn(async move {
         if let Ok(worker) = worker_receiver.await {
-            shared.connect(Arc::clone(&worker));
+            task_service.connect(Arc::clone(&worker));
             worker.dispatch_mail().await;
         }
     });

@@ -48,7 +48,7 @@ pub fn run(
     let runtime = threads::runtime(1)?;
     let outcome = runtime.block_on(async {
         let mut stop = Signals::new()?;
-        let end = serve(settings, secrets, warnings, hooks, &mut stop).await?;
+        let end = start_and_serve(settings, secrets, warnings, hooks, &mut stop).await?;
         // A stop signal that arrived in the meantime cancels a restart.
         let is_stopped = end == End::Stopped || stop.prepare_for_restart().await;
         Ok::<_, Fault>(if is_stopped { End::Stopped } else { end })
@@ -59,12 +59,14 @@ pub fn run(
         End::Stopped => Ok(()),
         End::Restart => {
             (hooks.flush_log)();
+            // This replaces the process. It returns only if that fails.
             Err(leaving::restart())
         }
     }
 }
 
-async fn serve(
+/// Takes the member from its start to its stop, and returns how the process is to end.
+async fn start_and_serve(
     settings: &Settings,
     secrets: &Secrets,
     warnings: &[Finding],
@@ -74,7 +76,8 @@ async fn serve(
     let hangups = Hangups::new()?;
     let status = Arc::new(MemberStatus::new());
     let limits = limits::Limits::raise_and_read(settings)?;
-    let files_max = limits.connections_max(serving::threads(settings.listen.serving_threads))?;
+    let connections_max =
+        limits.connections_max(serving::threads(settings.listen.serving_threads))?;
     report_limits(&status, &limits, settings, warnings);
     // The thread `trim` starts now, and gets the budget once the member is running.
     let memory_budget = Arc::new(OnceLock::new());
@@ -82,12 +85,16 @@ async fn serve(
         super::freed_memory::start(limit_bytes, Arc::clone(&memory_budget))?;
     }
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
+
+    // Bind the ports, and lock the data directory.
     let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;
     let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;
     private::tighten(directory.path());
     tls::start(settings)?;
-    let (faults, mut faulted) = mpsc::channel(FAULTS);
+    let (fault_sender, mut faults) = mpsc::channel(FAULTS);
     let admin = admin::start(settings, Arc::clone(&status))?;
+
+    // Open the store. The admin API already responds meanwhile.
     let mut start = Start::new(Opening::new(settings, directory, Arc::clone(&status)));
     let directory = Arc::clone(&start.opening.directory);
     let started = tokio::select! {
@@ -105,8 +112,10 @@ async fn serve(
     let boot = opened.proposer.boot;
     let name = settings.member.name.clone();
     admin.service.set_identity(Process { boot, name, cluster_id, member_id });
+
+    // Start the threads, which replay the log, and connect the admin API and the peers to them.
     status.update(|state| state.phase = Phase::Replaying);
-    let running = match Running::start(settings, secrets, hooks, opened, &status, faults) {
+    let running = match Running::start(settings, secrets, hooks, opened, &status, fault_sender) {
         Ok(running) => running,
         Err(fault) => return restart_or_fail(fault),
     };
@@ -119,20 +128,25 @@ async fn serve(
     spawn_tasks(&admin_worker, &directory, hangups);
     let context = &admin_worker.context;
     memory_budget.get_or_init(|| Arc::clone(&context.admission.memory));
+
+    // Serve the metrics at once, and clients as soon as the member is prepared.
     let threads = &running.workers.threads;
-    let listen = |urls| listener::listen(urls, threads, context, files_max, limits.memory_bytes);
+    let listen =
+        |urls| listener::listen(urls, threads, context, connections_max, limits.memory_bytes);
     let metrics_acceptor = listen(for_metrics)?;
     let listen_for_clients = || listen(for_clients);
     let ended = tokio::select! {
         fault = leaving::when_duplicate(context, &directory) => Err(fault),
-        ended = prepare_and_serve(&running, &directory, listen_for_clients, stop, &mut faulted) => ended,
+        ended = prepare_and_serve(&running, &directory, listen_for_clients, stop, &mut faults) => ended,
     };
+
+    // Stop. After a fault, the threads are not waited for.
     drop(metrics_acceptor);
     let end = match ended {
         Ok(end) => end,
         Err(fault) => return restart_or_fail(fault),
     };
-    if let Some(fault) = stop_threads(running, end, &mut faulted).await {
+    if let Some(fault) = stop_threads(running, end, &mut faults).await {
         // Keep `end` even if the fault asks for a restart, so that a requested stop stays one.
         return restart_or_fail(fault).map(|_restart| end);
     }
@@ -158,7 +172,7 @@ fn report_limits(
 async fn stopped_while_starting(settings: &Settings, directory: &Directory, stop: &mut Signals) {
     // A pod that is scaled away during its start must open its data to leave the cluster. So a pod
     // with data postpones the signal for a quarter of its time to leave, in which the start can
-    // finish.
+    // finish. A signal that arrives during the delay stays pending.
     let has = |name| directory.record(name).exists();
     let delay = match &settings.pod {
         Some(pod) if pod.manage_members && has(Name::Identity) && !has(Name::Rejoin) => {
@@ -174,6 +188,7 @@ async fn stopped_while_starting(settings: &Settings, directory: &Directory, stop
 /// Starts the tasks of the main thread that run as long as the process.
 fn spawn_tasks(worker: &Arc<Worker>, directory: &Arc<Directory>, hangups: Hangups) {
     let context = &worker.context;
+    // The pod belongs to a cluster now, so its restore token must not restore a backup later.
     token::use_up(&context.settings(), &context.replica.status);
     tokio::spawn(follow_hangups(hangups, Arc::clone(worker)));
     tokio::spawn(quota::follow(Arc::clone(worker), Arc::clone(directory)));
@@ -182,6 +197,7 @@ fn spawn_tasks(worker: &Arc<Worker>, directory: &Arc<Directory>, hangups: Hangup
     tokio::spawn(Arc::clone(context).run_housekeeping());
     tokio::spawn(facts::sample(Arc::clone(context)));
     tokio::spawn(leadership::transfer_voluntarily(Arc::clone(context)));
+    // Data that a pod has set aside in order to rejoin is deleted after some time.
     let aside = Aside::of(directory.path());
     let status = Arc::clone(&context.replica.status);
     tokio::spawn(rejoin::keep_for_a_while(aside, context.identity.cluster_id, status));
@@ -193,29 +209,29 @@ async fn prepare_and_serve(
     directory: &Arc<Directory>,
     listen: impl FnOnce() -> Result<Acceptor, Fault>,
     stop: &mut Signals,
-    faulted: &mut mpsc::Receiver<Fault>,
+    faults: &mut mpsc::Receiver<Fault>,
 ) -> Result<End, Fault> {
     let worker = &running.workers.admin;
     let prepared = async {
         prepare_to_serve(running, directory).await?;
         Failpoint::BeforeServing.reach();
-        let member = Arc::clone(worker);
+        let root_worker = Arc::clone(worker);
         let root_password = running.root_password.clone();
         let add_root = async move {
             if let Some(password) = root_password {
-                root::ensure(&member, password).await;
+                root::ensure(&root_worker, password).await;
             }
         };
-        // A cluster that was never written may have to refuse its clients. `guard` then postpones
+        // A cluster that was never written may have to refuse its clients. This then postpones
         // `add_root`, because the new user would count as a write.
-        unwritten::guard(worker, add_root).await;
+        unwritten::refuse_clients_if_copy_expected(worker, add_root).await;
         listen()
     };
     tokio::select! {
-        Some(fault) = faulted.recv() => Err(fault),
+        Some(fault) = faults.recv() => Err(fault),
         _ = stop.recv() => Ok(End::Stopped),
         fault = leaving::when_removed(&worker.context) => Err(fault),
-        acceptor = prepared => serve_until_end(&worker.context, acceptor?, stop, faulted).await,
+        acceptor = prepared => serve_until_end(&worker.context, acceptor?, stop, faults).await,
     }
 }
 
@@ -224,7 +240,7 @@ async fn serve_until_end(
     context: &Arc<Context>,
     acceptor: Acceptor,
     stop: &mut Signals,
-    faulted: &mut mpsc::Receiver<Fault>,
+    faults: &mut mpsc::Receiver<Fault>,
 ) -> Result<End, Fault> {
     context.replica.status.update(|state| state.phase = Phase::Serving);
     for url in &context.settings().listen.metrics_urls {
@@ -233,10 +249,12 @@ async fn serve_until_end(
     let end = tokio::select! {
         biased;
         never = announce_readiness(context) => match never {},
-        Some(fault) = faulted.recv() => return Err(fault),
+        Some(fault) = faults.recv() => return Err(fault),
         _ = stop.recv() => End::Stopped,
-        due = leaving::due(context) => due?,
-        due = recover::due(context) => due.map(|()| End::Restart)?,
+        // The member must install a snapshot, or was removed from the cluster.
+        end = leaving::due(context) => end?,
+        // A recovery was requested, and the majority is lost.
+        requested = recover::request_when_due(context) => requested.map(|()| End::Restart)?,
     };
     if end == End::Stopped {
         systemd::stopping();
@@ -274,7 +292,7 @@ const GRACE_WHEN_BEHIND: Duration = Duration::from_millis(500);
 async fn stop_threads(
     running: Running,
     end: End,
-    faulted: &mut mpsc::Receiver<Fault>,
+    faults: &mut mpsc::Receiver<Fault>,
 ) -> Option<Fault> {
     let context = Arc::clone(&running.workers.admin.context);
     let mut grace = context.settings().listen.shutdown_grace;
@@ -289,7 +307,7 @@ async fn stop_threads(
     tokio::select! {
         // A thread reports its fault before it ends. So if both branches are ready, the fault wins.
         biased;
-        Some(fault) = faulted.recv() => Some(fault),
+        Some(fault) = faults.recv() => Some(fault),
         () = running.stop(grace, leave) => {
             tracing::info!("core has stopped");
             None

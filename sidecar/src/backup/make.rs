@@ -33,8 +33,8 @@ pub struct Job<'a> {
     pub member_name: &'a str,
     pub archive: &'a Archive,
     pub settings: &'a BackupSettings,
-    /// The member id that is recorded in the backup. The command passes 0, because the member of
-    /// the last backup is expected to make the scheduled ones from then on.
+    /// The member id that is recorded in the backup. That member makes the scheduled backups from
+    /// then on. The command passes 0, which leaves them to the member that makes them now.
     pub author: Id,
     /// Names the upload's lock in the object store. It differs between processes, even if they run
     /// on copies of one volume.
@@ -95,6 +95,7 @@ impl Job<'_> {
             upload.reuse_nothing();
         }
 
+        // Sample the object store's clock, so that the readings below include its offset.
         self.archive.read_clock();
         let before_checkpoint = self.archive.clocks().now();
         // If this read is linearized, the checkpoint that follows it contains every write that was
@@ -134,8 +135,10 @@ impl Job<'_> {
     /// between `before`, which was read just before the checkpoint was made, and now.
     fn time_of(&self, held: &HeldCheckpoint, before: Reading) -> Reading {
         let after = self.archive.clocks().now();
+        // In a `Reading`, the other clock is the object store's, and `skew_ms` is its lead.
         let store_ms = held.unix_ms.saturating_add(after.skew_ms);
-        Reading::of(held.unix_ms, Some(store_ms.max(before.other_ms()).min(after.other_ms())))
+        let clamped_store_ms = store_ms.max(before.other_ms()).min(after.other_ms());
+        Reading::of(held.unix_ms, Some(clamped_store_ms))
     }
 
     /// Fails if, during the upload, another history was stored in this backup's timeline, or
@@ -155,23 +158,24 @@ impl Job<'_> {
         }
     }
 
-    /// Builds the manifest, without its files. `time` is `None` if the member could not confirm
-    /// that its data is current. The cluster may then have later writes, so the backup gets the
-    /// time of the last write that it contains.
+    /// Builds the manifest, without its files. `checkpoint_time` is `None` if the member could not
+    /// confirm that its data is current. The cluster may then have later writes, so the backup gets
+    /// the time of the last write that it contains.
     fn describe(
         &self,
         held: &HeldCheckpoint,
         timeline: Id,
-        time: Option<Reading>,
+        checkpoint_time: Option<Reading>,
     ) -> Result<Manifest> {
         if held.cluster_id != self.archive.cluster_id() {
             return Err(unavailable("core has restarted as a member of another cluster"));
         }
-        let last = self.applied_entry(held.applied_index)?;
-        let with_data = self.last_with_data(last.clone())?;
-        let time = time.or_else(|| with_data.as_ref()?.time());
-        let time = time.unwrap_or_else(|| self.archive.clocks().now());
-        let last_with_data = with_data.map(|it| it.position());
+        let last_entry = self.applied_entry(held.applied_index)?;
+        let last_write = self.last_with_data(last_entry.clone())?;
+        let time = checkpoint_time
+            .or_else(|| last_write.as_ref()?.time())
+            .unwrap_or_else(|| self.archive.clocks().now());
+        let last_write_position = last_write.map(|it| it.position());
         Ok(Manifest {
             name: BackupName {
                 timeline,
@@ -186,9 +190,9 @@ impl Job<'_> {
             log_interval_ms: i64::try_from(self.settings.log_interval.as_millis())
                 .unwrap_or(i64::MAX),
             term: held.applied_term,
-            checksum: last.map(|it| it.position().checksum).unwrap_or_default(),
+            checksum: last_entry.map(|it| it.position().checksum).unwrap_or_default(),
             // This is recorded only if the backup ends with an empty entry.
-            last_with_data: last_with_data.filter(|it| it.index < held.applied_index),
+            last_with_data: last_write_position.filter(|it| it.index < held.applied_index),
             compacted_revision: held.compacted_revision,
             hash_kv: held.hash_kv,
             auth_changes: held.auth_changes,
@@ -264,7 +268,7 @@ impl Job<'_> {
     /// Repeats `attempt` until it returns `Some`, or [`CATCH_UP_WITHIN`] has passed.
     fn wait_for<T>(&self, attempt: impl Fn() -> Result<Option<T>>) -> Result<Option<T>> {
         let clocks = self.archive.clocks();
-        let started = self.archive.clocks().monotonic();
+        let started = clocks.monotonic();
         loop {
             match attempt()? {
                 None if clocks.elapsed(started) < CATCH_UP_WITHIN => clocks.sleep(CATCH_UP_PAUSE),

@@ -182,7 +182,7 @@ impl Waits {
 
     /// Whether it is this member's turn to store the log. The uploader continues even without a
     /// leader, because every entry that it has applied is committed.
-    pub fn stores_log(
+    pub fn is_log_turn(
         &self,
         own: &OwnMember,
         uploader: Option<u64>,
@@ -243,7 +243,7 @@ mod tests {
             let now = start + Duration::from_secs(second);
             let own = OwnMember { applied_index: applied_at(second), ..own(id) };
             waits.note_log(&own, stored(second), INTERVAL, now);
-            waits.stores_log(&own, uploader, INTERVAL, now)
+            waits.is_log_turn(&own, uploader, INTERVAL, now)
         })
     }
 

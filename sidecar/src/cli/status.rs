@@ -49,7 +49,7 @@ enum Outcome {
     NoSidecar,
 }
 
-/// The text of a command, and whether its result is good.
+/// The output of one form of `status`, and whether it ends with the exit code 0.
 struct Rendered {
     passes: bool,
     text: String,
@@ -160,10 +160,12 @@ fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<Rende
         }
         // A permission is stale if its facts are older than this command, or than the last refusal.
         // A voter that keeps disconnecting thus cannot cause a permission in one good moment.
-        let is_stale = answer.allowed && facts_age.saturating_add(waited_until_refusal) > waited;
+        let facts_age_max = waited.saturating_sub(waited_until_refusal);
+        let is_stale = answer.allowed && facts_age > facts_age_max;
         let awaits_newer_facts = is_stale && waited < FRESH_TIMEOUT;
         let may_yet_be_allowed = !answer.allowed && waited < SETTLE;
         if awaits_newer_facts || may_yet_be_allowed {
+            // The cached report has expired after this pause.
             thread::sleep(page::AGE_MAX);
             continue;
         }

@@ -104,6 +104,7 @@ impl Skip {
     }
 }
 
+/// Describes which history is kept, and how often compaction runs.
 pub fn policy_in_words(settings: &CompactionSettings) -> String {
     if !settings.auto_compact {
         return "off: history stays until a client compacts it".to_owned();

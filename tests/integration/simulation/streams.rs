@@ -98,7 +98,7 @@ impl World {
             if self.has_faults && self.rng.percent(10) {
                 self.trace.line(format!("gap {}", batch.revision));
                 if self.plan != Plan::LoseEvents {
-                    member.hub.gap(batch.revision);
+                    member.hub.record_gap(batch.revision);
                 }
                 continue;
             }
@@ -131,7 +131,7 @@ impl World {
             let Some(member) = &mut self.member else { return Ok(()) };
             if self.has_faults && self.rng.percent(15) {
                 let first = events[0].kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                member.hub.lag(WatcherId(watcher), first);
+                member.hub.make_lag(WatcherId(watcher), first);
                 self.trace.line(format!("watch {watcher} is full from {first}"));
                 continue;
             }
@@ -173,7 +173,7 @@ fn long_parcels(
             let slice = slice.map_err(|error| Finding(error.to_string()))?;
             events.extend(slice.iter().map(|event| response::event(event, spec.prev_kv)));
         }
-        member.hub.passed(*id, revision);
+        member.hub.long_revision_sent(*id, revision);
         if !events.is_empty() {
             parcels.push(Parcel { watcher: id.0, events, revision });
         }

@@ -63,7 +63,8 @@ pub struct Finding {
     pub order: i64,
 }
 
-/// Compares the two states of one key. `None` if their values are the same.
+/// Compares the two states of one key, each of which is `None` if the key does not exist in it.
+/// Returns `None` if the values are the same.
 pub fn compare(then: Option<Key>, now: Option<Key>, selection: Selection) -> Option<Finding> {
     let has_lease = then.iter().chain(&now).any(|it| it.has_lease);
     let mut finding = match (then, now) {

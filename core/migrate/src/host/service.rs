@@ -85,7 +85,7 @@ impl Service {
             );
         }
         let this_program = std::env::current_exe().on("find", "metastore-migrate")?;
-        let mut command = unit.command(&this_program, Sandbox::Without)?;
+        let mut command = unit.command(&this_program, Sandbox::Unrestricted)?;
         let printed = output(command.arg(Invocation::COMMAND).args(&unit.arguments))?;
         let invocation = serde_json::from_str(&printed).on("read the settings of", name)?;
         Self::new(name.to_owned(), Some(unit), invocation)

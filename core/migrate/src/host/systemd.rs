@@ -17,7 +17,7 @@ pub(crate) const RETIRED: &str = "/etc/systemd/system/etcd.service.d/retired.con
 
 /// The name prefixes of the directives that restrict a unit's process. `LockPersonality` and
 /// `RestrictSUIDSGID` are left out: RHEL 8's `systemd-run` refuses them, and no check needs them.
-const SANDBOX: [&str; 18] = [
+const SANDBOX_PREFIXES: [&str; 18] = [
     "AmbientCapabilities",
     "Bind",
     "CapabilityBoundingSet",
@@ -78,7 +78,7 @@ pub(crate) fn retire_etcd() -> Result<()> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sandbox {
     OfUnit,
-    Without,
+    Unrestricted,
 }
 
 /// A unit whose program and user exist.
@@ -109,9 +109,9 @@ impl Unit {
         let query = ["get-property", bus, &object, "org.freedesktop.systemd1.Service", "ExecStart"];
         let mut words = quoted_words(&output_of("busctl", &query)?).into_iter();
         // The strings are the path of the program, `argv[0]`, and then the arguments.
-        let program = words.next().unwrap_or_default();
-        let Ok(path) = programs::find(&program) else {
-            fail!("{name} runs {program}, which is missing; install it");
+        let configured = words.next().unwrap_or_default();
+        let Ok(program) = programs::find(&configured) else {
+            fail!("{name} runs {configured}, which is missing; install it");
         };
 
         let user = property(name, "User")?;
@@ -119,7 +119,7 @@ impl Unit {
         if output_of("id", &[&user]).is_err() {
             fail!("{name} runs as the user {user}, who does not exist; reinstall its package");
         }
-        Ok(Self { name, program: path, arguments: words.skip(1).collect(), user })
+        Ok(Self { name, program, arguments: words.skip(1).collect(), user })
     }
 
     /// Builds a command that runs `program` with this unit's user, variables and working directory.
@@ -137,7 +137,8 @@ impl Unit {
         }
         if restrictions == Sandbox::OfUnit {
             let known = output_of("systemctl", &["show", "--all", self.name])?;
-            properties.extend(sandbox(&output_of("systemctl", &["cat", self.name])?, &known));
+            properties
+                .extend(sandbox_directives(&output_of("systemctl", &["cat", self.name])?, &known));
         }
         let mut command = programs::command("systemd-run", &["--quiet", "--pipe", "--wait"])?;
         command.args(["--collect", "--uid", &self.user]);
@@ -162,7 +163,7 @@ impl Unit {
 /// `systemd-run` cannot handle: values with `%` specifiers, and directives that are missing from
 /// `known`, the output of `systemctl show`. A unit ignores an unknown directive, but `systemd-run`
 /// fails.
-fn sandbox(files: &str, known: &str) -> Vec<String> {
+fn sandbox_directives(files: &str, known: &str) -> Vec<String> {
     let is_known = |name: &str| {
         // systemd accepts old names such as `ReadWriteDirectories`, but lists only
         // `ReadWritePaths`.
@@ -175,7 +176,8 @@ fn sandbox(files: &str, known: &str) -> Vec<String> {
         let Some((name, value)) = line.split_once('=') else { continue };
         let name = name.trim();
         // `BindsTo` begins with `Bind`, but is a dependency and not a restriction.
-        let restricts = SANDBOX.iter().any(|start| name.starts_with(start)) && name != "BindsTo";
+        let restricts =
+            SANDBOX_PREFIXES.iter().any(|start| name.starts_with(start)) && name != "BindsTo";
         if restricts && !value.contains('%') && is_known(name) {
             directives.push(format!("{name}={}", value.trim()));
         }
@@ -250,7 +252,7 @@ mod tests {
                      PrivateNovelty=yes\nReadWriteDirectories=/c\n";
         let known = "BindsTo=\nProtectHome=\nReadWritePaths=\nRuntimeDirectory=\nStateDirectory=";
         assert_eq!(
-            sandbox(files, known),
+            sandbox_directives(files, known),
             ["ProtectHome=yes", "ReadWritePaths=/a  /b", "ReadWriteDirectories=/c"]
         );
     }

@@ -108,6 +108,7 @@ fn members_request(kind: Kind) -> MembersRequest {
 /// Asks the leader to make the change, and then waits for a limited time until this member has
 /// applied it. Returns the id of the affected member.
 async fn change_members(call: &Call, mut request: MembersRequest) -> Result<u64, Status> {
+    // Only root may change the members. The request tells the leader who the client is.
     request.client = client::to_wire(&call.authorize_write(&Need::Root).await?);
     let audit_line = call.actor().begin_change(members::subject(&request));
     let kind = request.kind();
@@ -144,17 +145,18 @@ async fn poll_until(call: &Call, is_applied: impl Fn() -> bool) {
 /// `SCHEME://HOST:PORT`. Returns them without any user name and password, because members never
 /// send those, and every user can list the members.
 fn validate_peer_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
-    // As in etcd, nothing may follow the port, not even a slash.
-    let is_url = |text: &String| {
-        let authority = text.parse::<Uri>().ok().and_then(|url| url.into_parts().authority);
-        let after_scheme =
-            ["http://", "https://", "unix://"].iter().find_map(|it| text.strip_prefix(it));
-        authority.is_some_and(|it| it.port().is_some() && after_scheme == Some(it.as_str()))
-    };
-    if urls.is_empty() || !urls.iter().all(is_url) {
+    if urls.is_empty() || !urls.iter().all(|url| is_peer_url(url)) {
         return Err(status::BAD_MEMBER_URLS.into());
     }
     Ok(urls.iter().map(|url| without_user(url)).collect())
+}
+
+/// Whether `text` is `SCHEME://HOST:PORT`. As in etcd, not even a slash may follow the port.
+fn is_peer_url(text: &str) -> bool {
+    let authority = text.parse::<Uri>().ok().and_then(|url| url.into_parts().authority);
+    let after_scheme =
+        ["http://", "https://", "unix://"].iter().find_map(|it| text.strip_prefix(it));
+    authority.is_some_and(|it| it.port().is_some() && after_scheme == Some(it.as_str()))
 }
 
 /// Returns the URLs at which clients can reach a member. If the member advertises none, `urls` are

@@ -18,7 +18,7 @@ use crate::clock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The most samples that [`Sampler::unapplied`] keeps, which is one hour's worth.
-const APPLIED_SAMPLES_MAX: usize = 3600;
+const UNAPPLIED_MAX: usize = 3600;
 
 /// Takes a sample each second. Never returns.
 pub async fn sample(context: Arc<Context>) {
@@ -31,7 +31,7 @@ pub async fn sample(context: Arc<Context>) {
     }
 }
 
-/// The values of the cumulative counters at the previous sample.
+/// What earlier samples have seen. Each cumulative counter has its value at the previous sample.
 #[derive(Default)]
 struct Sampler {
     syncs: u64,
@@ -82,7 +82,8 @@ impl Sampler {
             context.measured.progress_seen_ms.store(now_ms, Ordering::Relaxed);
         }
 
-        // A level averages a sum over a count. The factor 1000 turns a fraction into thousandths.
+        // Each level is an average, to which a sample adds a sum and a count. The factor 1000 turns
+        // a fraction into thousandths.
         let mut levels = context.measured.levels.lock();
         levels.sync_us.add(now_ms, syncs.total_us, syncs.count);
         levels.throttled_permille.add(now_ms, 1000 * throttled, periods);
@@ -97,8 +98,8 @@ impl Sampler {
         status.candidates.sample(speed, now_ms);
     }
 
-    /// Returns the total microseconds and the number of the syncs since the previous sample. If
-    /// none has finished because the disk hangs, the time so far is reported as one sync.
+    /// Returns the syncs since the previous sample. If none has finished because the disk hangs,
+    /// the time so far is reported as one sync.
     fn sample_syncs(&mut self, context: &Context, now_ms: i64) -> Syncs {
         let histogram = &context.telemetry.metrics.log_sync;
         let total = Duration::try_from_secs_f64(histogram.get_sample_sum()).unwrap_or_default();
@@ -112,8 +113,8 @@ impl Sampler {
         Syncs { count, total_us }
     }
 
-    /// Returns how many calls have timed out since the previous sample, and how many have ended in
-    /// all. RPCs that may take minutes, such as a lock, are not counted.
+    /// Returns the calls that have ended since the previous sample. RPCs that may take minutes,
+    /// such as a lock, are not counted.
     fn sample_calls(&mut self, context: &Context) -> EndedCalls {
         let timed_out = context.measured.timed_out.swap(0, Ordering::Relaxed);
         let quick = context.telemetry.metrics.rpcs.iter().filter(|metrics| is_quick(metrics.rpc));
@@ -124,7 +125,7 @@ impl Sampler {
     /// Records the cluster's `newest` applied index, and returns for how long this member has
     /// lacked an entry that another member has applied.
     fn sample_lag_ms(&mut self, applied_here: u64, newest: u64, now_ms: i64) -> u64 {
-        if self.unapplied.len() < APPLIED_SAMPLES_MAX {
+        if self.unapplied.len() < UNAPPLIED_MAX {
             self.unapplied.push_back(Unapplied { index: newest, first_seen_ms: now_ms });
         }
         self.unapplied.retain(|it| it.index > applied_here);

@@ -1,5 +1,6 @@
-//! Sizes the receive windows of an HTTP/2 connection, so that a request without memory waits in its
-//! client instead of in this process.
+//! Sizes the receive windows of an HTTP/2 connection, to limit the memory of incoming requests.
+//! A request needs a grant from the process's memory budget. Until it has one, its bytes should
+//! wait in the client instead of in this process.
 //!
 //! While the stream windows are narrow, a client can send only the first bytes of a request. They
 //! are wide while a request that has been granted memory is arriving, or while the memory budget
@@ -28,12 +29,12 @@ const NARROW: usize = 16 << 10;
 /// The wide stream window. A request of the default maximum size, 1.5 MiB, fits into it.
 const WIDE: usize = (1536 << 10) + NARROW;
 /// A stream that has received more than this may be owed a window update when its window shrinks.
-/// It is below the third of a narrow window at which the library sends an update.
+/// The library sends an update when a third of a window is used, and this threshold is lower.
 const UPDATE_THRESHOLD: usize = NARROW / 4;
 /// Requests that wait for memory do not release their part of the connection's window, up to this
 /// total. Further bytes are released, so that the other streams are not blocked.
 const WITHHELD_MAX: usize = CONNECTION_WINDOW as usize / 4;
-/// How often a connection checks whether the budget still covers its wide windows.
+/// How often a connection checks whether the budget still has room for its wide windows.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The next bytes of a body, or `None` at its end.
@@ -66,9 +67,10 @@ struct State {
 }
 
 impl State {
-    /// Charges the budget for the current size, or narrows the windows if memory is not abundant.
+    /// Charges the budget for the current size, or narrows the windows unless memory is abundant,
+    /// which is the highest [`Supply`].
     /// Does nothing while a request with memory is arriving.
-    fn cover_or_narrow(&mut self) {
+    fn charge_or_narrow(&mut self) {
         if self.arriving > 0 {
             return;
         }
@@ -91,7 +93,7 @@ impl Windows {
             withheld: 0,
             streams_to_update,
         };
-        state.cover_or_narrow();
+        state.charge_or_narrow();
         Arc::new(Self { state: Mutex::new(state), connection: AtomicWaker::new() })
     }
 
@@ -101,11 +103,12 @@ impl Windows {
     }
 
     /// Whether the budget is charged in advance for what the windows admit.
-    pub fn are_covered(&self) -> bool {
+    pub fn are_charged(&self) -> bool {
         self.state.lock().memory.bytes() > 0
     }
 
-    /// Like [`Self::size`], and wakes the task when that changes.
+    /// Returns [`Self::size`], and wakes the task when that changes. While the windows are wide,
+    /// this also checks the budget at each [`CHECK_INTERVAL`], and may narrow them.
     pub fn poll_size(&self, cx: &mut Context<'_>) -> u32 {
         self.connection.register(cx.waker());
         let mut state = self.state.lock();
@@ -116,7 +119,7 @@ impl Windows {
                 break;
             }
             state.check_timer = None;
-            state.cover_or_narrow();
+            state.charge_or_narrow();
         }
         state.size as u32
     }
@@ -136,8 +139,9 @@ impl Windows {
         self.update_state(|state| {
             state.arriving += 1;
             // Wider windows also let the connection's waiting requests arrive. If there are any,
-            // widen only while memory is ample.
-            if state.withheld == 0 || state.memory.is_ample() {
+            // widen only while the supply of memory is at least ample.
+            let has_waiting_requests = state.withheld > 0;
+            if !has_waiting_requests || state.memory.is_ample() {
                 state.size = state.size.max(len.next_power_of_two().min(WIDE));
             }
         });
@@ -162,7 +166,7 @@ impl Drop for Widened {
     fn drop(&mut self) {
         self.0.update_state(|state| {
             state.arriving -= 1;
-            state.cover_or_narrow();
+            state.charge_or_narrow();
         });
     }
 }
@@ -186,11 +190,11 @@ impl Http2Body {
         Self { stream, windows, received: 0, is_registered: false, unreleased: 0, withheld: 0 }
     }
 
-    /// The next frame. The window opens for a frame only when the one after it is requested,
-    /// because the request may have to wait first.
+    /// Releases the window of all earlier frames, and returns the next frame. That frame is not
+    /// released yet, because the request may have to wait for memory first.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         self.release_all();
-        self.poll_unreleased(cx)
+        self.poll_and_record_unreleased(cx)
     }
 
     /// Returns the next frame of a request that waits for memory. The window is not released for
@@ -205,18 +209,19 @@ impl Http2Body {
             release(self.stream.flow_control(), bytes);
         }
         drop(state);
-        self.poll_unreleased(cx)
+        self.poll_and_record_unreleased(cx)
     }
 
     /// Returns the next frame, and records that it still occupies the window.
-    fn poll_unreleased(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+    fn poll_and_record_unreleased(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         self.poll_frame(cx).map_ok(|frame| {
             self.unreleased = frame.len();
             frame
         })
     }
 
-    /// The next frame. The caller opens the window for it.
+    /// Takes a frame from the library, and leaves its window to the caller to release. A stream
+    /// that has to wait for more data is registered for [`Windows::send_due_updates`].
     pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         let polled = self.stream.poll_data(cx);
         if polled.is_pending() && !self.is_registered && self.received > UPDATE_THRESHOLD {

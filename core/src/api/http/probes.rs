@@ -46,7 +46,7 @@ async fn health(worker: &Worker, query: &str) -> Response<Body> {
     let excluded: Vec<&str> = values(query, "exclude").collect();
     let is_local = values(query, "serializable").any(|value| value == "true");
     let reason = unhealthy_reason(worker, &excluded, is_local).await;
-    worker.context.telemetry.metrics.health(reason.is_none());
+    worker.context.telemetry.metrics.record_health(reason.is_none());
     let code = match reason {
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -55,10 +55,11 @@ async fn health(worker: &Worker, query: &str) -> Response<Body> {
         "health": if reason.is_none() { "true" } else { "false" },
         "reason": reason.unwrap_or_default(),
     });
-    if let Some(body) = body.as_object_mut()
+    // If this cluster and the one in `METASTORE_FOLLOW` are both primaries, that is only a warning.
+    if let Some(fields) = body.as_object_mut()
         && let Some(warning) = worker.context.following.second_primary.lock().clone()
     {
-        body.insert("warnings".to_owned(), [warning].into());
+        fields.insert("warnings".to_owned(), [warning].into());
     }
     json(code, &body)
 }
@@ -105,6 +106,7 @@ async fn linearizable_read(worker: &Worker) -> Result<(), String> {
     }
 }
 
+/// Checks that the store can be read. The key need not exist.
 fn local_read(replica: &ReplicaHandles) -> Result<(), String> {
     replica.reader.get(b"\0").map(|_found| ()).map_err(|fault| fault.to_string())
 }
@@ -172,7 +174,7 @@ fn probe(
     let mut lines = String::new();
     for (name, result) in &requested {
         let kind = root.trim_start_matches('/');
-        telemetry.metrics.healthcheck(kind, name, result.is_ok());
+        telemetry.metrics.record_check(kind, name, result.is_ok());
         // Writing to a string cannot fail.
         let _written = match result {
             Ok(()) => writeln!(lines, "[+]{name} ok"),

@@ -2,8 +2,8 @@
 //! responses by the rules of `domain/src/cluster/disks.rs`.
 //!
 //! While disks hang, no election can complete. The last leader may still renew leases if a majority
-//! confirms that it knows no later term, so that the leases of live clients do not expire. Nothing
-//! here waits for the disk or for the consensus thread.
+//! of the voters has acknowledged no entry of a later term, so that the leases of live clients do
+//! not expire. Nothing here waits for the disk or for the consensus thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use metastore_domain::cluster::disks::{Report, Voters};
 use metastore_messages::peer::Introduction;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::api::forward::renews_at_source;
@@ -53,42 +54,54 @@ fn known_report(context: &Context, id: u64) -> Option<Report> {
 /// Evaluates the voters' reports ten times a second, and refreshes them if there is a sign of
 /// trouble. Never returns.
 pub async fn watch(context: Arc<Context>) {
-    let status = &context.replica.status;
-    let leases = &context.replica.leases;
-    // The task that asks the voters. At most one runs at a time, and the first value is a
-    // placeholder that finishes at once.
-    let mut asking_task = tokio::spawn(async {});
+    // The task that asks the voters. At most one runs at a time.
+    let mut asking_task: Option<JoinHandle<()>> = None;
     loop {
         sleep(INTERVAL).await;
-        let leader = status.leader();
+        let leader = context.replica.status.leader();
         let has_leader = leader != 0;
         if has_leader {
             context.peers.set_last_leader(leader);
         }
         let reports: Vec<_> =
             context.voter_ids().into_iter().map(|id| known_report(&context, id)).collect();
-        status.update(|state| state.can_others_serve = Voters(&reports).can_serve());
-        leases.set_refusing(Voters(&reports).refuse_keep_alives());
-        if Voters(&reports).are_stalled() {
-            context.readiness.note_stalled_disks();
-        }
-        // Record when lease renewals were last known to be served, here or by the leader.
-        if is_renewing_leader(&context, own_report(&context)) || renews_at_source(&context) {
-            context.readiness.note_renewer(Duration::ZERO);
-        } else if let Some(leader) = renewing_leader(&context) {
-            context.readiness.note_renewer(leader.disk_report_age());
-        }
-        // Each confirmation by the consensus thread allows renewals for a third of an election
-        // timeout. The voters are asked once the disk has blocked for a fifth, before that time
-        // runs out.
-        let needs_fresh_reports = !has_leader
-            || (leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms()))
-            || status.has_waited_for_disk(election_timeout_ms(&context) / 5)
-            || reports.iter().flatten().any(|it| it.waits_for_disk || it.refuses_keep_alives);
-        if needs_fresh_reports && asking_task.is_finished() {
-            asking_task = tokio::spawn(ask_voters(Arc::clone(&context)));
+        publish_conclusions(&context, Voters(&reports));
+        note_lease_renewer(&context);
+        let needs_fresh_reports = !has_leader || has_sign_of_trouble(&context, &reports);
+        if needs_fresh_reports && asking_task.as_ref().is_none_or(JoinHandle::is_finished) {
+            asking_task = Some(tokio::spawn(ask_voters(Arc::clone(&context))));
         }
     }
+}
+
+/// Publishes whether a majority with working disks can serve, whether all voters refuse
+/// keep-alives, and whether hanging disks stall the whole cluster.
+fn publish_conclusions(context: &Context, voters: Voters<'_>) {
+    context.replica.status.update(|state| state.can_others_serve = voters.can_serve());
+    context.replica.leases.set_refusing(voters.refuse_keep_alives());
+    if voters.are_stalled() {
+        context.readiness.note_stalled_disks();
+    }
+}
+
+/// Records when lease renewals were last known to be served, here or by the leader.
+fn note_lease_renewer(context: &Context) {
+    if is_renewing_leader(context, own_report(context)) || renews_at_source(context) {
+        context.readiness.note_renewer(Duration::ZERO);
+    } else if let Some(leader) = renewing_leader(context) {
+        context.readiness.note_renewer(leader.disk_report_age());
+    }
+}
+
+/// Whether this member has lost its right to renew leases or may soon lose it, or a voter reports
+/// a problem.
+fn has_sign_of_trouble(context: &Context, reports: &[Option<Report>]) -> bool {
+    let leases = &context.replica.leases;
+    // The consensus thread allows renewals for a third of an election timeout at a time. A disk
+    // that has blocked for a fifth of that timeout is thus noticed before the permission ends.
+    (leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms()))
+        || context.replica.status.has_waited_for_disk(election_timeout_ms(context) / 5)
+        || reports.iter().flatten().any(|it| it.waits_for_disk || it.refuses_keep_alives)
 }
 
 /// Refreshes the reports, and lets the last leader renew leases if a majority confirms its term. It
@@ -122,6 +135,7 @@ async fn ask(context: &Context, id: u64) -> Option<Report> {
     }
     let peer = context.peers.get(id).filter(|it| it.is_linked())?;
     let mut client = context.peers.client(id)?;
+    // `Meet` also serves as a ping, and its response describes the state of the disk.
     let call = client.meet(Introduction::default());
     let response = timeout(context.settings().raft.election_timeout, call).await.ok()?.ok()?;
     let response = response.into_inner();

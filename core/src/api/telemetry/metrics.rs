@@ -65,6 +65,7 @@ pub struct Metrics {
     gauges: Mutex<Gauges>,
 }
 
+/// The metrics that are copied from the state of the member at each scrape. A few are counters.
 #[derive(Debug)]
 struct Gauges {
     has_leader: IntGauge,
@@ -203,13 +204,13 @@ impl Metrics {
     }
 
     /// Counts a response to `/health`.
-    pub fn health(&self, is_healthy: bool) {
+    pub fn record_health(&self, is_healthy: bool) {
         let counter = if is_healthy { &self.health_success } else { &self.health_failures };
         counter.inc();
     }
 
     /// Records the result of one check of a probe (`livez` or `readyz`).
-    pub fn healthcheck(&self, probe: &str, check: &str, has_passed: bool) {
+    pub fn record_check(&self, probe: &str, check: &str, has_passed: bool) {
         let status = if has_passed { "success" } else { "error" };
         self.last_check_results.with_label_values(&[probe, check]).set(has_passed.into());
         self.check_counts.with_label_values(&[probe, check, status]).inc();

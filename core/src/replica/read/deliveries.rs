@@ -42,9 +42,9 @@ impl Delivery<'_> {
         by_skipped.into_iter().filter_map(delivery).collect()
     }
 
-    /// The total size of the previous versions in the revision for which that total is largest. It
-    /// includes large values that are not read from the store yet.
-    pub(super) fn previous_len(&self) -> usize {
+    /// Adds up the sizes of the previous versions for each revision, and returns the largest sum.
+    /// The sizes include large values that are not read from the store yet.
+    pub(super) fn largest_previous_len(&self) -> usize {
         if !self.spec.prev_kv {
             return 0;
         }
@@ -55,6 +55,16 @@ impl Delivery<'_> {
         let revisions = self.events.chunk_by(|one, next| one.at.main == next.at.main);
         revisions.map(len).max().unwrap_or_default()
     }
+}
+
+/// A revision with too many events for one pass. The caller (`api/worker/watchers/long.rs`) filters
+/// and sends them.
+#[derive(Debug)]
+pub struct LongRevision {
+    pub events: LongEvents,
+    /// The watchers that need this revision next. They take part in no pass until the caller calls
+    /// `WatchHub::long_revision_sent` or `WatchHub::long_revision_failed`.
+    pub watchers: Vec<(Spec, WatcherId)>,
 }
 
 /// The result of one pass for lagging watchers.
@@ -76,16 +86,6 @@ pub struct CaughtUp {
     pub(super) skipped: usize,
     /// Whether another pass may find something at once.
     pub again: bool,
-}
-
-/// A revision with too many events for one pass. The caller (`api/worker/watchers/long.rs`) filters
-/// and sends them.
-#[derive(Debug)]
-pub struct LongRevision {
-    pub events: LongEvents,
-    /// The watchers that need this revision next. They take part in no pass until the caller calls
-    /// `WatchHub::passed` or `WatchHub::failed`.
-    pub watchers: Vec<(Spec, WatcherId)>,
 }
 
 impl CaughtUp {

@@ -12,6 +12,7 @@ mod reader;
 pub(super) mod slices;
 mod watch_holds;
 pub mod watch_hub;
+mod watch_passes;
 mod watch_rights;
 
 pub use reader::{Reader, Unreadable};

@@ -5,9 +5,8 @@
 //! *lagging* watcher is behind, for example because its client reads slowly. The hub stores only
 //! the revision that such a watcher needs next, and no events.
 //!
-//! All lagging watchers of a thread are served by one *scan* of the event log, which is divided
-//! into *passes* of limited size. The cost of a pass depends on its events, on the watchers that
-//! get them and on the number of lagging streams, but not on the other watchers.
+//! This file keeps the state of each watcher, and serves the live ones. The lagging ones are served
+//! by `watch_passes.rs`, which reads the event log in *passes* of limited size.
 //!
 //! A large delete makes only the watchers of its keys lag. Their streams get a *hold*, which
 //! protects their events from compaction (`watch_holds.rs`).
@@ -16,24 +15,18 @@
 //! its watchers before it looks at events, so a watcher gets none from after its revocation.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use metastore_domain::Version;
 use metastore_domain::auth::{Caller, Need};
 use metastore_domain::command::Access;
 use metastore_domain::effects::Event;
 use metastore_domain::rejection::AuthError;
-use metastore_domain::watch::{
-    Backlog, GroupId, Registry, Scan, Sharing, Spec, StreamId, WatcherId,
-};
-use metastore_domain::{Fault, Rejection, Revision, Version};
+use metastore_domain::watch::{Backlog, GroupId, Registry, Scan, Spec, StreamId, WatcherId};
 
-use super::event_log::{Pass, Wanted};
-use super::long_events::LongEvents;
-use super::preloads::{EventKey, PassPlan};
-use super::reader::{Reader, Unreadable};
+use super::event_log::Pass;
 use super::watch_holds::{WatchHolds, is_large_delete};
 use super::watch_rights::WatchRights;
 use crate::replica::outputs::{EventBatch, Hold};
@@ -41,26 +34,20 @@ use crate::replica::status::MemberStatus;
 
 pub use super::deliveries::{CaughtUp, Delivery, LongRevision};
 
-/// The limits of one pass. `bytes` is the amount that a stream accepts at once, because events that
-/// do not fit would be dropped, and read again by the next pass.
+/// The usual limits of one pass; [`Pass`] describes each. `bytes` is the amount that a stream
+/// accepts at once, because events that do not fit would be dropped and read again.
 pub const PASS: Pass =
     Pass { events: 1000, bytes: 1 << 20, bytes_max: 4 << 20, revision_bytes: 16 << 20 };
 
-/// If many streams lag, a pass reads one event for every 4 lagging streams instead of
-/// [`Pass::events`]. The time that it spends on the streams then stays below the time that it
-/// spends on the events.
-const STREAMS_PER_EVENT: usize = 4;
-/// For the same reason it reads this many bytes for each stream, up to [`Pass::bytes_max`].
-const BYTES_PER_STREAM: usize = 4 << 10;
 /// [`WatchHub::may_want`] does not examine a batch with more events than this, because the lookups
 /// would take longer than waking the hub's thread.
 const LOOKUPS_MAX: usize = 32;
 
 #[derive(Debug)]
-struct Watcher {
-    spec: Spec,
+pub(super) struct Watcher {
+    pub spec: Spec,
     caller: Caller,
-    stream: StreamId,
+    pub stream: StreamId,
     state: State,
 }
 
@@ -79,10 +66,13 @@ enum State {
 /// The watchers of one serving thread.
 #[derive(Debug)]
 pub struct WatchHub {
-    status: Arc<MemberStatus>,
-    pass: Pass,
+    pub(super) status: Arc<MemberStatus>,
+    /// The limits of a pass.
+    pub(super) pass: Pass,
     /// Watchers come and go in the order of their ids, so a tree is faster than a hash map.
-    watchers: BTreeMap<WatcherId, Watcher>,
+    pub(super) watchers: BTreeMap<WatcherId, Watcher>,
+
+    // The live watchers, and those that wait for their start revision.
     /// The live watchers, indexed by their key ranges.
     live: Registry,
     /// The number of live watchers of each stream that has any.
@@ -90,18 +80,22 @@ pub struct WatchHub {
     live_total: usize,
     /// The start revision and the id of each watcher in [`State::Early`].
     early: BTreeSet<(i64, WatcherId)>,
+
+    // The lagging watchers.
     /// The lagging watchers, indexed by their key ranges.
-    lagging: Registry,
+    pub(super) lagging: Registry,
     /// The lagging watchers, indexed by the revision that they need next.
-    backlog: Backlog,
-    scan: Option<Scan>,
-    holds: WatchHolds,
+    pub(super) backlog: Backlog,
+    /// The scan of the event log that the next pass continues, if there is one.
+    pub(super) scan: Option<Scan>,
+    pub(super) holds: WatchHolds,
     /// New watchers whose start is compacted. No hold applies to them.
-    too_old: BTreeSet<WatcherId>,
-    /// Whether there is new work for a pass. See [`Self::take_fallen_behind`].
+    pub(super) too_old: BTreeSet<WatcherId>,
+    /// See [`Self::take_needs_pass`].
     needs_pass: bool,
-    /// See [`Self::revision`].
-    revision: i64,
+
+    /// Live watchers have everything up to this revision.
+    pub(super) revision: i64,
     /// The id of the newest watcher.
     last_id: u64,
     /// A reusable buffer for the results of `Registry::find`.
@@ -149,11 +143,13 @@ impl WatchHub {
         let id = WatcherId(self.last_id);
         self.rights.add(&caller, id);
         self.watchers.insert(id, Watcher { spec, caller, stream, state: State::Detached });
-        // A watcher counts as lagging unless it is live.
+        // The metric `lagging_watchers` includes every watcher that is not live, in any state.
         self.status.watchers.fetch_add(1, Ordering::Relaxed);
         self.status.lagging_watchers.fetch_add(1, Ordering::Relaxed);
-        // A start after the hub's revision is served from memory, even if it is compacted by now.
-        if start <= self.revision && start < self.status.compacted() {
+        // Compaction affects only a start that must be read from the event log. Later events come
+        // from memory.
+        let needs_event_log = start <= self.revision;
+        if needs_event_log && start < self.status.compacted() {
             self.too_old.insert(id);
             self.needs_pass = true;
         } else {
@@ -163,7 +159,7 @@ impl WatchHub {
     }
 
     /// The first key of the range of each watcher with a higher id than `after`.
-    pub fn starts(&self, after: WatcherId) -> impl Iterator<Item = (WatcherId, Bytes)> {
+    pub fn range_starts(&self, after: WatcherId) -> impl Iterator<Item = (WatcherId, Bytes)> {
         let later = self.watchers.range(WatcherId(after.0 + 1)..);
         later.map(|(id, watcher)| (*id, watcher.spec.range.start().clone()))
     }
@@ -187,7 +183,7 @@ impl WatchHub {
 
     /// If users or roles have changed, cancels the watchers that have lost their right to read, and
     /// adds them to `revoked`.
-    fn cancel_unauthorized(&mut self) {
+    pub(super) fn cancel_unauthorized(&mut self) {
         let tables = self.status.auth();
         let refusal = |id: WatcherId| {
             let watcher = self.watchers.get(&id)?;
@@ -224,44 +220,24 @@ impl WatchHub {
         }
     }
 
-    /// Whether a lagging watcher of the stream needs one of these revisions next.
-    pub fn lags_within(&self, stream: StreamId, revisions: RangeInclusive<i64>) -> bool {
-        let oldest = self.backlog.oldest(&[stream], *revisions.start());
-        oldest.is_some_and(|next| revisions.contains(&next))
-    }
-
     pub fn live_count(&self, stream: StreamId) -> usize {
         self.live_counts.get(&stream).copied().unwrap_or_default()
     }
 
-    /// Whether a watcher has fallen behind since the last call. If not, and no stream has become
-    /// ready, there is no new work for a pass.
-    pub fn take_fallen_behind(&mut self) -> bool {
+    /// Whether there is new work for a pass since the last call: a watcher has begun to lag, a new
+    /// watcher's start is compacted, or a hold has begun. A stream that becomes ready is not
+    /// reported here.
+    pub fn take_needs_pass(&mut self) -> bool {
         std::mem::take(&mut self.needs_pass)
     }
 
-    /// The streams that have lagging watchers.
-    pub fn lagging_streams(&self) -> impl Iterator<Item = StreamId> {
-        self.backlog.streams()
-    }
-
-    /// Sets the bytes that a stream takes in the next passes.
-    pub fn set_pass_bytes(&mut self, bytes: usize) {
-        self.pass.bytes = bytes;
-    }
-
-    /// Whether the next pass continues a scan.
-    pub fn is_scanning(&self) -> bool {
-        self.scan.is_some()
-    }
-
     /// Makes a watcher lag, because it did not get the events from the revision `next` on.
-    pub fn lag(&mut self, id: WatcherId, next: i64) {
+    pub fn make_lag(&mut self, id: WatcherId, next: i64) {
         self.place(id, next);
     }
 
     /// Protects the next events of all live watchers from compaction. Call this before
-    /// [`Self::gap`].
+    /// [`Self::record_gap`].
     pub fn hold_live(&mut self, hold: &Hold) {
         let live: Vec<_> = self.live.all_watchers().collect();
         for id in live {
@@ -271,7 +247,7 @@ impl WatchHub {
 
     /// Records that the events up to `revision` were dropped before they reached the hub. All live
     /// watchers lag from now on.
-    pub fn gap(&mut self, revision: i64) {
+    pub fn record_gap(&mut self, revision: i64) {
         if revision <= self.revision {
             return;
         }
@@ -281,7 +257,7 @@ impl WatchHub {
         for id in live {
             self.place(id, first_missed);
         }
-        self.start_early();
+        self.place_due_early_watchers();
     }
 
     /// Whether a watcher may be waiting for the batch. If not, passing it to the hub can be put off
@@ -310,7 +286,7 @@ impl WatchHub {
         if !batch.events.iter().any(|event| missing(event).is_some()) {
             return Vec::new();
         }
-        let mut deliveries = self.find_live(batch, self.revision);
+        let mut deliveries = self.group_by_watchers(batch, self.revision);
         deliveries.retain(|delivery| {
             delivery.spec.prev_kv && !self.has_too_many_previous_bytes(delivery)
         });
@@ -321,7 +297,8 @@ impl WatchHub {
         versions
     }
 
-    /// Finds the live watchers of new events, by their ranges and filters.
+    /// Advances the hub to the revision of `batch`, and returns the events to send to live
+    /// watchers. Watchers that cannot get their events from memory are made to lag.
     pub fn live_deliveries<'b>(&mut self, batch: &'b EventBatch) -> Vec<Delivery<'b>> {
         self.cancel_unauthorized();
         if batch.revision <= self.revision {
@@ -335,24 +312,25 @@ impl WatchHub {
             // The events are too many for memory, so their watchers read them from the event log.
             for id in self.live.watchers_where(|range| batch.footprint.overlaps(range)) {
                 self.hold_for_watcher(id, &batch.hold, previous_revision + 1);
-                self.lag(id, previous_revision + 1);
+                self.make_lag(id, previous_revision + 1);
             }
             Vec::new()
         } else {
-            self.match_live(batch, previous_revision)
+            self.deliver_from_memory(batch, previous_revision)
         };
-        self.start_early();
+        self.place_due_early_watchers();
         deliveries
     }
 
-    /// The deliveries of the events after the revision `previous_revision`.
-    fn match_live<'b>(
+    /// Returns the deliveries of the events after `previous_revision`. If a delivery is too large,
+    /// its watchers are made to lag instead. Begins a hold for the watchers that lag or may lag.
+    fn deliver_from_memory<'b>(
         &mut self,
         batch: &'b EventBatch,
         previous_revision: i64,
     ) -> Vec<Delivery<'b>> {
         let starts = self.start_early_within_batch();
-        let mut deliveries = self.find_live(batch, previous_revision);
+        let mut deliveries = self.group_by_watchers(batch, previous_revision);
         if !starts.is_empty() {
             deliveries = deliveries.iter().flat_map(|it| it.split_by_start(&starts)).collect();
         }
@@ -362,7 +340,7 @@ impl WatchHub {
             let next = events.first().map_or(batch.revision, |event| event.at.main);
             for id in watchers {
                 self.hold_for_watcher(id, &batch.hold, previous_revision + 1);
-                self.lag(id, next);
+                self.make_lag(id, next);
             }
         }
         if !deliverable.is_empty() && is_large_delete(&batch.events) {
@@ -377,12 +355,12 @@ impl WatchHub {
     /// Whether the previous values of one revision are too large to deliver from memory. The
     /// watchers of the delivery are then made to lag instead.
     fn has_too_many_previous_bytes(&self, delivery: &Delivery<'_>) -> bool {
-        delivery.previous_len() > self.pass.bytes_max
+        delivery.largest_previous_len() > self.pass.bytes_max
     }
 
-    /// The events after the revision `previous_revision`, for each group of live watchers that
-    /// wants some.
-    fn find_live<'b>(
+    /// The events after `previous_revision`, for each group of live watchers whose range and
+    /// filters match some. No watcher changes its state.
+    fn group_by_watchers<'b>(
         &mut self,
         batch: &'b EventBatch,
         previous_revision: i64,
@@ -416,171 +394,6 @@ impl WatchHub {
         }
     }
 
-    /// Runs one pass for the lagging watchers whose streams are `ready` to take events.
-    pub fn catch_up(
-        &mut self,
-        reader: &Reader,
-        ready: &dyn Fn(StreamId) -> bool,
-    ) -> Result<CaughtUp, Fault> {
-        self.cancel_unauthorized();
-        self.holds.release_finished(ready);
-        let streams: Vec<_> = self.backlog.streams().filter(|stream| ready(*stream)).collect();
-        if let Some(caught) = self.drop_compacted(&streams) {
-            return Ok(caught);
-        }
-        let Some(oldest) = self.backlog.oldest(&streams, i64::MIN) else {
-            self.scan = None;
-            return Ok(CaughtUp::default());
-        };
-        // The scan is taken out, so each early return below makes the next pass begin a new one.
-        let scan = self.scan.take().unwrap_or(Scan::new(oldest, self.revision));
-        let Some(from) = self.backlog.oldest(&streams, scan.next) else {
-            // The scan has passed all watchers that are ready. The next pass begins a new one.
-            return Ok(CaughtUp { again: true, ..CaughtUp::default() });
-        };
-
-        let (holding_stream, hold) = self.holds.covering(from).unzip();
-        let plan = self.plan_from(streams, from, hold);
-        let read = self.read(reader, &plan);
-        let PassPlan { streams, hold, .. } = plan;
-        let mut caught = match read {
-            Ok(caught) => caught,
-            Err(Unreadable::Rejected(Rejection::Compacted { .. })) => {
-                // The events are gone, even if a hold covered them. The next pass removes the
-                // watchers that needed them.
-                if let Some(stream) = holding_stream {
-                    self.holds.end(stream);
-                }
-                return Ok(CaughtUp { again: true, ..CaughtUp::default() });
-            }
-            Err(Unreadable::Fault(fault)) => return Err(fault),
-            Err(Unreadable::Rejected(_) | Unreadable::Unsortable | Unreadable::NoMemory) => {
-                // A read of events never fails in these ways.
-                return Ok(CaughtUp::default());
-            }
-        };
-
-        let reached = caught.revision;
-        self.scan = scan.after(reached, self.revision);
-        if reached < from {
-            // The revision alone is too large: the caller reads it in slices.
-            let watchers = self.detach_watchers_at(&streams, from);
-            let events = LongEvents::new(reader, from, hold);
-            caught.long = Some(LongRevision { events, watchers });
-        } else if reached < self.revision {
-            // The watchers of the pass have advanced, but still lag.
-            for stream in &streams {
-                self.backlog.advance(*stream, from, reached + 1);
-            }
-        } else {
-            // The watchers of the pass have caught up.
-            caught.live = self.backlog.watchers(&streams, from..=reached);
-            for id in &caught.live {
-                self.place(*id, reached + 1);
-            }
-        }
-        Ok(caught)
-    }
-
-    /// Detaches the watchers of `streams` that need `revision` next, and returns them.
-    fn detach_watchers_at(
-        &mut self,
-        streams: &[StreamId],
-        revision: i64,
-    ) -> Vec<(Spec, WatcherId)> {
-        let mut detached = Vec::new();
-        for id in self.backlog.watchers(streams, revision..=revision) {
-            self.detach(id);
-            if let Some(watcher) = self.watchers.get(&id) {
-                detached.push((watcher.spec.clone(), id));
-            }
-        }
-        detached
-    }
-
-    /// Records that the watcher has all events of `revision`, which was too large for one pass.
-    pub fn passed(&mut self, id: WatcherId, revision: i64) {
-        self.place(id, revision + 1);
-    }
-
-    /// Records that `revision`, which was too large for one pass, could not be read.
-    pub fn failed(&mut self, id: WatcherId, revision: i64) {
-        if let Some(watcher) = self.watchers.get(&id) {
-            self.holds.end(watcher.stream);
-        }
-        self.place(id, revision);
-    }
-
-    /// What [`Self::catch_up`] would read now.
-    pub fn plan(&self, ready: &dyn Fn(StreamId) -> bool) -> Option<PassPlan> {
-        let streams: Vec<_> = self.backlog.streams().filter(|stream| ready(*stream)).collect();
-        let from = self.backlog.oldest(&streams, self.scan.map_or(i64::MIN, |scan| scan.next))?;
-        let hold = self.holds.covering(from).map(|(_stream, hold)| hold);
-        Some(self.plan_from(streams, from, hold))
-    }
-
-    fn plan_from(&self, streams: Vec<StreamId>, from: i64, hold: Option<Hold>) -> PassPlan {
-        let events = self.pass.events.max(streams.len() / STREAMS_PER_EVENT);
-        let bytes = (streams.len() * BYTES_PER_STREAM).clamp(self.pass.bytes, self.pass.bytes_max);
-        let pass = Pass { events, bytes, ..self.pass };
-        PassPlan { streams, from, until: self.revision, pass, hold }
-    }
-
-    /// Determines what the watchers of the pass need from each event. Events that no watcher needs
-    /// are omitted.
-    pub fn wanted(&self, plan: &PassPlan, events: &[EventKey]) -> BTreeMap<Revision, Wanted> {
-        let next_of = |id| self.next_in(plan, id);
-        let mut sharing = Sharing::new(&self.lagging, &next_of);
-        let wanted = events.iter().map(|event| {
-            let specs = sharing.groups(&event.key, event.at.main).map(|(_, spec)| spec);
-            (event.at, Wanted::by(specs, event.is_delete))
-        });
-        wanted.filter(|(_, wanted)| *wanted != Wanted::No).collect()
-    }
-
-    /// The revision that the watcher needs next, if it takes part in the pass. A watcher that needs
-    /// an older revision first does not.
-    fn next_in(&self, plan: &PassPlan, id: WatcherId) -> Option<i64> {
-        let (stream, next) = self.backlog.position(id)?;
-        (next >= plan.from && plan.streams.binary_search(&stream).is_ok()).then_some(next)
-    }
-
-    /// Reads the events that the watchers of the pass need.
-    fn read(&self, reader: &Reader, plan: &PassPlan) -> Result<CaughtUp, Unreadable> {
-        let next_of = |id| self.next_in(plan, id);
-        let mut sharing = Sharing::new(&self.lagging, &next_of);
-        let mut skipped = 0;
-        let (events, revision) =
-            reader.events(plan.from, plan.until, &plan.pass, plan.hold.as_ref(), &mut |event| {
-                let specs = sharing.groups(event.key, event.at.main).map(|(_, spec)| spec);
-                let wanted = Wanted::by(specs, event.is_delete);
-                if wanted == Wanted::No {
-                    skipped += 1;
-                }
-                wanted
-            })?;
-        let shares = sharing.shares(&events);
-        Ok(CaughtUp { events, shares, revision, skipped, again: true, ..CaughtUp::default() })
-    }
-
-    /// Removes the watchers whose next revision is compacted and not held, if there are any.
-    fn drop_compacted(&mut self, streams: &[StreamId]) -> Option<CaughtUp> {
-        let compacted = self.status.compacted();
-        let mut ended = Vec::from_iter(std::mem::take(&mut self.too_old));
-        for stream in streams {
-            let oldest = self.holds.oldest_readable(*stream, compacted);
-            ended.extend(self.backlog.watchers(&[*stream], i64::MIN..=oldest - 1));
-        }
-        if ended.is_empty() {
-            return None;
-        }
-        for id in &ended {
-            self.cancel(*id);
-        }
-        let compacted = ended.into_iter().map(|id| (id, compacted)).collect();
-        Some(CaughtUp { compacted, again: true, ..CaughtUp::default() })
-    }
-
     /// Makes each watcher live whose start revision lies within the newest batch, and returns these
     /// start revisions. Such a watcher has missed nothing, so it must not be treated as lagging.
     fn start_early_within_batch(&mut self) -> HashMap<WatcherId, i64> {
@@ -595,8 +408,9 @@ impl WatchHub {
         starts
     }
 
-    /// Places the watchers whose start revision is no longer after the hub's next one.
-    fn start_early(&mut self) {
+    /// Ends the wait of the early watchers after the hub has advanced. A watcher becomes live if it
+    /// starts at the hub's next revision, and lags if the hub has skipped its start.
+    fn place_due_early_watchers(&mut self) {
         while let Some(&(start, id)) = self.early.first()
             && start <= self.revision + 1
         {
@@ -607,7 +421,7 @@ impl WatchHub {
 
     /// Makes a watcher lagging, live or early, depending on whether `next`, the revision that it
     /// needs next, is before, at or after the hub's next revision.
-    fn place(&mut self, id: WatcherId, next: i64) {
+    pub(super) fn place(&mut self, id: WatcherId, next: i64) {
         let Some(watcher) = self.watchers.get(&id) else { return };
         if matches!(watcher.state, State::Lagging(_)) && next <= self.revision {
             // The watcher keeps lagging, so only its position changes.
@@ -634,17 +448,18 @@ impl WatchHub {
         }
     }
 
-    /// Takes a watcher out of the indexes of its state. It gets no events, and counts as lagging.
-    fn detach(&mut self, id: WatcherId) {
+    /// Takes a watcher out of the indexes of its state. It then gets no events.
+    pub(super) fn detach(&mut self, id: WatcherId) {
         let Some(Watcher { stream, state, .. }) = self.watchers.get_mut(&id) else { return };
         match std::mem::replace(state, State::Detached) {
             State::Live(group) => {
                 self.live.remove(group, id);
                 self.live_total -= 1;
-                // Decrements the stream's count. A count that reaches 0 stays removed.
-                let count = self.live_counts.remove(stream).unwrap_or(0);
-                if count > 1 {
-                    self.live_counts.insert(*stream, count - 1);
+                match self.live_counts.get_mut(stream) {
+                    Some(count) if *count > 1 => *count -= 1,
+                    _ => {
+                        self.live_counts.remove(stream);
+                    }
                 }
                 self.status.lagging_watchers.fetch_add(1, Ordering::Relaxed);
             }

@@ -9,6 +9,9 @@ use metastore_domain::kv::footprint::Footprint;
 use metastore_domain::{KeyRange, Machine, Mutation, Revision};
 
 use super::*;
+use crate::replica::read::event_log::Wanted;
+use crate::replica::read::long_events::LongEvents;
+use crate::replica::read::reader::Reader;
 use crate::store::batch::Batch;
 use crate::store::engine::Engine;
 use crate::store::engine::memory::MemoryEngine;
@@ -130,7 +133,7 @@ fn a_watcher_with_a_future_start_needs_no_pass() {
         assert!(!hub.is_live(id));
         hub.live_deliveries(&batch(&reader, revision, None));
     }
-    assert!(hub.is_live(id) && !hub.take_fallen_behind());
+    assert!(hub.is_live(id) && !hub.take_needs_pass());
 }
 
 #[test]
@@ -188,6 +191,6 @@ fn a_batch_can_be_put_off_only_if_all_watchers_are_live_and_watch_other_keys() {
         hub.cancel(other);
         assert!(!hub.may_want(&delete_of(3)), "{name}");
     }
-    hub.lag(live, 5);
+    hub.make_lag(live, 5);
     assert!(hub.may_want(&delete_of(1)));
 }

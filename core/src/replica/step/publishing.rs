@@ -1,5 +1,10 @@
 //! Runs at the end of each iteration: derives the replica's state from the state of raft, and
 //! publishes it to the other threads.
+//!
+//! A new leader passes three stages. Raft gives it [`Role::Leader`]. When an entry of its term is
+//! committed, [`RaftStatus::leads_with_commit`] is set. When it has also applied the entries of
+//! earlier terms, it has *caught up*: [`Replica::leads`] is true, and [`Replica::leads_in`] returns
+//! the term.
 
 use metastore_domain::Fault;
 use metastore_domain::vacancy::Vacancy;
@@ -11,7 +16,7 @@ use crate::replica::lease::keeper::Renewal;
 impl Replica {
     /// Updates leadership, recovery and the right to renew leases, from the role and the applied
     /// index after an iteration.
-    pub(super) fn follow_iteration(&mut self, raft_status: &RaftStatus) {
+    pub(super) fn update_from_raft(&mut self, raft_status: &RaftStatus) {
         let has_applied_all = self.applied.index >= self.replay_until.max(raft_status.commit);
         self.update_leadership(raft_status, has_applied_all);
         self.update_commit_progress(raft_status);
@@ -100,14 +105,15 @@ impl Replica {
     /// that voter's id to a new member without a log entry. This must be called in each iteration,
     /// before an entry of that iteration is acknowledged.
     pub(super) fn set_vacancy(&mut self, raft_status: &RaftStatus) -> Result<(), Fault> {
-        let has_applied_all = self.is_recovered && self.applied.index >= raft_status.commit;
+        let is_up_to_date = self.is_recovered && self.applied.index >= raft_status.commit;
         // Normally a leader assigns the id through a log entry. The vacancy is needed only if no
         // entry can be committed: there is no leader, or the vacant voter is one of only two
         // voters.
         let is_needed =
-            |it: &Vacancy| has_applied_all && (raft_status.leader == 0 || it.voters.len() == 2);
+            |it: &Vacancy| is_up_to_date && (raft_status.leader == 0 || it.voters.len() == 2);
         let log_end = (self.driver.last_term(), self.driver.last_index());
         let mut vacancy = Vacancy::of(self.membership.members.values(), log_end).filter(is_needed);
+        // The vacancy is derived from the applied entries, so a later entry may invalidate it.
         if let Some(found) = &vacancy
             && self.vacancy_scan.contests(found, &mut self.driver, self.applied)?
         {
@@ -121,15 +127,18 @@ impl Replica {
     pub(super) fn publish(&self, raft_status: &RaftStatus) {
         // Another member may apply a committed entry, and respond to its client, before this leader
         // does. Even a sole voter must allow for that, because of learners and of members that were
-        // just removed. `shared` is the newest entry that another member may have applied.
-        let shared = if self.driver.is_alone() { self.last_shared } else { raft_status.commit };
-        let is_ahead_of_all = self.applied.index >= shared;
+        // just removed. If no other member is left, `last_shared` is the newest entry that a
+        // removed member may have.
+        let others_applied_max =
+            if self.driver.is_alone() { self.last_shared } else { raft_status.commit };
+        let reads_need_no_read_index = self.leads() && self.applied.index >= others_applied_max;
         // The leader's clock is published before the leader's id, because a request to the leader
         // needs that clock.
         self.status.set_leader_clock(self.leader_clock);
-        self.status.set_indexes(raft_status, self.applied, self.leads() && is_ahead_of_all);
+        self.status.set_indexes(raft_status, self.applied, reads_need_no_read_index);
         self.status.set_log_end(self.driver.last_term(), self.driver.last_index());
-        let leads = self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
+        let is_caught_up_leader =
+            self.leads_in() == Some(raft_status.term) && raft_status.role == Role::Leader;
         let own_member = self.membership.members.get(&self.config.member);
         self.status.update(|state| {
             if raft_status.leader != 0 && raft_status.leader != state.leader {
@@ -138,12 +147,13 @@ impl Replica {
             if raft_status.leader != 0 {
                 state.voting_since = None;
             } else if state.leader != 0 && raft_status.term > state.term {
+                // An election replaces the known leader, as in a leadership transfer.
                 state.voting_since = Some(self.now_ms);
             }
             state.leader = raft_status.leader;
             state.role = raft_status.role;
             state.term = raft_status.term;
-            state.has_current_members = leads && !self.driver.is_changing_members();
+            state.has_current_members = is_caught_up_leader && !self.driver.is_changing_members();
             state.has_other_voters = !raft_status.is_sole_voter;
             state.is_joining = own_member.is_some_and(|member| member.is_joining);
             state.is_behind = self.behind.is_confirmed(self.now_ms);

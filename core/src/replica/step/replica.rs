@@ -397,7 +397,7 @@ impl Replica {
 
         self.driver.applied_to(self.applied.index);
         let raft_status = self.driver.raft_status();
-        self.follow_iteration(&raft_status);
+        self.update_from_raft(&raft_status);
         self.set_vacancy(&raft_status)?;
         self.send_checksums(&raft_status, outputs);
         if !self.replications.is_empty() {

@@ -119,7 +119,7 @@ where
             // Long data that is not charged yet makes every call that was read with it start at
             // once, even a short one, so that the calls start in order.
             let is_uncharged =
-                traffic.has_long_data.load(Ordering::Relaxed) && !windows.are_covered();
+                traffic.has_long_data.load(Ordering::Relaxed) && !windows.are_charged();
             start_call(respond(response, reply, wants_body, Arc::clone(&accounting)), is_uncharged);
         }
         let has_settings_ack = traffic.take_settings_ack();
@@ -141,8 +141,8 @@ where
             return Poll::Ready(Ok(()));
         }
         // This follows the requests, which may authenticate a user and so change the budget.
-        (accounting.note_buffers)(traffic.take_estimate());
-        traffic.charge(cx, &mut buffer_charge);
+        (accounting.note_buffers)(traffic.take_peak_estimate());
+        traffic.end_burst_and_charge(cx, &mut buffer_charge);
         Poll::Pending
     });
     let ended = tokio::select! {

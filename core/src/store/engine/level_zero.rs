@@ -28,7 +28,7 @@ const LEAD_BYTES: i64 = 32 << 20;
 pub(super) struct LevelZero {
     /// Written bytes minus the weight of reads, since the last [`Self::update_choice`].
     recent: AtomicI64,
-    chosen: Mutex<Choice>,
+    choice: Mutex<Choice>,
 }
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ struct Choice {
 impl Default for LevelZero {
     fn default() -> Self {
         let choice = Choice { lead: 0, files: FILES_FOR_READS };
-        Self { recent: AtomicI64::new(0), chosen: Mutex::new(choice) }
+        Self { recent: AtomicI64::new(0), choice: Mutex::new(choice) }
     }
 }
 
@@ -68,7 +68,7 @@ impl LevelZero {
     /// Adds the recent reads and writes to the lead, and chooses again. Returns the number of files
     /// that starts a compaction, if that number has changed.
     pub(super) fn update_choice(&self) -> Option<u8> {
-        let Choice { lead, files } = &mut *self.chosen.lock();
+        let Choice { lead, files } = &mut *self.choice.lock();
         *lead = (*lead + self.recent.swap(0, Relaxed)).clamp(-LEAD_BYTES, LEAD_BYTES);
         let wanted = if *lead > 0 { FILES_FOR_WRITES } else { FILES_FOR_READS };
         let is_decisive = lead.abs() == LEAD_BYTES;

@@ -31,8 +31,8 @@ impl Location {
     /// directory. The error never quotes `text`, which may contain a credential.
     pub fn parse(text: &str) -> Result<Self> {
         if !text.contains("://") {
-            let path = std::fs::canonicalize(text).or_else(|_| std::path::absolute(text));
-            let prefix = path.ok().and_then(|path| Path::from_absolute_path(path).ok());
+            let absolute = std::fs::canonicalize(text).or_else(|_| std::path::absolute(text));
+            let prefix = absolute.ok().and_then(|path| Path::from_absolute_path(path).ok());
             let prefix = prefix.ok_or_else(|| Error::usage("not a URL or a directory"))?;
             return Ok(Self { service: Service::Directory, bucket: String::new(), prefix });
         }
@@ -46,7 +46,8 @@ impl Location {
         };
         let has_unsupported_part =
             url.port().is_some() || url.query().is_some() || url.fragment().is_some();
-        if has_unsupported_part || !url.username().is_empty() || url.password().is_some() {
+        let has_credentials = !url.username().is_empty() || url.password().is_some();
+        if has_unsupported_part || has_credentials {
             return Err(Error::usage(
                 "the URL has a user, a port or a query, but credentials and endpoints are taken \
                 from the variables AWS_*, AZURE_* and GOOGLE_*",

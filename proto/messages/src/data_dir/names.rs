@@ -46,8 +46,8 @@ macro_rules! names {
     };
 }
 
-// The member's entries are set aside in this order. `REJOIN` moves last, because it records why the
-// data is being set aside.
+// docs/reference/storage-format.md explains each name. The entries of the scope `Member` are set
+// aside in this order. `REJOIN` is the last of them, because it records why the data is set aside.
 names! {
     Lock "LOCK" Directory,
     Identity "IDENTITY" Member,

@@ -1,6 +1,10 @@
 //! Stores core's Raft log in the object store. New entries are uploaded as a *segment*. If there
 //! are none, a *heartbeat* records that nothing was written until now. Normally one member, the
-//! uploader, does both; the others step in when it is overdue.
+//! uploader, does both; the others step in when it is overdue. It is a member's *turn* if it is the
+//! uploader or steps in. `Task::shipper` buffers the entries that were read and are not stored yet.
+//!
+//! While the pod stops, the [`Urgency`] rises. From `Soon` on, a segment does not wait for the log
+//! interval. With `Now`, the member also stores out of turn, and a heartbeat does not wait either.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,6 +32,13 @@ pub(super) enum Purpose {
     Watch,
 }
 
+/// Whether another segment is to be stored at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextSegment {
+    Due,
+    NotDue,
+}
+
 impl Task {
     /// Reads core's new entries into the buffer, unless core's log does not continue the stored
     /// log.
@@ -41,11 +52,12 @@ impl Task {
             Purpose::Watch if self.shipper.has_data() => 0,
             Purpose::Watch => WATCH_BYTES,
         };
-        let now = match consistency {
+        // Given a time, the shipper reads linearizably, to prove that it has all writes until then.
+        let complete_until = match consistency {
             Consistency::Linearizable => Some(self.archive.clocks().now()),
             Consistency::Local => None,
         };
-        match self.shipper.fill(&*self.context.member, bytes_max, now) {
+        match self.shipper.fill(&*self.context.member, bytes_max, complete_until) {
             Ok(relation) => self.timelines.relation = Some(relation),
             Err(error) => debug!(%error, "the sidecar cannot read core's log"),
         }
@@ -54,7 +66,7 @@ impl Task {
     /// Lets core truncate the entries that are stored. This is skipped while a backup may be
     /// starting a new timeline, because that timeline will need all entries after the backup's
     /// checkpoint.
-    pub(super) fn advance_keep_from(&self) {
+    pub(super) fn release_stored_entries(&self) {
         let may_start_timeline =
             self.running_backup.is_some_and(|backup| backup.may_start_timeline);
         if self.continues_stored_log() && !may_start_timeline {
@@ -62,29 +74,46 @@ impl Task {
         }
     }
 
-    /// Stores a segment or a heartbeat if that is due. Returns whether another segment is due.
-    /// `is_just_listed` says that this step has just listed the object store.
+    /// Stores a segment or a heartbeat if one is due. `is_just_listed` says that this step has
+    /// already listed the object store.
     pub(super) fn store_log_if_due(
         &mut self,
         own: &OwnMember,
         urgency: Urgency,
         is_just_listed: bool,
-    ) -> bool {
-        let is_regular_turn = self.poll_log_turn(own);
-        let is_turn = is_regular_turn || urgency == Urgency::Now;
-        if is_turn && (urgency == Urgency::Soon || own.applied_index > self.shipper.last_index()) {
-            self.read_log(Purpose::Upload, Consistency::Local);
+    ) -> NextSegment {
+        let may_store_segment = self.poll_log_turn(own) || urgency == Urgency::Now;
+        if may_store_segment {
+            self.buffer_new_entries(own, urgency);
         }
-
         let is_due = if self.shipper.has_data() {
-            is_turn && self.is_segment_due(urgency)
+            may_store_segment && self.is_segment_due(urgency)
         } else {
             self.is_heartbeat_due(own, urgency, is_just_listed)
         };
-        if !is_due || !self.continues_stored_log() {
-            return false;
+        if is_due
+            && self.continues_stored_log()
+            && self.prepare_upload(own, urgency, is_just_listed)
+        {
+            self.store_segment_or_heartbeat(own, urgency)
+        } else {
+            NextSegment::NotDue
         }
+    }
 
+    /// Reads core's log if core has reported entries that are not buffered yet. With
+    /// [`Urgency::Soon`] it does not wait for such a report. With [`Urgency::Now`], the step has
+    /// already begun with a read.
+    fn buffer_new_entries(&mut self, own: &OwnMember, urgency: Urgency) {
+        if urgency == Urgency::Soon || own.applied_index > self.shipper.last_index() {
+            self.read_log(Purpose::Upload, Consistency::Local);
+        }
+    }
+
+    /// Refreshes what is known of the object store and of core's log, and returns whether this
+    /// member is still to upload. Records an attempt, which restarts the log interval, unless the
+    /// turn has passed to another member.
+    fn prepare_upload(&mut self, own: &OwnMember, urgency: Urgency, is_just_listed: bool) -> bool {
         let started = self.now();
         // The object store is listed again, because another member may have stored these entries.
         let has_fresh_listing = is_just_listed || self.refresh(own);
@@ -95,7 +124,7 @@ impl Task {
         let is_still_turn = if self.shipper.has_data() {
             self.poll_log_turn(own)
         } else {
-            self.is_heartbeat_turn(own, has_fresh_listing)
+            self.is_heartbeat_turn_or_overdue(own)
         };
         if !is_still_turn && urgency != Urgency::Now {
             return false;
@@ -104,10 +133,7 @@ impl Task {
         self.log_attempted_at = Some(started);
         self.read_log(Purpose::Upload, Consistency::Linearizable);
         // That read may have shown that core's log no longer continues the stored one.
-        if !self.continues_stored_log() {
-            return false;
-        }
-        self.store_segment_or_heartbeat(own, urgency)
+        self.continues_stored_log()
     }
 
     fn has_log_interval_passed(&self) -> bool {
@@ -118,15 +144,26 @@ impl Task {
     fn is_segment_due(&self, urgency: Urgency) -> bool {
         let has_failed = self.context.report.state.borrow().failures.contains_key(&BackupStep::Log);
         let is_full = self.shipper.has_at_least(self.archive.body_bytes_max());
+        let is_stopping = urgency != Urgency::Scheduled;
         // A full buffer is stored early, but a failed upload waits for the interval.
-        let stores_early = urgency != Urgency::Scheduled || (is_full && !has_failed);
+        let stores_early = is_stopping || (is_full && !has_failed);
         self.has_log_interval_passed() || stores_early
     }
 
     /// Whether this member, which has no data to store, is to store a heartbeat now.
     fn is_heartbeat_due(&self, own: &OwnMember, urgency: Urgency, is_just_listed: bool) -> bool {
-        urgency == Urgency::Now
-            || (self.has_log_interval_passed() && self.is_heartbeat_turn(own, is_just_listed))
+        if urgency == Urgency::Now {
+            return true;
+        }
+        if !self.has_log_interval_passed() {
+            return false;
+        }
+        // An older listing may lack the uploader's last heartbeat, which would then seem overdue.
+        if is_just_listed {
+            self.is_heartbeat_turn_or_overdue(own)
+        } else {
+            self.is_heartbeat_turn(own)
+        }
     }
 
     /// Updates the age of the unstored entries, and returns whether it is this member's turn to
@@ -141,44 +178,52 @@ impl Task {
             self.shipper.last_index()
         };
         self.waits.note_log(own, settled, interval, now);
-        self.waits.stores_log(own, self.head().uploader(), interval, now)
+        self.waits.is_log_turn(own, self.head().uploader(), interval, now)
     }
 
-    /// Whether this member stores the next heartbeat: it is the uploader, has already stepped in
-    /// for the uploader, or steps in now.
-    fn is_heartbeat_turn(&self, own: &OwnMember, is_just_listed: bool) -> bool {
+    /// Whether this member stores the heartbeats: it is the uploader, or has already stepped in for
+    /// the uploader. A member without a leader stores none.
+    fn is_heartbeat_turn(&self, own: &OwnMember) -> bool {
         let head = self.head();
-        let now = self.archive.clocks().now();
-        let delay = own.log_delay(head.uploader(), self.context.settings.log_interval);
-        let timeline_start_ms = head.backups.first().map(|it| it.unix_ms);
-        let stored_until_ms = head.logged_ms(now.other_ms()).max(timeline_start_ms);
         let tip_index = self.shipper.tip().position.index;
-
         let is_uploader = head.uploader() == Some(own.id);
         let has_stepped_in =
             head.heartbeat.is_some_and(|it| it.member.0 == own.id && it.index == tip_index);
-        let is_overdue =
-            is_just_listed && stored_until_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay);
-        own.has_leader && (is_uploader || has_stepped_in || is_overdue)
+        own.has_leader && (is_uploader || has_stepped_in)
     }
 
-    /// Stores a segment, or else a heartbeat. Returns whether another segment is due.
-    fn store_segment_or_heartbeat(&mut self, own: &OwnMember, urgency: Urgency) -> bool {
+    /// Like [`Self::is_heartbeat_turn`], but the member also steps in if nothing was stored for too
+    /// long. This requires a fresh listing of the object store.
+    fn is_heartbeat_turn_or_overdue(&self, own: &OwnMember) -> bool {
+        let head = self.head();
+        let now = self.archive.clocks().now();
+        let object_store_now_ms = now.other_ms();
+        let delay = own.log_delay(head.uploader(), self.context.settings.log_interval);
+        let timeline_start_ms = head.backups.first().map(|it| it.unix_ms);
+        // This is the later of the two times, or `None` if neither exists.
+        let stored_until_ms = head.logged_ms(object_store_now_ms).max(timeline_start_ms);
+        // `earliest_ms` is a lower bound for the true time, so the age is not overestimated.
+        let is_overdue = stored_until_ms.is_none_or(|it| age(it, now.earliest_ms()) >= delay);
+        self.is_heartbeat_turn(own) || (own.has_leader && is_overdue)
+    }
+
+    /// Stores a segment if the buffer contains data, and otherwise a heartbeat.
+    fn store_segment_or_heartbeat(&mut self, own: &OwnMember, urgency: Urgency) -> NextSegment {
         let context = Arc::clone(&self.context);
         let bytes_max = self.archive.body_bytes_max();
         let Context { settings, report, .. } = &*context;
         let Some(segment) = self.shipper.segment(own.id, bytes_max) else {
             self.store_heartbeat(own);
-            return false;
+            return NextSegment::NotDue;
         };
         let stored = self.archive.put_segment(segment, &settings.recipients);
         if stored.is_err() && self.archive.body_bytes_max() < bytes_max {
             // A proxy has refused the segment, and a smaller one may pass.
             self.log_attempted_at = None;
-            return true;
+            return NextSegment::Due;
         }
         let recorded = report.record(BackupStep::Log, stored);
-        let Some((name, bytes)) = recorded else { return false };
+        let Some((name, bytes)) = recorded else { return NextSegment::NotDue };
         debug!(first = name.first, last = name.last, bytes, "a log segment is stored");
         report.metrics.uploaded_bytes.inc_by(bytes);
 
@@ -187,11 +232,18 @@ impl Task {
         head.segment = Some(name);
         head.tip = Some(Tip::of(&name));
         self.shipper.advance(Tip::of(&name));
-        self.advance_keep_from();
+        self.release_stored_entries();
         self.publish(own);
-        was_full || (urgency != Urgency::Scheduled && self.shipper.has_data())
+        let is_stopping = urgency != Urgency::Scheduled;
+        if was_full || (is_stopping && self.shipper.has_data()) {
+            NextSegment::Due
+        } else {
+            NextSegment::NotDue
+        }
     }
 
+    /// Records the time until which the stored log contains every write. Does nothing if no
+    /// linearizable read has proved such a time.
     fn store_heartbeat(&mut self, own: &OwnMember) {
         let Some(until_ms) = self.shipper.complete_ms() else { return };
         let Tip { timeline, position, .. } = self.shipper.tip();
@@ -214,7 +266,7 @@ impl Task {
         if recorded.is_some() {
             self.replaceable_heartbeat = if went_back { None } else { Some(new) };
             self.last_own_heartbeat =
-                Some(OwnHeartbeat { heartbeat: new, after: self.head().segment });
+                Some(OwnHeartbeat { heartbeat: new, preceding_segment: self.head().segment });
             self.publish(own);
         }
     }
@@ -228,11 +280,8 @@ impl Task {
         else {
             return segment.map_or(0, |it| it.until_ms);
         };
-        match segment {
-            Some(later) if recorded.after != segment => {
-                recorded.heartbeat.until_ms.max(later.until_ms)
-            }
-            _ => recorded.heartbeat.until_ms,
-        }
+        let heartbeat_ms = recorded.heartbeat.until_ms;
+        let later_segment = segment.filter(|it| Some(*it) != recorded.preceding_segment);
+        later_segment.map_or(heartbeat_ms, |it| heartbeat_ms.max(it.until_ms))
     }
 }

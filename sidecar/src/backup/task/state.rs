@@ -54,7 +54,7 @@ pub(super) struct Listing {
 pub(super) struct OwnHeartbeat {
     pub heartbeat: Heartbeat,
     /// The last segment at that time.
-    pub after: Option<SegmentName>,
+    pub preceding_segment: Option<SegmentName>,
 }
 
 /// A stored history whose last writes the cluster has lost, for example by a forced recovery.

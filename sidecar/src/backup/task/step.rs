@@ -11,7 +11,7 @@ use metastore_messages::file_modes::deny_others_below;
 use metastore_settings::BackupSettings;
 use tracing::warn;
 
-use super::log::Purpose;
+use super::log::{NextSegment, Purpose};
 use super::state::{DUE_POLL, EndedBackup, IDLE_POLL, Listing, Next, RunningBackup, Task, Urgency};
 use crate::backup::member::Consistency;
 use crate::backup::policy::{OwnMember, Waits, retry_after};
@@ -46,7 +46,7 @@ impl Task {
 
         let mut next = Next::default();
         if self.context.settings.stores_log() {
-            next.has_more = self.store_log_if_due(own, urgency, is_just_listed);
+            next.has_more = self.store_log_if_due(own, urgency, is_just_listed) == NextSegment::Due;
         }
         if urgency == Urgency::Scheduled {
             next.backup = self.start_backup_if_due(own);
@@ -105,7 +105,7 @@ impl Task {
             } else {
                 self.read_log(Purpose::Watch, Consistency::Linearizable);
             }
-            self.advance_keep_from();
+            self.release_stored_entries();
         }
         self.note_abandoned_history(own);
         self.publish(own);

@@ -80,7 +80,7 @@ impl Watching {
             Ok(Step::Finished) => inner.send_measured(&mut measuring),
             Err(error) => {
                 for id in &measuring.watchers {
-                    inner.hub.failed(*id, measuring.revision());
+                    inner.hub.long_revision_failed(*id, measuring.revision());
                 }
                 // If the revision was compacted instead, the next pass tells the clients.
                 if let Unreadable::Fault(fault) = error {
@@ -202,7 +202,7 @@ impl Inner {
         }
         for id in &measuring.watchers {
             if !self.in_fragments.contains_key(id) {
-                self.hub.passed(*id, revision);
+                self.hub.long_revision_sent(*id, revision);
                 self.notify_caught_up(*id);
                 self.send_gathered_if_due(*id);
             }
@@ -261,7 +261,7 @@ impl Inner {
         for (id, mut sending) in std::mem::take(&mut self.in_fragments) {
             match sending.outcome.try_recv() {
                 Ok(()) => {
-                    self.hub.passed(id, sending.revision);
+                    self.hub.long_revision_sent(id, sending.revision);
                     self.notify_caught_up(id);
                 }
                 Err(TryRecvError::Empty) => {

@@ -93,7 +93,7 @@ impl Watching {
         let read_keys = move || reader.keys_of(&plan).map(|keys| (plan, keys));
         // There are no keys if the worker is stopping, or if the read has failed.
         let (plan, keys) = self.read_pools().read_events(read_keys).await??;
-        let wanted = self.inner.lock().hub.wanted(&plan, &keys);
+        let wanted = self.inner.lock().hub.wanted_events(&plan, &keys);
         if !wanted.is_empty() {
             let reader = self.context.replica.reader.clone();
             self.read_pools().read_events(move || reader.load_events(&plan, &wanted)).await;

@@ -269,7 +269,7 @@ impl Round<'_> {
     fn record_taken(&mut self, recipient: &Recipient<'_>, count: usize) -> Option<i64> {
         recipient.offer.taken.update(|taken| taken + count);
         let next = recipient.offer.revision_at(count)?;
-        self.hub.lag(recipient.id, next);
+        self.hub.make_lag(recipient.id, next);
         Some(next)
     }
 }

@@ -219,7 +219,7 @@ impl Watching {
         inner.owners.insert(id, owner);
         // The mailbox may have events that no earlier watcher wanted.
         self.mailbox.wake_for_events();
-        if inner.hub.take_fallen_behind() {
+        if inner.hub.take_needs_pass() {
             self.lagging.notify_one();
         }
         id
@@ -240,7 +240,7 @@ impl Watching {
         let mut after = WatcherId(0);
         loop {
             let starts: Vec<_> =
-                self.inner.lock().hub.starts(after).take(WATCHERS_PER_LOCK).collect();
+                self.inner.lock().hub.range_starts(after).take(WATCHERS_PER_LOCK).collect();
             starts.iter().for_each(|(_, key)| visit(key));
             let Some((last, _)) = starts.last() else { return };
             after = *last;
@@ -291,7 +291,7 @@ impl Watching {
         let deliveries = inner.hub.live_deliveries(batch);
         inner.deliver(Origin::Live, deliveries.into_iter());
         inner.answer_progress();
-        if inner.hub.take_fallen_behind() {
+        if inner.hub.take_needs_pass() {
             self.lagging.notify_one();
         }
     }
@@ -331,7 +331,7 @@ impl Watching {
             inner.hub.hold_live(&oldest.hold);
         }
         drop(dropped);
-        inner.hub.gap(revision);
+        inner.hub.record_gap(revision);
         self.lagging.notify_one();
     }
 }

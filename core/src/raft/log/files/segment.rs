@@ -144,7 +144,8 @@ impl Segment {
     }
 
     /// Reads every record at startup, and calls `visit` with each record and its offset. Returns
-    /// whether the segment is marked as full. All records are durable on return.
+    /// whether the segment is marked as full. It then rewrites and syncs the records that may not
+    /// be on disk, so all records are durable on return.
     pub(super) fn read_all(
         &mut self,
         visit: &mut dyn FnMut(u64, &Record<'_>) -> Result<(), String>,
@@ -177,11 +178,11 @@ impl Segment {
     fn rewrite_from(&self, file: &File, mut from: u64) -> io::Result<()> {
         let mut buffer = vec![0; COPY_BYTES];
         while from < self.end {
-            let left = usize::try_from(self.end - from).unwrap_or(usize::MAX).min(COPY_BYTES);
-            let (bytes, _) = buffer.split_at_mut(left);
+            let count = usize::try_from(self.end - from).unwrap_or(usize::MAX).min(COPY_BYTES);
+            let (bytes, _) = buffer.split_at_mut(count);
             file.read_exact_at(bytes, from)?;
             file.write_all_at(bytes, from)?;
-            from += left as u64;
+            from += count as u64;
         }
         Ok(())
     }
@@ -206,7 +207,7 @@ impl Segment {
         erased.map_err(|error| io_fault(&self.path, "write", &error))
     }
 
-    /// Whether the segment has no intact record at any offset.
+    /// Whether a segment whose records were not read yet has no intact record at any offset.
     pub(super) fn is_empty(&self) -> Result<bool, Fault> {
         // The `durable_end` of an intact record is never 0, because it includes the header.
         Ok(self.remains()?.durable_end == 0)

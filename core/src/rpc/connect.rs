@@ -39,7 +39,7 @@ pub(crate) fn authority(url: &str) -> &str {
 
 /// Whether the connection or the stream has failed, as opposed to the server returning an error.
 /// Only a transport failure has an [`Error::source`].
-pub fn is_of_transport(status: &Status) -> bool {
+pub fn is_transport_failure(status: &Status) -> bool {
     status.source().is_some()
 }
 
@@ -50,17 +50,18 @@ pub fn was_never_sent(status: &Status) -> bool {
 }
 
 /// Connects to the host and port of `uri`, and tries each of the host's addresses in turn. If
-/// `address` is given, it is used instead of the host name.
-pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, DialError> {
+/// `fixed_ip` is given, it is used instead of the host name.
+pub(crate) async fn open(uri: &Uri, fixed_ip: Option<IpAddr>) -> Result<Socket, DialError> {
     let host = uri.host().unwrap_or_default();
     let port = uri.port_u16().unwrap_or(80);
-    let authority = match address {
+    let authority = match fixed_ip {
         Some(ip) => SocketAddr::new(ip, port).to_string(),
         None => format!("{host}:{port}"),
     };
-    let name = names::resolve(&authority).await?;
+    // If the lookup has failed, this contains its error and the addresses of an earlier lookup.
+    let resolution = names::resolve(&authority).await?;
     let mut why = String::new();
-    for address in name.addresses {
+    for address in resolution.addresses {
         why = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 // This fails only for a connection that has ended, which its first use notices.
@@ -72,7 +73,7 @@ pub(crate) async fn open(uri: &Uri, address: Option<IpAddr>) -> Result<Socket, D
             Err(_late) => format!("no connection: timeout after {CONNECT_TIMEOUT:?}"),
         };
     }
-    Err(match name.error {
+    Err(match resolution.error {
         Some(error) => {
             DialError { text: format!("{error}; at its last known address: {why}"), ..error }
         }

@@ -8,7 +8,7 @@
 use metastore_domain::rejection::AuthError;
 use tonic::{Code, Status};
 
-use crate::rpc::connect::{is_of_transport, was_never_sent};
+use crate::rpc::connect::{is_transport_failure, was_never_sent};
 use crate::rpc::status::{self, StaticStatus};
 
 const NO_HEALTH_SERVICE: StaticStatus =
@@ -55,7 +55,7 @@ impl CallFailure {
     pub(super) fn of(status: &Status) -> Self {
         if was_never_sent(status) {
             Self::NotSent
-        } else if is_of_transport(status) {
+        } else if is_transport_failure(status) {
             Self::Lost
         } else if status::NO_SPACE.is(status) {
             Self::NoSpace

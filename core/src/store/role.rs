@@ -48,7 +48,7 @@ pub(super) fn decode_standby(row: &[u8]) -> Option<Standby> {
 ///
 /// | bytes | field |
 /// |---|---|
-/// | 8 | the attempt |
+/// | 8 | the number of the attempt, counted from 1 |
 /// | 8 | the source's cluster id |
 /// | 8 | the source's bump; 0 for none |
 /// | 8 | the source's last revision |
@@ -58,7 +58,7 @@ pub(super) fn decode_standby(row: &[u8]) -> Option<Standby> {
 pub(super) fn encode_take_over(take_over: &TakeOver) -> Vec<u8> {
     let TakeOver { attempt, phase, source_kind, source_cluster_id, source_bump, revision } =
         *take_over;
-    let phase = match phase {
+    let phase_and_cause = match phase {
         Phase::Fencing => [1, 0],
         Phase::Undone(cause) => [2, cause as u8],
         Phase::Settling => [3, 0],
@@ -67,17 +67,17 @@ pub(super) fn encode_take_over(take_over: &TakeOver) -> Vec<u8> {
     let ids = [attempt, source_cluster_id].map(u64::to_be_bytes);
     let revisions = [source_bump.unwrap_or(0), revision].map(i64::to_be_bytes);
     let kind: &[u8] = if source_kind == SourceKind::Metastore { &[1] } else { &[] };
-    [ids.as_flattened(), revisions.as_flattened(), &phase, kind].concat()
+    [ids.as_flattened(), revisions.as_flattened(), &phase_and_cause, kind].concat()
 }
 
 pub(super) fn decode_take_over(row: &[u8]) -> Option<TakeOver> {
-    let (&[attempt, source, bump, revision], rest) = row.as_chunks() else { return None };
-    let (phase, source_kind) = match rest.split_first_chunk()? {
-        (phase, []) => (phase, SourceKind::Etcd),
-        (phase, [1]) => (phase, SourceKind::Metastore),
+    let (&[attempt, source, bump, revision], rest) = row.as_chunks::<8>() else { return None };
+    let (phase_and_cause, source_kind) = match rest.split_first_chunk()? {
+        (bytes, []) => (bytes, SourceKind::Etcd),
+        (bytes, [1]) => (bytes, SourceKind::Metastore),
         _ => return None,
     };
-    let phase = match *phase {
+    let phase = match *phase_and_cause {
         [1, 0] => Phase::Fencing,
         [2, cause] => Phase::Undone(Cause::from_number(cause.into())?),
         [3, 0] => Phase::Settling,
@@ -107,7 +107,7 @@ pub(super) fn encode_hand_over(hand_over: &HandOver) -> Vec<u8> {
 }
 
 pub(super) fn decode_hand_over(row: &[u8]) -> Option<HandOver> {
-    let (&[count, cluster_id, hand_overs], []) = row.as_chunks() else { return None };
+    let (&[count, cluster_id, hand_overs], []) = row.as_chunks::<8>() else { return None };
     let [count, cluster_id, hand_overs] = [count, cluster_id, hand_overs].map(u64::from_be_bytes);
     Some(HandOver { count, successor: Successor { cluster_id, hand_overs } })
 }

@@ -298,7 +298,7 @@ fn unsupported_row((fate, names): &(Fate, &str)) -> String {
 
 fn variable_row(row: &Variable) -> String {
     let default = if row.default.is_empty() { String::new() } else { format!("`{}`", row.default) };
-    let mark = if row.is_at_run_time() { " ↻" } else { "" };
+    let mark = if row.is_reloadable() { " ↻" } else { "" };
     let flag = Flag::of_variable(row).map(|flag| format!("`--{}`", flag.name)).unwrap_or_default();
     format!(
         "| `{}`{mark} | {} | {default} | {} | {flag} |\n",

@@ -31,8 +31,8 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 use tower::service_fn;
 
-/// 1 s is enough, because core answers `Observe` from memory.
-const OBSERVE_DEADLINE: Duration = Duration::from_secs(1);
+/// 1 s is enough, because core answers `Observe` and `Scale` from memory.
+const IN_MEMORY_DEADLINE: Duration = Duration::from_secs(1);
 const METRICS_DEADLINE: Duration = Duration::from_secs(2);
 /// A compaction goes through consensus, and core applies it before it answers.
 const COMPACT_DEADLINE: Duration = Duration::from_secs(30);
@@ -48,7 +48,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest response in bytes; metrics are the largest.
 const RESPONSE_MAX: usize = 16 << 20;
 /// The largest response to `Observe`, in bytes: three times the size of the longest list of time
-/// marks. The limit is low because the responses to probes quote text from that response.
+/// marks, which record the revision at points in time. The limit is low because the responses to
+/// probes quote text from that response.
 const OBSERVATION_MAX: usize = 256 << 10;
 /// The text of an error is cut after 1,000 characters.
 const TEXT_MAX: usize = 1000;
@@ -142,11 +143,13 @@ impl SocketCore {
         request: tonic::Request<ObserveRequest>,
     ) -> Result<ObserveResponse, CoreError> {
         let mut client = self.client.clone().max_decoding_message_size(OBSERVATION_MAX);
-        within(OBSERVE_DEADLINE, client.observe(request)).await
+        within(IN_MEMORY_DEADLINE, client.observe(request)).await
     }
 
+    /// Tells core how many pods its StatefulSet wants, and returns what the sidecar needs to decide
+    /// on the members.
     pub async fn scale(&self, request: ScaleRequest) -> Result<ScaleResponse, CoreError> {
-        within(OBSERVE_DEADLINE, self.client.clone().scale(request)).await
+        within(IN_MEMORY_DEADLINE, self.client.clone().scale(request)).await
     }
 
     pub async fn remove_member(&self, id: u64) -> Result<(), CoreError> {
@@ -163,13 +166,13 @@ async fn relay(core: UnixStream, client: DuplexStream, disconnected: Arc<Notify>
     // When core closes the socket, this passes the end of the stream on and then never completes.
     // The relay thus ends only after the gRPC client has closed its side. Otherwise, a call that
     // follows the notification could still use the old connection.
-    let to_the_client = async {
+    let relay_responses = async {
         drop(copy(&mut from_core, &mut to_client).await);
         drop(to_client.shutdown().await);
         pending::<()>().await;
     };
     tokio::select! {
-        () = to_the_client => {}
+        () = relay_responses => {}
         _ = copy(&mut from_client, &mut to_core) => {}
     }
     disconnected.notify_one();

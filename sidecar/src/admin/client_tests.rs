@@ -209,7 +209,7 @@ async fn a_core_that_hangs_is_silent_at_the_deadline() {
     let client = SocketCore::new(socket);
     assert_eq!(
         client.observe(ObserveRequest::default()).await,
-        Err(CoreError::Silent(OBSERVE_DEADLINE))
+        Err(CoreError::Silent(IN_MEMORY_DEADLINE))
     );
     task.abort();
 }
@@ -222,7 +222,7 @@ async fn a_core_that_is_stopped_is_silent_at_the_deadline() {
     let client = SocketCore::new(socket);
     assert_eq!(
         client.observe(ObserveRequest::default()).await,
-        Err(CoreError::Silent(OBSERVE_DEADLINE))
+        Err(CoreError::Silent(IN_MEMORY_DEADLINE))
     );
     assert_eq!(client.metrics().await, Err(CoreError::Silent(METRICS_DEADLINE)));
 }

@@ -20,8 +20,8 @@ use crate::cli::process::{
 };
 use crate::server::json;
 
-/// The call times out this long after the time for which core was asked to wait for the scan.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The call's timeout is the time that core may wait for the scan, plus this margin.
+const RESPONSE_MARGIN: Duration = Duration::from_secs(5);
 
 /// Why there is no report.
 struct Failure {
@@ -34,11 +34,11 @@ pub fn execute(usage: Usage) -> ExitCode {
     let prefix = unescaped_key(prefix.unwrap_or_default().as_bytes());
     // A prefix or a limit requires a scan for this call alone. Core keeps no earlier result of such
     // a scan, and does not continue it after the call.
-    let is_own_scan = !prefix.is_empty() || limit.is_some();
-    if is_own_scan && wait == Some(0) {
+    let needs_dedicated_scan = !prefix.is_empty() || limit.is_some();
+    if needs_dedicated_scan && wait == Some(0) {
         return refuse("error: a prefix or --limit requires a new scan; omit --wait 0\n");
     }
-    let default_wait_seconds = if is_own_scan { 3600 } else { 10 };
+    let default_wait_seconds = if needs_dedicated_scan { 3600 } else { 10 };
     let request = MeasureRequest {
         wait_ms: wait.unwrap_or(default_wait_seconds) * 1000,
         prefix: prefix.into(),
@@ -47,8 +47,8 @@ pub fn execute(usage: Usage) -> ExitCode {
     with_settings(|settings| {
         match fetch(&settings.admin.socket, request) {
             // An earlier release of core ignores the prefix and the limit. It is recognized by its
-            // empty list `omitted`.
-            Ok(report) if is_own_scan && report.omitted.is_empty() => {
+            // empty list `omitted`, in which later releases send a count for each level.
+            Ok(report) if needs_dedicated_scan && report.omitted.is_empty() => {
                 complain("error", "this core supports neither a prefix nor --limit; upgrade it");
                 ExitCode::from(EXIT_UNAVAILABLE)
             }
@@ -76,7 +76,7 @@ async fn measure(socket: PathBuf, request: MeasureRequest) -> Result<MeasureResp
     // The response needs no size limit, because core bounds the number and length of the names.
     let mut client =
         UsageClient::new(SocketCore::new(socket).channel()).max_decoding_message_size(usize::MAX);
-    within(Duration::from_millis(request.wait_ms) + RESPONSE_TIMEOUT, client.measure(request)).await
+    within(Duration::from_millis(request.wait_ms) + RESPONSE_MARGIN, client.measure(request)).await
 }
 
 fn explain_error(error: &CoreError, socket: &str) -> Failure {
@@ -112,8 +112,11 @@ fn extract_report(response: MeasureResponse) -> Result<UsageReport, Failure> {
         )
     });
     let Some(report) = response.report else {
-        let none = || "no scan has finished yet; run the command without --wait 0".to_owned();
-        return Err(Failure { exit_code: EXIT_UNAVAILABLE, message: running.unwrap_or_else(none) });
+        let no_scan = || "no scan has finished yet; run the command without --wait 0".to_owned();
+        return Err(Failure {
+            exit_code: EXIT_UNAVAILABLE,
+            message: running.unwrap_or_else(no_scan),
+        });
     };
     if let Some(running) = running {
         complain("warning", &format!("this is an earlier result: {running}"));

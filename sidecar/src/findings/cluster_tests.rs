@@ -67,7 +67,7 @@ fn assert_lines(rows: &[(Change, &[&str])]) {
         let sample = linked(change);
         assert_eq!(lines(&sample), *expected);
         assert!(sample.report().probes.iter().all(|probe| probe.passes), "{expected:?}");
-        assert_eq!(headline(&sample.report()).word == "Healthy", expected.is_empty());
+        assert_eq!(headline(&sample.report()).title == "Healthy", expected.is_empty());
     }
 }
 

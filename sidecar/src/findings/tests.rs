@@ -70,7 +70,7 @@ fn a_member_that_is_down_is_amber_with_what_the_next_failure_means() {
         assert_eq!(lines(&sample), Vec::from_iter((voters - down..voters).map(line)));
         assert_eq!(findings(&sample)[0].advice.contains("Stop no other"), outlook == stops);
         let report = sample.report();
-        assert_eq!((headline(&report).word.as_str(), levels(&sample)[0]), (word, Warning));
+        assert_eq!((headline(&report).title.as_str(), levels(&sample)[0]), (word, Warning));
         assert!(report.healthy, "the exit code of `status` stays 0");
     }
 }
@@ -105,7 +105,7 @@ fn without_a_quorum_the_lost_members_are_above_the_recovery() {
             "no_quorum 1 of 3 members, and no leader: no contact with m1, m2",
         ]
     );
-    assert_eq!(headline(&sample.report()).word, "No quorum");
+    assert_eq!(headline(&sample.report()).title, "No quorum");
     assert_eq!(sample.report().warnings.len(), 2, "a failed probe is not among the warnings");
     assert!(!findings(&sample)[2].advice.contains("recoverFrom"));
     sample.tunable.is_in_pod = true;
@@ -245,7 +245,7 @@ fn backups_are_a_problem_after_two_missed_turns() {
         sample.backup.log_ms = sample.backup.backup_ms;
         sample.backup.failures.extend(step.map(|step| (step, "403".to_owned())));
         assert_eq!(levels(&sample), expected, "{step:?} {age_minutes:?}");
-        assert_eq!(headline(&sample.report()).word == "Healthy", !expected.contains(&Warning));
+        assert_eq!(headline(&sample.report()).title == "Healthy", !expected.contains(&Warning));
         for finding in sample.report().findings() {
             let warns_of_loss = finding.advice.contains("would lose");
             assert_eq!(warns_of_loss, step != Some(BackupStep::Retention), "{finding:?}");
@@ -266,7 +266,7 @@ fn advice_has_a_list_of_its_own_and_leaves_the_banner_green() {
     let report = sample.report();
     assert_eq!(report.advice, [even, "of the settings", "of core"]);
     assert_eq!((&report.warnings, report.findings()), (&report.advice, &[][..]));
-    assert_eq!(headline(&report).word, "Healthy");
+    assert_eq!(headline(&report).title, "Healthy");
     assert_eq!(sample.silent(5).report().advice, ["of the settings"], "core's response is old");
 }
 

@@ -8,10 +8,10 @@ use crate::findings::{Finding, Severity};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Headline {
     pub level: Level,
-    /// The title, such as `Healthy` or `2 of 3 members`.
-    pub word: String,
-    /// Describes the state of this member. It is set only if no finding is a problem, that is, a
-    /// warning or worse.
+    /// For example, `Healthy` or `2 of 3 members`.
+    pub title: String,
+    /// Describes what this member serves, or why a probe fails. It is set only if no finding is a
+    /// problem, that is, a warning or worse.
     pub sentence: Option<String>,
 }
 
@@ -19,16 +19,17 @@ pub struct Headline {
 /// equally serious.
 pub fn headline(report: &Report) -> Headline {
     let problems = report.findings().iter().filter(|finding| finding.is_problem());
+    // Among equal elements, `max_by_key` would return the last.
     let worst = problems.min_by_key(|finding| std::cmp::Reverse(finding.level));
     let reason = report.probes.iter().find_map(|probe| probe.reason.clone());
-    let (level, word, sentence) = match worst {
+    let (level, title, sentence) = match worst {
         Some(finding) => (level(finding), finding.title.as_str(), None),
         // A report from an earlier release has no findings, so only a failing probe shows a
         // problem.
         None if reason.is_some() => (Level::Bad, "Not healthy", reason),
         None => (Level::Good, "Healthy", Some(describe_service(report).to_owned())),
     };
-    Headline { level, word: word.to_owned(), sentence }
+    Headline { level, title: title.to_owned(), sentence }
 }
 
 fn level(finding: &Finding) -> Level {

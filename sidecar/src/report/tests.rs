@@ -21,7 +21,7 @@ fn row(report: &Report, section: &str, label: &str) -> (String, String) {
 fn words(sample: &Sample) -> (String, String) {
     let report = sample.report();
     let headline = headline(&report);
-    (headline.word, headline.sentence.unwrap_or_else(|| report.findings()[0].evidence.clone()))
+    (headline.title, headline.sentence.unwrap_or_else(|| report.findings()[0].evidence.clone()))
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_nearly_full_disk_is_the_headline() {
     sample.disk.level = disk::Level::Warn;
     let report = sample.report();
     let headline = headline(&report);
-    assert_eq!((headline.level, headline.word.as_str()), (Level::Warn, "Low disk space"));
+    assert_eq!((headline.level, headline.title.as_str()), (Level::Warn, "Low disk space"));
     assert!(report.healthy);
     assert_eq!(row(&report, "storage", "disk, free").1, "nearly full: 60 % of 100 GiB");
     assert_eq!(

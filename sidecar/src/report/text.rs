@@ -152,7 +152,7 @@ impl Page {
         let name = report.member.as_ref().map(|member| harmless(&member.name)).unwrap_or_default();
         // Cut the name, so that the headline and the time fit on the same line.
         let name: String = name.chars().take(MEMBER_NAME_MAX).collect();
-        let word = harmless(&headline.word.to_uppercase());
+        let word = harmless(&headline.title.to_uppercase());
         let left = if name.is_empty() { String::new() } else { format!("{name}  ") };
         let at = harmless(&moment(&report.at));
         let columns_used = left.chars().count() + word.len() + at.len();

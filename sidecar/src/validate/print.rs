@@ -125,7 +125,7 @@ impl Setting {
             value: effective.redacted().as_deref().map(harmless),
             source: effective.source.as_str(),
             written_as: effective.written_as().as_deref().map(harmless),
-            at_run_time: effective.variable.is_at_run_time(),
+            at_run_time: effective.variable.is_reloadable(),
             meaning: meaning(effective, report),
         }
     }

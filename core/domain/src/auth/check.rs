@@ -75,14 +75,16 @@ impl Tables {
     fn is_token_outdated(&self, caller: &Caller, account: Option<&Account>) -> bool {
         let Caller::User { issued_at: Some(issued_at), .. } = caller else { return false };
         // If the user does not exist, any change of users or roles may have been its removal.
-        let since = account.map_or(self.switch().revision, |account| account.user.since);
-        *issued_at < since.max(self.switch().disabled_at)
+        let auth_revision = self.switch().revision;
+        let password_set_at = account.map_or(auth_revision, |account| account.user.since);
+        *issued_at < password_set_at.max(self.switch().disabled_at)
     }
 }
 
 impl Account {
     /// Whether this account, which belongs to the user `name` and is not root, satisfies all
-    /// `needs`.
+    /// `needs`. Depending on the access, a key must be in the account's set of readable keys, in
+    /// its set of writable keys, or in both.
     fn has_all(
         &self,
         name: &str,

@@ -2,7 +2,8 @@
 //! computed.
 //!
 //! A row is *live* while it is the current version of its key, and *dead* once it is superseded or
-//! deleted.
+//! deleted. A delete *ends* the live row, and the disk space that this takes is called
+//! [`end_bytes`]. The *fields* of a row are the encoded version without its key.
 
 use crate::{RowRef, Version};
 
@@ -39,10 +40,10 @@ impl Totals {
         self.live_bytes + self.dead.bytes - self.forgotten.bytes
     }
 
-    /// Records a compaction. `until` counts the rows that this and all earlier compactions have
-    /// made unreadable.
-    pub fn forget(&mut self, until: DeadTotals) {
-        self.forgotten = until;
+    /// Records a compaction. `unreadable` counts the rows that this and all earlier compactions
+    /// have made unreadable.
+    pub fn forget(&mut self, unreadable: DeadTotals) {
+        self.forgotten = unreadable;
     }
 
     pub(crate) fn add_live(&mut self, key: &[u8], version: &Version) {

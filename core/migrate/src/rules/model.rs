@@ -1,32 +1,49 @@
 //! An in-memory model of a cluster, on which the tests run the rules of a migration.
 //!
+//! A *move in* ([`Direction::In`]) converts etcd's data and replaces etcd with metastore. A *move
+//! out* exports metastore's data as a snapshot, restores that *export* on each host, and switches
+//! to etcd. The operator runs each [`Step`] on a host. The rules turn the step into actions, which
+//! [`Cluster::perform`] simulates, or refuse it with [`Advice`] on what to run instead.
+//!
 //! A member's data is modelled as the number of writes that it contains. Clients write whenever a
 //! quorum runs. Each write reaches only a quorum, and if possible not the *converter*, the member
 //! whose data is converted. Converting outdated data therefore fails an assertion.
 
 use super::*;
 
+const SERVERS: [Server; 2] = [Server::Etcd, Server::Metastore];
+
+/// A copy of the data, represented by the number of writes that it contains. `None` means that the
+/// copy does not exist, and compares as less than any existing copy.
+type Data = Option<u32>;
+
+/// etcd or metastore on one host.
 #[derive(Clone, Copy, Debug, Default)]
 struct Store {
     runs: bool,
+    /// Whether a reboot starts the server.
     may_start: bool,
-    /// `None` without data.
-    writes: Option<u32>,
+    writes: Data,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Host {
+    /// What `metastore-migrate` remembers on this host between steps.
     record: Option<Record>,
     etcd: Store,
     metastore: Store,
+    /// Whether metastore's data may contain writes that etcd's data lacks.
     has_metastore_served: bool,
-    has_etcd_served: bool,
+    /// Whether etcd has stored a write since a move out restored its data.
+    has_restored_etcd_served: bool,
     /// metastore's data after a switch to etcd.
-    set_aside: Option<u32>,
-    export: Option<u32>,
+    set_aside: Data,
+    /// The snapshot file of a move out.
+    export: Data,
     /// The export that was restored beside etcd's data.
-    restored: Option<u32>,
-    has_api_server: bool,
+    restored: Data,
+    /// Whether the Kubernetes API server runs. It matters only for [`Route::Kubeadm`].
+    runs_api_server: bool,
 }
 
 impl Host {
@@ -49,15 +66,12 @@ impl Host {
         self.etcd.runs && self.set_aside.is_none()
     }
 
+    /// What another host finds at this host's port.
     fn seen(&self) -> Seen {
         let running = SERVERS.into_iter().find(|server| self.store(*server).runs);
         running.map_or(Seen::Stopped, Seen::Runs)
     }
 }
-
-const SERVERS: [Server; 2] = [Server::Etcd, Server::Metastore];
-/// After this many messages, the advice is assumed to lead in a circle.
-const MESSAGES_MAX: usize = 80;
 
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
@@ -67,6 +81,7 @@ pub(super) struct Cluster {
     has_formed: bool,
     /// The number of writes that clients have made.
     acknowledged: u32,
+    /// The members that the operator names with `--assume-stopped`.
     assumed_stopped: Vec<String>,
     /// What has happened, for the message of a failed test.
     pub history: Vec<String>,
@@ -83,7 +98,7 @@ fn index(name: &str) -> usize {
 impl Cluster {
     pub(super) fn of_etcd(route: Route, size: usize) -> Self {
         let etcd = Store { runs: true, may_start: true, writes: Some(0) };
-        let host = Host { etcd, has_api_server: true, ..Host::default() };
+        let host = Host { etcd, runs_api_server: true, ..Host::default() };
         Self {
             route,
             hosts: vec![host; size],
@@ -122,12 +137,12 @@ impl Cluster {
     }
 
     /// The newest data among the running members.
-    fn newest(&self, server: Server) -> Option<u32> {
+    fn newest(&self, server: Server) -> Data {
         self.running(server).iter().filter_map(|host| self.hosts[*host].store(server).writes).max()
     }
 
-    /// Asserts that a serving store has every acknowledged write, and then makes one more write.
-    fn let_clients_write(&mut self) {
+    /// Once all members of metastore run for the first time, each of them gets the converted data.
+    fn form_if_all_run(&mut self) {
         if !self.has_formed && self.running(Server::Metastore).len() == self.size() {
             self.has_formed = true;
             let copied = self.newest(Server::Metastore);
@@ -136,6 +151,12 @@ impl Cluster {
                 host.has_metastore_served = true;
             }
         }
+    }
+
+    /// Lets time pass: metastore's cluster forms if it can, and clients make one write to each
+    /// store that serves. Asserts that such a store contains every acknowledged write.
+    fn let_clients_write(&mut self) {
+        self.form_if_all_run();
         for server in SERVERS {
             if !self.serves(server) {
                 continue;
@@ -149,7 +170,7 @@ impl Cluster {
             for host in running.into_iter().take(quorum(self.size())) {
                 self.hosts[host].store_mut(server).writes = Some(self.acknowledged);
                 let is_restored = self.hosts[host].set_aside.is_some();
-                self.hosts[host].has_etcd_served = server == Server::Etcd && is_restored;
+                self.hosts[host].has_restored_etcd_served = server == Server::Etcd && is_restored;
             }
         }
     }
@@ -159,13 +180,14 @@ impl Cluster {
         others.map(|other| Other { name: name(other), seen: self.hosts[other].seen() }).collect()
     }
 
+    /// The API servers of all hosts. A probe of a running one only finds that its port is open.
     fn api_servers(&self) -> Vec<Other> {
         if self.route != Route::Kubeadm {
             return Vec::new();
         }
         let api_server = |(number, host): (usize, &Host)| Other {
             name: name(number),
-            seen: if host.has_api_server { Seen::Open } else { Seen::Stopped },
+            seen: if host.runs_api_server { Seen::Open } else { Seen::Stopped },
         };
         self.hosts.iter().enumerate().map(api_server).collect()
     }
@@ -204,7 +226,7 @@ impl Cluster {
             metastore: local(own.metastore),
             has_metastore_served: own.has_metastore_served,
             has_begun_to_join: false,
-            has_etcd_served: own.has_etcd_served,
+            has_etcd_served: own.has_restored_etcd_served,
             is_undone_elsewhere: Some(self.hosts.iter().any(Host::runs_old_etcd)),
             has_export: own.export.is_some(),
             sources: self.others(host),
@@ -236,6 +258,7 @@ impl Cluster {
         }
     }
 
+    /// Simulates the effect of one action on `host`.
     fn perform(&mut self, host: usize, action: Action) -> Result<(), Refusal> {
         let newest_etcd = self.newest(Server::Etcd);
         let own = &mut self.hosts[host];
@@ -246,16 +269,7 @@ impl Cluster {
                     record.is_halted = true;
                 }
             }
-            Action::Rehearse(direction) => {
-                let view = View { members: self.members(), not_voting: Vec::new() };
-                if self.hosts[host].store(direction.source()).runs
-                    && let Some(first) = obstacles(direction, &view, &self.others(host)).pop()
-                {
-                    return Err(first);
-                }
-                self.hosts[host].record = Some(self.new_record(host, direction, Stage::Prepared));
-                self.hosts[host].export = None;
-            }
+            Action::Rehearse(direction) => self.rehearse(host, direction)?,
             Action::Stop(server) => {
                 *own.store_mut(server) =
                     Store { runs: false, may_start: false, ..own.store(server) };
@@ -265,6 +279,7 @@ impl Cluster {
                 *own.store_mut(server) = Store { runs: true, may_start: true, ..own.store(server) };
             }
             Action::Convert(Direction::In) => {
+                // If the step is repeated, the data that metastore already has is kept.
                 own.metastore.writes = own.metastore.writes.or(own.etcd.writes);
                 self.has_formed = false;
             }
@@ -272,6 +287,8 @@ impl Cluster {
             Action::RestoreExport => {
                 let is_converter = host == self.converter();
                 let export = self.hosts[host].export;
+                // Other hosts restore a copy of the converter's export. The copy must not contain
+                // more writes than the members of etcd that already run.
                 assert!(is_converter || export <= newest_etcd, "the copy is not the export");
                 self.hosts[host].restored = export;
             }
@@ -279,15 +296,17 @@ impl Cluster {
             Action::CheckDirectory(_) | Action::Switch(Direction::In) => {}
             Action::Switch(Direction::Out) => {
                 own.etcd.writes = own.restored.take();
+                // If metastore's data was already set aside, it stays there.
                 own.set_aside = own.metastore.writes.take().or(own.set_aside);
                 own.has_metastore_served = false;
             }
-            Action::RequireUnusedEtcd if own.has_etcd_served => {
+            Action::RequireUnusedEtcd if own.has_restored_etcd_served => {
                 let refusal = Refusal::new("etcd has had a quorum");
                 return Err(refusal.then(Step::Start(Direction::Out), Hosts::This));
             }
             Action::RequireUnusedEtcd => {}
             Action::SwitchBack => {
+                // If nothing is set aside, metastore's data is already in place.
                 own.metastore.writes = own.set_aside.take().or(own.metastore.writes);
                 own.etcd.writes = None;
                 own.has_metastore_served = true;
@@ -296,9 +315,23 @@ impl Cluster {
                 own.metastore.writes = None;
                 own.has_metastore_served = false;
             }
-            Action::StopApiServer => own.has_api_server = false,
-            Action::StartApiServer => own.has_api_server = true,
+            Action::StopApiServer => own.runs_api_server = false,
+            Action::StartApiServer => own.runs_api_server = true,
         }
+        Ok(())
+    }
+
+    /// Refuses the move if it has an obstacle. Otherwise begins it, with a new record and without
+    /// the export of an earlier move.
+    fn rehearse(&mut self, host: usize, direction: Direction) -> Result<(), Refusal> {
+        let view = View { members: self.members(), not_voting: Vec::new() };
+        if self.hosts[host].store(direction.source()).runs
+            && let Some(obstacle) = obstacles(direction, &view, &self.others(host)).pop()
+        {
+            return Err(obstacle);
+        }
+        self.hosts[host].record = Some(self.new_record(host, direction, Stage::Prepared));
+        self.hosts[host].export = None;
         Ok(())
     }
 
@@ -373,8 +406,11 @@ impl Cluster {
         }
     }
 
+    /// What the operator does after a refusal. Asserts that the refusal names a next step.
     fn advice_of(&self, refusal: Refusal) -> Vec<Advice> {
-        // The operator knows that no member was added, and runs the command in the text.
+        // An undo on a host without etcd's data is refused without a next step, because the host
+        // may have been added after the move in. The model adds no hosts, so its operator runs the
+        // command that the text offers for the other case.
         if refusal.reason.contains("without it, run `metastore-migrate move-out cancel`") {
             return vec![Advice::run(Step::Cancel, Hosts::This)];
         }
@@ -383,13 +419,16 @@ impl Cluster {
     }
 
     pub(super) fn is_complete(&self, direction: Direction) -> bool {
-        let has_finished = |host: &Host| host.has_api_server || self.route != Route::Kubeadm;
+        let has_finished = |host: &Host| host.runs_api_server || self.route != Route::Kubeadm;
         self.running(direction.target()).len() == self.size() && self.hosts.iter().all(has_finished)
     }
 
-    /// Acts as an operator who runs `status` on `host`, and then always does what the last message
-    /// says. Asserts that this completes the move in `direction`.
+    /// Acts as an operator who runs `status` on `host`, and then always follows the advice in the
+    /// program's last message. Asserts that this completes the move in `direction`.
     pub(super) fn follow_messages(&mut self, mut host: usize, direction: Direction) {
+        /// After this many messages, the advice is assumed to lead in a circle.
+        const MESSAGES_MAX: usize = 80;
+
         let mut next = self.status(host, direction);
         for _message in 0..MESSAGES_MAX {
             if next.is_empty() {

@@ -20,7 +20,8 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// The most users of one address that have their own record. All further users share one record. No
 /// record is evicted, or an attacker could clear its own record by trying other names.
 const USERS_MAX: usize = 256;
-/// The same limit for the number of hosts, and for the number of networks.
+/// The most hosts, and the most networks, that have their own records ([`Origin`]). Further hosts
+/// count as their network, and all further networks share one record.
 const ADDRESSES_MAX: usize = 1024;
 /// The addresses of one /64 that are counted separately.
 const HOSTS_MAX: usize = 16;
@@ -106,7 +107,7 @@ impl Throttle {
                 None => None,
             },
         };
-        // The attempt may fail too, so it waits until one less than the free failures remain.
+        // The caller may try again as soon as fewer than `FREE_FAILURES` failures are remembered.
         let tolerated = INTERVAL * (FREE_FAILURES - 1);
         record.unwrap_or_default().remaining(now).saturating_sub(tolerated)
     }
@@ -134,8 +135,9 @@ impl Throttle {
     fn origin(&self, address: IpAddr) -> Origin {
         let IpAddr::V6(host) = address else { return Origin::Network(address.into()) };
         // These are the first and the last address of the host's /64.
-        let first = Ipv6Addr::from_bits(host.to_bits() >> 64 << 64);
-        let last = Ipv6Addr::from_bits(host.to_bits() | u128::from(u64::MAX));
+        let host_bits = u128::from(u64::MAX);
+        let first = Ipv6Addr::from_bits(host.to_bits() & !host_bits);
+        let last = Ipv6Addr::from_bits(host.to_bits() | host_bits);
         let has_space =
             self.hosts.len() < ADDRESSES_MAX && self.hosts.range(first..=last).count() < HOSTS_MAX;
         if has_space || self.hosts.contains_key(&host) {

@@ -146,7 +146,7 @@ fn write_snapshot(
     let header_at = header::before_read(context);
     let rows = freeze(context)?;
     let file = SnapshotFile::prepare(rows.reads(), rows.path(), &mut sender)?;
-    let contents = file.contents();
+    let contents = file.summary();
     // Only the first response has a header.
     let mut header = Some(header_at(contents.revision));
     // As in etcd, `remaining_bytes` does not include the hash at the end of the file.

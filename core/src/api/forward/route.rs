@@ -73,9 +73,11 @@ pub(super) async fn source(
         }
         let is_fencing = state.take_over_is(Phase::Fencing);
         let connected = link.borrow_and_update().clone();
+        let is_write = kind == Kind::Write;
+        let awaits_take_over = is_fencing && (is_write || matches!(connected, Connected::Failed));
+        // The empty arms wait below, until the connection or the take-over changes.
         match (connected, kind) {
-            // Wait for the result of the take-over.
-            (_, Kind::Write) | (Connected::Failed, _) if is_fencing => {}
+            _ if awaits_take_over => {}
             // Without a leader, this member could not apply the write in order to respond, and its
             // copy of the permissions may be outdated.
             (Connected::To(_), Kind::Write) if !worker.context.reaches_leader() => {
@@ -87,11 +89,12 @@ pub(super) async fn source(
                 return Err(status::unfit(UNREACHABLE));
             }
             (Connected::Failed, Kind::Write) => return Err(status::unfit_to_write(UNREACHABLE)),
+            // Some members of the source remain to be tried.
             (Connected::Soon, _) => {}
         }
         tokio::select! {
             _changed = link.changed() => {}
-            () = worker.context.until(|now| now.take_over != state.take_over) => {}
+            () = worker.context.until(|current| current.take_over != state.take_over) => {}
         }
     }
 }

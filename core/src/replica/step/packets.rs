@@ -41,6 +41,8 @@ impl Replica {
             refuse(from, "entry", fault.cause(), outputs);
             return Ok(());
         }
+        // From these reports, a leader decides which members are *spare*: the cluster can do
+        // without a spare member if its disk is full.
         if is_member && let Some(lacks_space) = packet.lacks_space {
             self.spares.record_space(from, lacks_space);
         }
@@ -55,6 +57,8 @@ impl Replica {
             let clock = message.leader_clock;
             match self.driver.step(from, message) {
                 Ok(()) => self.follow_clock(from, term, clock),
+                // The leader knows of entries that this member has acknowledged but no longer has,
+                // so this member's own disk has lost them.
                 Err(lost @ Refused::Lost { .. }) if is_member => return Err(damaged(lost)),
                 Err(Refused::OtherHistory { has_majority }) if is_member => {
                     self.handle_other_history(from, has_majority, outputs);
@@ -86,6 +90,7 @@ impl Replica {
         let is_leader = raft_status.role == Role::Leader;
         let is_from_leader = raft_status.leader == from;
         if is_member {
+            // While a member receives a snapshot, the log entries that follow it must be kept.
             let first_needed = packet.keep_for_snapshot;
             let sent_snapshots = &self.status.sent_snapshots;
             sent_snapshots.record_report(from, is_from_leader, first_needed, self.now_ms);
@@ -111,7 +116,8 @@ impl Replica {
     /// that remains true if another member leads by now.
     fn handle_read_index_response(&mut self, response: ReadIndex) {
         let ReadIndex { question: request_number, index } = response;
-        // A follower's request covers only its own reads, so there are no responses to pass on.
+        // `complete` returns the responses for other members that waited for this request. There
+        // are none, because a follower's request covers only its own reads.
         self.read_index.complete(request_number, index);
     }
 
@@ -159,10 +165,12 @@ impl Replica {
         if packet.different_at > 0 && is_leader_listed {
             self.handle_difference(leader, packet.different_at, outputs);
         }
+        // The leader's verdict on whether the cluster can do without this member.
         if let Some(is_spare) = packet.is_spare {
             self.spares.record_verdict(term, is_spare);
         }
         self.status.set_leader_commit(commit);
+        // The leader lacks some of the proposals that this member has forwarded.
         if let Some(first_missing) = packet.resend_from {
             self.own.resend(first_missing);
         }
@@ -186,6 +194,7 @@ impl Replica {
             // again.
             outputs.packet_to(leader).messages.push(self.driver.acknowledge());
         }
+        // Another member may still need the log entries from this index on. 0 means no report.
         if keep_from > 0 {
             self.keep_from = Some(keep_from);
         }
@@ -200,18 +209,24 @@ impl Replica {
         outputs: &mut Outputs,
     ) {
         if let Some(matched) = self.driver.matched(from) {
+            // Replication times are measured in microseconds, so `now_ms` is too coarse.
             self.replications.record_ack(from, matched, (self.config.clock)());
         }
         let Packet {
             forwarded,
+            // The follower's newest forwarded proposal, if it asks whether all of them arrived.
             forwarded_until,
             // The number of the follower's ReadIndex request, or 0 if there is none.
             question: request_number,
+            // Changes with each start of the follower, which then numbers its proposals anew.
             boot,
+            // The checksums of what the follower has written, one for each section of the log.
             section_sums,
             // A follower sends the leader's `different_at` back to confirm that it has replaced the
             // data that was wrong at that entry. It is 0 otherwise.
             different_at: repaired_at,
+            // The member from whose snapshot the follower has its data, or 0 if the data is its own
+            // or has been confirmed.
             origin,
             ..
         } = packet;
@@ -234,22 +249,36 @@ impl Replica {
             outputs.packet_to(from).resend_from = Some(first_missing);
         }
 
-        if request_number > 0 && raft_status.leads_with_commit && self.driver.is_majority_with(from)
-        {
+        if request_number > 0 {
+            self.handle_read_index_request(from, request_number, raft_status, outputs);
+        }
+
+        if repaired_at > 0 {
+            let leadership = self.leadership.get_or_insert_default();
+            leadership.consistency.record_repaired(from, repaired_at);
+        }
+        for section in section_sums.into_iter().take(SECTIONS_MAX) {
+            self.compare(from, origin, section, outputs);
+        }
+    }
+
+    /// On the leader: answers a follower's ReadIndex request at once if that is safe, and queues it
+    /// otherwise.
+    fn handle_read_index_request(
+        &mut self,
+        from: u64,
+        request_number: u64,
+        raft_status: &RaftStatus,
+        outputs: &mut Outputs,
+    ) {
+        if raft_status.leads_with_commit && self.driver.is_majority_with(from) {
             // When the follower sent the request, it had voted in no later term. The follower and
             // this leader are a majority, so there was no later leader, and this member knows every
             // entry that was committed until then.
             outputs.packet_to(from).read_index =
                 Some(ReadIndex { question: request_number, index: raft_status.commit });
-        } else if request_number > 0 {
+        } else {
             self.read_index.add(Requester::Member { id: from, request: request_number });
-        }
-
-        if repaired_at > 0 {
-            leadership.consistency.record_repaired(from, repaired_at);
-        }
-        for section in section_sums.into_iter().take(SECTIONS_MAX) {
-            self.compare(from, origin, section, outputs);
         }
     }
 }

@@ -1,5 +1,9 @@
 //! Gets proposals into the log. A leader appends them to its own log, and a follower forwards them
 //! to the leader.
+//!
+//! This member's proposals wait in `Replica::own` until they have an outcome, and each is
+//! identified by a *counter*. The leader *stamps* each proposal with the time that the log records
+//! for it ([`Stamp`]). That time is not `Replica::now_ms`, the monotonic clock for timeouts.
 
 use std::time::Duration;
 
@@ -18,10 +22,32 @@ const BASE_TIMEOUT_MS: i64 = 5000;
 /// The leader appends forwarded proposals in parts of at most this many entries.
 const PART_ENTRIES: usize = 500;
 
+/// The times that the leader writes into the entries that it appends.
+#[derive(Debug, Clone, Copy)]
+struct Stamp {
+    /// The time of `Replica::time`, in milliseconds.
+    proposed_at: i64,
+    /// It is `None` unless the log is stored for backups.
+    time_of_day: Option<metastore_backups::Reading>,
+}
+
+impl Stamp {
+    /// Returns a copy of `entry` that contains these times.
+    fn applied_to(self, entry: &EntryData) -> EntryData {
+        // A change of members makes no revision, so it needs no time.
+        if entry.changes_members {
+            return entry.clone();
+        }
+        let payload = payload::stamp(&entry.payload, self.proposed_at);
+        payload::with_time_of_day(EntryData { payload, ..*entry }, self.time_of_day)
+    }
+}
+
 impl Replica {
     /// A proposal may enter the log for 5 seconds plus 1.5 election timeouts. That is half an
     /// election timeout less than the request timeout, so no proposal enters the log after its
-    /// client was told "timed out".
+    /// client was told "timed out". Both timeouts restart whenever a large change, which is applied
+    /// in parts, makes progress.
     pub(super) fn timeout(&self) -> Timeout {
         let length_ms = BASE_TIMEOUT_MS + 3 * self.config.election_timeout_ms / 2;
         Timeout { now_ms: self.now_ms, length_ms, progress_ms: self.status.large_change_at() }
@@ -29,6 +55,8 @@ impl Replica {
 
     /// Puts the proposals that wait into the log if this member leads, or sends them to the leader.
     pub(super) fn submit_proposals(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
+        // Membership changes and internal proposals are valid only in the term of the leader that
+        // made them.
         let led_term = (raft_status.role == Role::Leader).then_some(raft_status.term);
         for counter in self.own.forget_outdated(led_term) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
@@ -51,12 +79,13 @@ impl Replica {
     fn submit_as_leader(&mut self, raft_status: &RaftStatus) {
         self.append_second_entry_of_term();
         // Proposals wait until the log is ready for another sync, so that they share that sync.
-        self.is_paced = self.driver.sync_delay() != Some(Duration::ZERO);
+        let can_sync_now = self.driver.sync_delay() == Some(Duration::ZERO);
+        self.is_paced = !can_sync_now;
         // A new leader first applies the entries of earlier terms, so that the time with which it
         // stamps proposals continues from the newest time that the log has recorded.
         let has_caught_up = self.leads_in() == Some(raft_status.term);
         if has_caught_up
-            && !self.is_paced
+            && can_sync_now
             && !self.has_too_much_unapplied()
             && !self.driver.is_transferring()
             && self.is_worth_a_group(raft_status)
@@ -91,7 +120,11 @@ impl Replica {
 
     /// On a follower: asks the leader whether it lacks proposals, if one has waited for two
     /// heartbeats.
-    pub(super) fn check_overdue(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
+    pub(super) fn probe_leader_if_overdue(
+        &mut self,
+        raft_status: &RaftStatus,
+        outputs: &mut Outputs,
+    ) {
         let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
         if raft_status.leader != 0
             && let Some(newest) = self.own.probe_if_overdue(raft_status.term, since_ms)
@@ -102,9 +135,11 @@ impl Replica {
         }
     }
 
-    /// Appends a no-op as the second entry of a term, if there is none yet. That entry contains
-    /// this process's random boot id, so its checksum identifies this leadership. The first message
-    /// of the term already needs the checksum (`raft/log/lineage.rs`).
+    /// Appends a no-op as the second entry of a term, if there is none yet.
+    ///
+    /// Members compare the checksums of these entries to detect logs with different histories
+    /// (`raft/log/lineage.rs`). The first entry of a term is empty, but the second contains a
+    /// random boot id, so it is unique. The first message of the term already needs the checksum.
     fn append_second_entry_of_term(&mut self) {
         if !self.driver.is_alone() && self.driver.lacks_second_entry() {
             // If the entry is refused, the next iteration tries again.
@@ -209,35 +244,18 @@ impl Replica {
     /// Queues a proposal of this member for the next iteration. On the leader, it gets its final
     /// timestamp now.
     pub(super) fn add_proposal(&mut self, mut proposal: Proposal, call: CallTimes) {
+        // Invariant I8 of ARCHITECTURE.md: only the process that proposed an entry responds to it.
         debug_assert_eq!(
             (proposal.id.member, proposal.id.boot),
             (self.config.member, self.config.boot),
             "I8: a proposal of this process contains the id of another one"
         );
         proposal.proposed_at = self.time.now_ms();
+        // `stamped_in` is `None` unless this member leads and has applied the earlier terms.
         let arrival = Arrival { call, stamped_in: self.leads_in() };
         let time_of_day = if arrival.stamped_in.is_some() { self.time_of_day } else { None };
         let entry = payload::dated_entry(&proposal, time_of_day);
         self.own.add(proposal.id.counter, entry, arrival);
-    }
-}
-
-/// The times that the leader writes into the entries that it appends.
-#[derive(Debug, Clone, Copy)]
-struct Stamp {
-    proposed_at: i64,
-    time_of_day: Option<metastore_backups::Reading>,
-}
-
-impl Stamp {
-    /// Returns a copy of `entry` that contains these times.
-    fn applied_to(self, entry: &EntryData) -> EntryData {
-        // A change of members makes no revision, so it needs no time.
-        if entry.changes_members {
-            return entry.clone();
-        }
-        let payload = payload::stamp(&entry.payload, self.proposed_at);
-        payload::with_time_of_day(EntryData { payload, ..*entry }, self.time_of_day)
     }
 }
 

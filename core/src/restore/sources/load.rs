@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_backups::{Location, Until};
 use metastore_domain::Fault;
-use metastore_messages::data_dir::guard::is_guard;
+use metastore_messages::data_dir::guard::is_written_by_core;
 use metastore_messages::data_dir::renamed_member;
 use metastore_settings::source_urls;
 
@@ -67,7 +67,7 @@ fn detect_kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Ki
     }
     let metadata = path.metadata().map_err(|error| unreadable(&path, &error))?;
     // Core keeps a regular file `member` in its directory, where etcd would have its data.
-    if is_guard(&path) {
+    if is_written_by_core(&path) {
         return Err(Fault::setting(format!(
             "{}: this is core's file `member`, which contains no data; name a snapshot, a backup \
              or a whole data directory: docs/deploy/scripts.md",

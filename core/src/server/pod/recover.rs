@@ -38,10 +38,11 @@ const REQUEST_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Waits until a recovery is requested for this pod and the majority is lost. Then writes the file
 /// `RECOVER` and returns, and the caller restarts the process.
-pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
-    let data_dir = &context.settings().member.data_dir.clone();
+pub(crate) async fn request_when_due(context: &Context) -> Result<(), Fault> {
+    let data_dir = context.settings().member.data_dir.clone();
     let status = &context.replica.status;
-    let recovered_file = Record::of(data_dir, Name::Recovered);
+    let recovered_file = Record::of(&data_dir, Name::Recovered);
+    // This is 0 if the file does not exist, and `None` if it cannot be read.
     let mut recorded_number = recovered_file.number();
     let mut leaderless_since = Instant::now();
     let mut has_warned = false;
@@ -67,16 +68,12 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
         if number <= highest_used {
             if is_leaderless_too_long && !has_warned {
                 has_warned = true;
-                tracing::warn!(
-                    "there is no leader, and this value of METASTORE_RECOVER_FROM was used before; if a majority \
-                     is lost again, set it to {}:{}",
-                    settings.member.name,
-                    highest_used.saturating_add(1)
-                );
+                warn_of_used_number(&settings.member.name, highest_used);
             }
             continue;
         }
 
+        // Ask the other pods of the StatefulSet for their state.
         let siblings = survey(pod, SURVEY_TIMEOUT).await;
         if has_leader || siblings::leader(&siblings).is_some() {
             // The number is used up, so that it cannot start a recovery in a later outage.
@@ -87,14 +84,24 @@ pub(crate) async fn due(context: &Context) -> Result<(), Fault> {
                 "METASTORE_RECOVER_FROM has no effect, because the cluster has a leader; remove it"
             );
         } else if has_majority(context, pod, &siblings) {
+            // The majority is not lost, so the wait for an election begins again.
             leaderless_since = Instant::now();
         } else if is_leaderless_too_long {
             tracing::warn!(
                 "METASTORE_RECOVER_FROM names this pod, and there is no leader: it restarts as the only member"
             );
-            return Record::of(data_dir, Name::Recover).write_number(number);
+            return Record::of(&data_dir, Name::Recover).write_number(number);
         }
     }
+}
+
+fn warn_of_used_number(pod_name: &str, highest_used: u32) {
+    tracing::warn!(
+        "there is no leader, and this value of METASTORE_RECOVER_FROM was used before; if a majority \
+         is lost again, set it to {}:{}",
+        pod_name,
+        highest_used.saturating_add(1)
+    );
 }
 
 /// Whether a majority of the voters run with their data, so that the cluster only needs an
@@ -109,9 +116,9 @@ fn has_majority(context: &Context, pod: &PodSettings, siblings: &Siblings) -> bo
     2 * voters().filter(runs_with_data).count() > voters().count()
 }
 
-/// Whether [`due`] has asked for a recovery. If the request has expired and the variable is still
-/// set, [`due`] decides again.
-pub(crate) fn request(data_dir: &Path) -> Request {
+/// Returns the state of the file `RECOVER`. If the request has expired and the variable is still
+/// set, [`request_when_due`] decides again.
+pub(crate) fn read_request(data_dir: &Path) -> Request {
     match Record::of(data_dir, Name::Recover).written_at() {
         Some(at) if at.elapsed().unwrap_or_default() < REQUEST_LIFETIME => Request::Fresh,
         Some(_old) => Request::Expired,

@@ -23,11 +23,13 @@ const CONCURRENT_LOOKUPS: usize = 64;
 /// Each round also repeats this many earlier lookups, because a lease may end and its id be granted
 /// again, with another TTL, between two rounds.
 const REPEATED_LOOKUPS: usize = 8;
+/// The maximum number of leases in one entry of the raft log.
 const LEASES_PER_ENTRY: usize = 2000;
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    /// The leases whose TTL this leader has looked up. Other leases may have a provisional TTL.
+    /// The leases whose TTL this leader has looked up. The standby also gets a lease when it copies
+    /// a key with that lease (`revisions.rs`), and the TTL of such a lease is not yet confirmed.
     looked_up: BTreeSet<i64>,
     /// The id at which the next round's repeated lookups begin. `None` means the lowest id.
     repeat_from: Option<i64>,
@@ -47,7 +49,10 @@ struct Round {
 
 impl Leases {
     /// Runs one round, and returns the pause before the next.
-    pub(super) async fn copy(&mut self, session: &Session<'_>) -> Result<Duration, Failure> {
+    pub(super) async fn copy_one_round(
+        &mut self,
+        session: &Session<'_>,
+    ) -> Result<Duration, Failure> {
         let round = self.run_round(session).await?;
         Ok(INTERVAL.max(PAUSE_FACTOR * round.listing_time))
     }
@@ -69,6 +74,7 @@ impl Leases {
     pub(super) async fn replace(session: &Session<'_>, all: &lease::Leases) -> Result<(), Failure> {
         let keeper = &session.context.replica.leases;
         let mut ended = keeper.by_deadline();
+        // Of all the standby's leases, those that the source lacks have ended.
         ended.retain(|id| !all.contains(*id));
         let granted = all.iter().filter(|(id, ttl)| keeper.granted_ttl(*id) != Some(*ttl));
         propose(session, &granted.collect::<Vec<_>>(), &ended).await
@@ -83,11 +89,11 @@ impl Leases {
         }
         // Read the standby's leases before the source's. A lease that is missing from the source's
         // list has then really ended, and was not merely granted after the list was made.
-        let at_standby = keeper.by_deadline();
+        let standby_ids = keeper.by_deadline();
         let began = Instant::now();
         let listed = BTreeSet::from_iter(source.leases().await?);
         let listing_time = began.elapsed();
-        let ended: Vec<_> = at_standby.into_iter().filter(|id| !listed.contains(id)).collect();
+        let ended: Vec<_> = standby_ids.into_iter().filter(|id| !listed.contains(id)).collect();
         propose(session, &[], &ended).await?;
 
         let due = self.choose_lookups(&listed, |id| keeper.granted_ttl(id).is_some());

@@ -32,7 +32,7 @@ pub(super) fn disk(settings: &Settings) -> Disk {
         has_etcd_data: data == Data::None && unconverted(path).is_some(),
         is_duplicate: has(Name::Duplicate),
         forced: force::used(settings),
-        request: recover::request(path),
+        request: recover::read_request(path),
         is_joining: has(Name::Joining),
         rejoin: Aside::of(path).requested(),
         is_setting_aside: has(Name::SettingAside),

@@ -4,9 +4,10 @@
 //! | step | after a crash that follows it |
 //! |---|---|
 //! | `REJOIN` is written, with the reason | the data is whole, and the next start decides again |
+//! | an older `set-aside` is deleted | the data is whole, and `REJOIN` is still there |
 //! | the data moves to `set-aside.part`, entry by entry | the next start moves the rest |
 //! | `REJOIN` moves there last | the next start finishes the move |
-//! | `set-aside.part` becomes `set-aside`, in place of an older one | the directory has no data |
+//! | `set-aside.part` becomes `set-aside` | the directory has no data |
 //!
 //! If an operator deletes the `REJOIN` in `set-aside`, core can open `set-aside` as a data
 //! directory.
@@ -63,10 +64,12 @@ impl Aside {
         self.subdirectory.refuse_foreign()?;
         // Older data is deleted first, because a full disk may have no space for a new directory.
         self.subdirectory.remove()?;
+        // A snapshot that was being received is deleted, and not set aside.
         Stage::of(&self.data_dir, Name::Incoming).remove()?;
         // Once the data is gone, this marker keeps the member from bootstrapping a new cluster.
         Record::of(&self.data_dir, Name::Joining).mark()?;
         part.create()?;
+        // This moves each entry of the member's data into `part`, and `REJOIN` last.
         part.swap_out(Name::of_member())?;
         let renamed = fs::rename(part.path(), self.path());
         renamed.map_err(|error| io_fault(part.path(), "rename", &error))?;

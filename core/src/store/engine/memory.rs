@@ -15,6 +15,10 @@ use crate::store::batch::{Batch, WriteRef};
 use crate::store::codec;
 use crate::store::columns::Column;
 
+const COLUMNS: usize = Column::ALL.len();
+/// [`Engine::files`] reports each run of this many rows as one file.
+const FILE_ROWS: usize = 4;
+
 type Rows = BTreeMap<Vec<u8>, Bytes>;
 
 /// All columns at one moment.
@@ -36,10 +40,6 @@ fn check_undamaged(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fa
     }
     Ok(())
 }
-
-const COLUMNS: usize = Column::ALL.len();
-/// [`Engine::files`] reports each run of this many rows as one file.
-const FILE_ROWS: usize = 4;
 
 #[derive(Debug, Default)]
 struct State {
@@ -197,8 +197,8 @@ impl Engine for MemoryEngine {
         let file = |keys: &[Bytes]| {
             let first = keys.first()?.clone();
             let last = keys.last()?.clone();
-            let bytes = keys.iter().filter_map(|key| rows.get(&key[..])).map(Bytes::len);
-            let bytes = bytes.sum::<usize>() as u64;
+            let value_lengths = keys.iter().filter_map(|key| rows.get(&key[..])).map(Bytes::len);
+            let bytes = value_lengths.sum::<usize>() as u64;
             Some(TableFile { first, last, rows: keys.len() as u64, bytes })
         };
         Ok(keys.chunks(FILE_ROWS).filter_map(file).collect())
@@ -216,7 +216,8 @@ impl Engine for MemoryEngine {
 
     fn verify(&self) -> Result<(), Fault> {
         let damage = Arc::clone(&self.state.lock().newest.damage);
-        // Checking the first damaged key in every column yields the fault that a read would return.
+        // Return the fault that a read of the first damaged row would return. `damage` contains
+        // only the number of its column, so each column is tried.
         let Some((_, key)) = damage.first() else { return Ok(()) };
         Column::ALL.iter().try_for_each(|column| check_undamaged(&damage, *column, key))
     }

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use super::guard::{Change, is_guard};
+use super::guard::{Change, is_written_by_core};
 use super::names::Name;
 use crate::words::shell_quoted;
 
@@ -139,7 +139,7 @@ fn find_other_store<'n>(directory: &Path, other_names: &'n [String]) -> Option<&
 fn lone_guard(directory: &Path) -> Option<Foreign> {
     let member = directory.join(Name::EtcdMember);
     let is_alone = [Name::Lock, Name::State].iter().all(|name| !directory.join(name).exists());
-    if !is_alone || !is_guard(&member) {
+    if !is_alone || !is_written_by_core(&member) {
         return None;
     }
     let remove = format!("rm {}", shell_quoted(&member.to_string_lossy()));

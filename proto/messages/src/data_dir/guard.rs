@@ -1,11 +1,15 @@
-//! The guard file `member`, which keeps etcd from starting in core's data directory, and reveals
-//! changes by scripts that were written for etcd.
+//! Keeps etcd from starting in core's data directory, and detects changes by scripts that were
+//! written for etcd. Two files serve this purpose:
 //!
-//! etcd keeps its data in a directory named `member`, so scripts remove or replace that path to
-//! reset or restore a member. Core's data is unaffected by this, and core must not go on serving it
-//! as if nothing had happened. A second file, `GUARD`, proves that `member` has existed. Both files
-//! contain a [`Stamp`], so an older copy of `member`, or a copy from another directory, is detected
-//! too.
+//! | file | purpose |
+//! |---|---|
+//! | `member` | occupies the path at which etcd would create its directory |
+//! | `GUARD` | proves that `member` has existed |
+//!
+//! Scripts remove or replace `member` to reset or restore etcd. Core's data is unaffected by this,
+//! and core must not go on serving it as if nothing had happened. Both files contain a [`Stamp`],
+//! so an older copy of `member`, or a copy from another directory, is detected too.
+//! `guard_advice.rs` tells the operator what to do about a change.
 
 use std::fmt;
 use std::fs::File;
@@ -13,9 +17,8 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use super::names::Name;
-use crate::words::shell_quoted;
 
-/// The first line of `member`. In release 5a593b7, the file contains only this line, and no stamp.
+/// The first line of `member`. A stamp follows it, unless an earlier release wrote the file.
 pub const NOTICE: &str = "This is a data directory of metastore. This file keeps etcd from starting \
     here, where it would serve an empty store.\n";
 
@@ -57,7 +60,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 }
 
 /// Whether the path names a `member` that core has written, or a copy of one.
-pub fn is_guard(path: &Path) -> bool {
+pub fn is_written_by_core(path: &Path) -> bool {
     read(path).is_ok_and(|text| text.starts_with(NOTICE))
 }
 
@@ -72,21 +75,23 @@ pub enum Change {
 }
 
 impl Change {
-    /// Returns `None` if `member` is unchanged, or if a change cannot be proven. For example, the
-    /// directories of earlier releases contain no `GUARD`.
+    /// Returns the change that can be proven, if any. For example, a removal cannot be proven in
+    /// the directory of an earlier release, which contains no `GUARD`.
     pub fn in_directory(directory: &Path) -> Option<Self> {
         let member = directory.join(Name::EtcdMember);
         if member.is_dir() {
             return Some(Self::Directory);
         }
-        if !directory.join(Name::Identity).exists() {
+        let has_core_data = directory.join(Name::Identity).exists();
+        if !has_core_data {
             return None;
         }
 
         // Core updates `member` before `GUARD`. They are read in the opposite order, so a running
         // core cannot make `member` appear older than `GUARD`.
-        let recorded = Stamp::of(&read(&directory.join(Name::Guard)).ok()?);
-        let found = match read(&member).map_err(|error| error.kind()) {
+        let guard_text = read(&directory.join(Name::Guard)).ok()?;
+        // This is `None` if `member` is a file for which core's stamp cannot be read.
+        let member_stamp = match read(&member).map_err(|error| error.kind()) {
             // An empty `member` proves nothing, because core itself leaves one on a full disk.
             Ok(text) if text.is_empty() => return None,
             Ok(text) => Stamp::of(&text),
@@ -96,84 +101,9 @@ impl Change {
             Err(_) => return None,
         };
         // If `GUARD` contains no stamp, only a removal can be detected.
-        let recorded = recorded?;
-        let is_current = |it: Stamp| it.id == recorded.id && it.counter >= recorded.counter;
-        if found.is_some_and(is_current) { None } else { Some(Self::Replaced) }
-    }
-
-    pub(super) fn reason(self, directory: &Path) -> String {
-        let member = directory.join(Name::EtcdMember);
-        let member = member.display();
-        match self {
-            Self::Directory => format!(
-                "{member} is a directory: a script has restored data of etcd there, or etcd has \
-                 run here, but core does not read etcd's files and still has its previous data"
-            ),
-            Self::Removed => format!(
-                "{member} was removed: that deletes the data of etcd, but core keeps its data in \
-                 other files and still has all of it"
-            ),
-            Self::Replaced => format!(
-                "{member} was replaced with a copy: that restores the data of etcd, but for core \
-                 this file contains no data, and core still has its previous data"
-            ),
-        }
-    }
-
-    /// Returns advice with three shell commands: to keep core's data, to restore other data, and to
-    /// empty the member. No command deletes data; it is moved to a new directory `left.N`. Each
-    /// command fails before it moves anything if core is running, or if one of the commands has
-    /// already moved data there.
-    pub(super) fn remedy(self, directory: &Path) -> String {
-        let directory = &std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
-        let quoted = |path: &Path| shell_quoted(&path.to_string_lossy());
-        let exists = |name: &str| directory.join(name).symlink_metadata().is_ok();
-        let mut candidates = (1..u16::MAX).map(|number| format!("left.{number}"));
-        let aside = candidates.find(|name| !exists(name)).unwrap_or_default();
-        let path_of = |name: Name| quoted(&directory.join(name));
-
-        // If `LOCK` is missing, core is not running. The check is then omitted, because `flock`
-        // would create the file with the wrong owner.
-        let if_stopped = if exists(Name::Lock.as_str()) {
-            format!("flock -n {} true && ", path_of(Name::Lock))
-        } else {
-            String::new()
-        };
-        let enter = format!("cd {}", quoted(directory));
-        // The old data moves two levels down, because core refuses to start empty if a direct
-        // subdirectory contains a member's data.
-        let create_aside = format!("{enter} && mkdir -p {aside} && mkdir {aside}/old");
-
-        // Without `GUARD`, core no longer sees a change. If `member` exists, it is moved aside too.
-        let clear_guard = match self {
-            Self::Removed => "rm -f GUARD".to_owned(),
-            Self::Directory | Self::Replaced => {
-                format!("mv member {aside}/old/member.found && rm -f GUARD")
-            }
-        };
-        let prepare_to_keep = if self == Self::Removed { &enter } else { &create_aside };
-
-        let data_names = Name::of_member().chain([Name::Incoming]).map(Name::as_str);
-        let data_names = data_names.filter(|name| exists(name)).collect::<Vec<_>>().join(" ");
-        let empty_member =
-            format!("{create_aside} && mv {data_names} {aside}/old && {clear_guard}");
-
-        let (what, source) = match self {
-            Self::Directory => ("the data in that directory", path_of(Name::EtcdMember)),
-            Self::Removed | Self::Replaced => ("a snapshot", "SNAPSHOT".to_owned()),
-        };
-        let target = quoted(&directory.join(&aside).join("new"));
-        let restore = format!(
-            "metastore-core restore {source} --data-dir {target} && chown -R --reference={} {target}",
-            path_of(Name::Identity)
-        );
-        format!(
-            "while core is stopped, run one of these commands: to keep core's data, \
-             `{if_stopped}{prepare_to_keep} && {clear_guard}`; to restore {what}, \
-             `{if_stopped}{restore} && {empty_member} && mv {aside}/new/* .`; to empty this \
-             member, `{if_stopped}{empty_member}`; to restore a cluster, restore one member and \
-             empty the others: docs/deploy/scripts.md"
-        )
+        let guard_stamp = Stamp::of(&guard_text)?;
+        let is_current = |it: Stamp| it.id == guard_stamp.id && it.counter >= guard_stamp.counter;
+        if member_stamp.is_some_and(is_current) { None } else { Some(Self::Replaced) }
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod foreign;
 pub mod guard;
+mod guard_advice;
 mod names;
 mod restored;
 

@@ -137,7 +137,9 @@ fn advertised_peers(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     }
     let mut without_port =
         settings.member.advertise_peer_urls.iter().filter(|it| it.ends_with(":0"));
-    let Some(reason) = without_port.find_map(|it| urls::unreachable(it)) else { return Vec::new() };
+    let Some(reason) = without_port.find_map(|it| urls::why_unreachable(it)) else {
+        return Vec::new();
+    };
     let remedy = "write the host and the port of this member, as in http://10.0.0.1:2380";
     let given = &fields.initial_advertise_peer_urls;
     let field = if given.is_given() { given } else { &fields.initial_cluster };
@@ -218,7 +220,7 @@ pub fn sidecar_conflict(settings: &Settings) -> Option<ConfigError> {
     }
     let address = settings.sidecar.listen;
     let (variable, url) = settings
-        .listened()
+        .bound_urls()
         .find(|(_, url)| url.addresses().into_iter().any(|it| overlap(it, address)))?;
     let reason = format!(
         "{} of {variable} and the sidecar's default address would listen on the same port",

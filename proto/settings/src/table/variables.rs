@@ -22,7 +22,7 @@ pub(crate) const CONFIG_FILE: &str = "METASTORE_CONFIG_FILE";
 pub(crate) const ENV_FILE: &str = "METASTORE_ENV_FILE";
 
 /// The variables that a process reloads: when METASTORE_ENV_FILE has changed, or on SIGHUP.
-pub(super) const AT_RUN_TIME: &[&str] = &[
+pub(super) const RELOADABLE: &[&str] = &[
     "METASTORE_LOG_LEVEL",
     "METASTORE_DISK_CAPACITY_BYTES",
     "METASTORE_RECOVER_FROM",
@@ -61,8 +61,8 @@ pub(super) const AT_RUN_TIME: &[&str] = &[
 
 impl Variable {
     /// Whether a new value applies without a restart.
-    pub fn is_at_run_time(&self) -> bool {
-        AT_RUN_TIME.contains(&self.name)
+    pub fn is_reloadable(&self) -> bool {
+        RELOADABLE.contains(&self.name)
     }
 
     /// The variable of this name, in upper case and with the prefix.
@@ -72,6 +72,7 @@ impl Variable {
 }
 
 variables! {
+    // The member, its files and its log.
     name "METASTORE_NAME" Both Text = "default"
     "The member's name, as shown in the member list. It must not contain a comma, an equals sign or a control \
     character."
@@ -119,6 +120,7 @@ variables! {
     "The rotation policy, as a JSON object: `maxsize` in MiB (default 100), `maxage` in days and `maxbackups` in \
     files (0 means no limit), and `compress` (default false)."
 
+    // URLs, and the first start of a cluster.
     listen_client_urls "METASTORE_LISTEN_CLIENT_URLS" Core Urls = "http://localhost:2379"
     "The URLs on which core serves gRPC and HTTP to clients. The host is an IP address or `localhost`. `localhost` \
     means both 127.0.0.1 and ::1. `0.0.0.0` and `[::]` both serve IPv4 and IPv6. An `https://` URL serves TLS, and \
@@ -172,6 +174,7 @@ variables! {
     directory again, set the variable to 2, then 3, and so on; the log shows the next number. The setting also allows \
     a member that was restored from the data directory of an etcd member to start without the rest of that cluster."
 
+    // TLS.
     cert_file "METASTORE_CERT_FILE" Core Path = ""
     "The PEM certificate for `https://` client URLs, followed by its intermediate CAs. Core reloads all TLS files \
     when they change."
@@ -261,6 +264,7 @@ variables! {
     "The maximum TLS version of the client and peer ports: `TLS1.2` or `TLS1.3`. Default: the newest supported \
     version."
 
+    // Kubernetes.
     stateful_set "METASTORE_STATEFUL_SET" Both Text = ""
     "The Kubernetes StatefulSet that this pod belongs to. The pods of the StatefulSet are the members of the cluster, \
     so this setting replaces METASTORE_INITIAL_CLUSTER. METASTORE_NAME must be the pod's name, and the host of the \
@@ -305,8 +309,10 @@ variables! {
 
     restore_bump_revision "METASTORE_RESTORE_BUMP_REVISION" Core Count("revisions") = "1000000000"
     "The amount that the restore adds to the revision; all history is then marked as compacted. With the default, \
-    the restore chooses an amount that also exceeds the revisions of earlier restores. 0 keeps the revision and the history, for a migration."
+    the restore chooses an amount that also exceeds the revisions of earlier restores. 0 keeps the revision and the \
+    history, for a migration."
 
+    // Standby.
     follow "METASTORE_FOLLOW" Core Urls = ""
     "The client URLs of the etcd or metastore that a standby follows. If no member has data, one member first copies \
     the data of that cluster, which is called the source. See docs/operations/standby.md."
@@ -341,6 +347,7 @@ variables! {
     it promotes the standby if its data has that cluster id. Read docs/deploy/sites.md#promote-after-a-lost-site \
     first."
 
+    // Raft and storage.
     heartbeat_interval "METASTORE_HEARTBEAT_INTERVAL" Core Milliseconds = "100ms"
     "How often a leader sends heartbeats to the other members."
 
@@ -379,6 +386,7 @@ variables! {
     "The size of the ballast: files that core removes when the disk is full, so that deletes still work. 0 disables \
     the ballast."
 
+    // Serving clients.
     max_request_bytes "METASTORE_MAX_REQUEST_BYTES" Core Bytes = "1572864"
     "The maximum size of a request. Values above 1GiB are treated as 1GiB."
 
@@ -411,6 +419,7 @@ variables! {
     shutdown_grace "METASTORE_SHUTDOWN_GRACE" Core Duration = "10s"
     "How long requests may take to finish after SIGTERM."
 
+    // Quotas and rate limits.
     prefix_quotas "METASTORE_PREFIX_QUOTAS" Core Quotas = ""
     "Limits on the size or number of the live keys under a prefix, for example \
     `/registry/events/=512MiB/200000keys,/jobs/=1000keys`. Core refuses writes that would exceed a limit. See \
@@ -436,6 +445,7 @@ variables! {
     certificate identifies that user. `cn:NAME` exempts calls that carry no token and use a certificate with that \
     CommonName. An address or a network exempts all calls that come from it."
 
+    // Authentication.
     auth_token "METASTORE_AUTH_TOKEN" Core Text = "simple"
     "The type of auth tokens: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`. The supported \
     methods are HS, RS, PS and ES with 256, 384 or 512, and EdDSA. With only `pub-key`, core verifies tokens but \
@@ -455,6 +465,7 @@ variables! {
     root_password_file "METASTORE_ROOT_PASSWORD_FILE" Core Path = ""
     "A file that contains the root password, as an alternative to `METASTORE_ROOT_PASSWORD`."
 
+    // Diagnostics.
     warning_unary_request_duration "METASTORE_WARNING_UNARY_REQUEST_DURATION" Core Duration = "300ms"
     "Core logs calls that take longer than this, with the duration of each stage. 0 means 300ms."
 
@@ -486,6 +497,7 @@ variables! {
     "The share of calls that are traced if the client has made no sampling decision: a number per million, as in \
     etcd, or `1%`, or `0.01`."
 
+    // Backups.
     backup_url "METASTORE_BACKUP_URL" Both Text = ""
     "Where the sidecar stores backups: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or \
     `file:///DIR`. Credentials come from the `AWS_*`, `GOOGLE_*` or `AZURE_*` variables. Default: no backups."
@@ -518,6 +530,7 @@ variables! {
     backup_identity_file "METASTORE_BACKUP_IDENTITY_FILE" Core Path = ""
     "A file of `age` private keys. Only a restore, `export`, `inspect` and `verify` read it."
 
+    // The sidecar: its port, compaction and probes.
     sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"
     "The address on which the sidecar serves health checks, metrics and its status page. `:2381` and `0.0.0.0:2381` \
     mean every address, and `localhost:2381` means 127.0.0.1. If the variable is not set and one of core's listen \

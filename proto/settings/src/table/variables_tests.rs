@@ -28,7 +28,7 @@ fn names_are_unique_and_upper_case() {
 
 #[test]
 fn what_may_change_at_run_time_exists() {
-    for name in AT_RUN_TIME {
+    for name in RELOADABLE {
         assert!(Variable::find(name).is_some(), "{name}");
     }
 }

@@ -50,7 +50,7 @@ fn a_unix_socket_is_a_path_and_for_members_a_name_and_a_number() {
         assert!(listen_urls(text).is_err(), "{text}");
     }
     assert_eq!(
-        listened_for_peers(&["unix://a:1".to_owned()]),
+        default_listen_peer_urls(&["unix://a:1".to_owned()]),
         listen_peer_urls("unix://a:1").unwrap()
     );
     for text in ["unix:///run/a.sock", "unixs://a:1"] {
@@ -107,7 +107,7 @@ fn users_and_passwords_are_refused_by_name() {
 #[test]
 fn derived_urls_keep_their_brackets_and_their_scheme() {
     let peers = ["http://[fd00::1]:2380".to_owned()];
-    assert_eq!(listened_for_peers(&peers)[0].text, peers[0]);
+    assert_eq!(default_listen_peer_urls(&peers)[0].text, peers[0]);
     let clients = vec!["http://0.0.0.0:1".to_owned(), "https://[::]:2".to_owned()];
     assert_eq!(without_wildcards(clients, &peers), ["http://[fd00::1]:1", "https://[fd00::1]:2"]);
 }

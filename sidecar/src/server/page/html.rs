@@ -75,7 +75,7 @@ fn head(page: &mut Markup, report: &Report, headline: &Headline) {
     );
     page.element(
         "<title>",
-        &format!("{} · {} · metastore", headline.word, name(report)),
+        &format!("{} · {} · metastore", headline.title, name(report)),
         "</title>",
     );
     page.raw("<link rel=\"icon\"").attribute("href", favicon(headline.level)).raw(">");
@@ -140,7 +140,7 @@ fn verdict(page: &mut Markup, report: &Report, headline: &Headline) {
     page.raw("<section").attribute("class", &format!("verdict {}", class(headline.level)));
     page.raw("><h1 aria-live=\"polite\">");
     level_icon(page, headline.level);
-    page.element("<span>", &headline.word, "</span></h1>");
+    page.element("<span>", &headline.title, "</span></h1>");
     if let Some(sentence) = &headline.sentence {
         page.element("<p class=\"state\">", sentence, "</p>");
     }

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use crate::api::limits::Share;
 
 /// The memory of a chunk besides its events.
-const CHUNK_BYTES: usize = 200;
+const CHUNK_OVERHEAD_BYTES: usize = 200;
 
 /// Where an event ends in the encoded bytes, and its revision.
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +55,7 @@ impl ChunkBuilder {
     /// Builds the chunk. Its size is charged to `memory` until the last stream has sent the events.
     pub(super) fn finish(self, mut memory: Share) -> Chunk {
         let boundaries_bytes = size_of_val(self.boundaries.as_slice());
-        memory.resize(CHUNK_BYTES + self.bytes.capacity() + boundaries_bytes);
+        memory.resize(CHUNK_OVERHEAD_BYTES + self.bytes.capacity() + boundaries_bytes);
         Chunk::new(memory.attach(self.bytes), self.boundaries)
     }
 }
@@ -101,7 +101,8 @@ impl Chunk {
         self.boundaries().iter().map(move |it| Boundary { end: it.end - start + offset, ..*it })
     }
 
-    /// The events with these indexes.
+    /// The events with these indexes, where 0 is this chunk's first event. The range is cut at the
+    /// end of the chunk.
     pub(super) fn slice(&self, events: Range<usize>) -> Self {
         let at = |index| self.events.end.min(self.events.start + index);
         Self { encoded: Arc::clone(&self.encoded), events: at(events.start)..at(events.end) }
@@ -116,7 +117,7 @@ impl Chunk {
 
     /// Removes and returns as many whole revisions from the front as fit into `bytes`. Returns
     /// `None` if the first revision does not fit.
-    pub(super) fn take_revisions(&mut self, bytes: usize) -> Option<Self> {
+    pub(super) fn take_fitting_revisions(&mut self, bytes: usize) -> Option<Self> {
         let boundaries = self.boundaries();
         let count = match boundaries.get(self.count_fitting(bytes)) {
             Some(cut) => boundaries.partition_point(|it| it.revision < cut.revision),
@@ -169,13 +170,13 @@ mod tests {
     #[test]
     fn revisions_are_taken_whole() {
         let mut rest = chunk();
-        assert_eq!(rest.take_revisions(5).unwrap().bytes(), "aa");
-        assert!(rest.take_revisions(3).is_none());
+        assert_eq!(rest.take_fitting_revisions(5).unwrap().bytes(), "aa");
+        assert!(rest.take_fitting_revisions(3).is_none());
         let (revision, events) = rest.take_revision().unwrap();
         assert_eq!((revision, events.bytes()), (2, "bbcc".into()));
         assert_eq!(rest.boundaries_at(10).map(|it| it.end).collect::<Vec<_>>(), [12]);
-        assert_eq!(rest.take_revisions(2).unwrap().bytes(), "dd");
-        assert!(rest.take_revision().is_none() && rest.take_revisions(9).is_none());
+        assert_eq!(rest.take_fitting_revisions(2).unwrap().bytes(), "dd");
+        assert!(rest.take_revision().is_none() && rest.take_fitting_revisions(9).is_none());
     }
 
     #[test]

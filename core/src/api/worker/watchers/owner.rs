@@ -160,7 +160,8 @@ impl Owner {
         is_alone: bool,
     ) {
         while let Some(next) = chunk.first_revision() {
-            let Some(part) = chunk.take_revisions(BATCH_BYTES_MAX - self.gathered_bytes()) else {
+            let Some(part) = chunk.take_fitting_revisions(BATCH_BYTES_MAX - self.gathered_bytes())
+            else {
                 // The next revision does not fit beside the gathered events, or not even alone.
                 if self.gathered.is_some() {
                     self.send_gathered(now, next - 1);

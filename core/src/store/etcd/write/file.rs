@@ -24,7 +24,7 @@ use crate::store::store::Store;
 /// The length of the pieces in which the file is passed on.
 const BLOB_BYTES: usize = 256 << 10;
 
-/// etcd's buckets, in ascending order.
+/// etcd's buckets, in ascending order of the names that they have in the file.
 const BUCKETS: [&[u8]; 10] = [
     layout::BUCKET_ALARM,
     layout::BUCKET_AUTH,
@@ -80,7 +80,7 @@ impl<'r> SnapshotFile<'r> {
         Ok(file)
     }
 
-    pub fn contents(&self) -> Exported {
+    pub fn summary(&self) -> Exported {
         let StateRow { revision, compacted, totals, .. } = self.state;
         let keys = totals.live_rows.unsigned_abs();
         let bytes = self.extent.bytes();
@@ -186,17 +186,17 @@ impl<'s> BlobSender<'s> {
 /// Writes a whole snapshot file of `store`, which nothing may write to meanwhile. `scratch` is a
 /// directory for the sort; nothing stays in it, also after a crash.
 pub fn export(store: &Store, scratch: &Path, out: &mut dyn Write) -> Result<Exported, Fault> {
-    let unwritten = |error: std::io::Error| {
+    let write_fault = |error: std::io::Error| {
         let text = format!("cannot write the snapshot file: {error}");
         let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
         if is_full { Fault::full(text) } else { Fault::disk(text) }
     };
-    let exported =
+    let prepared =
         SnapshotFile::prepare(store.engine().newest(), scratch, &mut WholeVolume(scratch));
-    let exported = exported.and_then(|file| {
-        file.write(&mut |blob| Ok(out.write_all(&blob).map_err(unwritten)?))?;
-        out.flush().map_err(unwritten)?;
-        Ok(file.contents())
+    let exported = prepared.and_then(|file| {
+        file.write(&mut |blob| Ok(out.write_all(&blob).map_err(write_fault)?))?;
+        out.flush().map_err(write_fault)?;
+        Ok(file.summary())
     });
     exported.map_err(|error| match error {
         WriteError::Fault(fault) => fault,

@@ -39,7 +39,7 @@ struct Loaded {
 impl<'a> Attempt<'a> {
     pub(super) fn new(restore: &'a Restore<'a>, catalog: &'a Catalog) -> Self {
         let Restore { archive, identities, retry, .. } = *restore;
-        let reader = Reader { archive, identities, retry, last_plain: Cell::new(0) };
+        let reader = Reader { archive, identities, retry, last_unencrypted_segment: Cell::new(0) };
         Self { restore, catalog, reader, unusable: RefCell::default(), first_plan: None }
     }
 
@@ -188,7 +188,7 @@ impl<'a> Attempt<'a> {
         if let Some(warning) = &plan.warning {
             warnings.push(warning.clone());
         }
-        if backup.recipients != Id(0) && self.reader.last_plain.get() > backup.index {
+        if backup.recipients != Id(0) && self.reader.last_unencrypted_segment.get() > backup.index {
             let mixed = "the backup is encrypted, but a part of the log after it is not: give \
                 every sidecar the same METASTORE_BACKUP_RECIPIENTS";
             warnings.push(mixed.to_owned());

@@ -1,5 +1,6 @@
 //! Downloads, decrypts and verifies the objects of a restore: the *pieces* into which the files of
-//! a backup are split, and the log segments (*links*) that follow the backup.
+//! a backup are split, and the log segments that follow the backup. A [`Link`] names one segment in
+//! the chain that the restore replays.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -26,13 +27,14 @@ const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (32 << 20);
 /// The id of the empty set of encryption keys, under which unencrypted pieces are stored.
 const UNENCRYPTED: Id = Id(0);
 
+/// Reads the objects of one restore from `archive`, and decrypts them with `identities`.
 pub(super) struct Reader<'a> {
     pub archive: &'a Archive,
     pub identities: &'a Identities,
     pub retry: &'a Retry<'a>,
     /// The first index of the latest unencrypted segment that was read, or 0. The restore uses it
     /// to warn of an unencrypted log after an encrypted backup.
-    pub last_plain: Cell<u64>,
+    pub last_unencrypted_segment: Cell<u64>,
 }
 
 /// A piece as the manifest describes it.
@@ -67,7 +69,8 @@ impl<'a> Prefetch<'a> {
         Self { reader, names: Box::new(names), bytes_max, requested: VecDeque::new() }
     }
 
-    /// Waits for the next object. The caller must not ask for more objects than there are names.
+    /// Waits for the next object. The caller must not ask for more objects than there are names;
+    /// it would get empty bytes.
     fn take(&mut self) -> Result<Bytes> {
         let objects = &self.reader.archive.objects;
         for name in self.names.by_ref().take(DOWNLOADS_IN_FLIGHT - self.requested.len()) {
@@ -174,7 +177,8 @@ impl Reader<'_> {
         let path = self.archive.hashed_path(segment);
         let entries = segment::decode(&path, segment, bytes, self.identities)?;
         if is_plain {
-            self.last_plain.set(self.last_plain.get().max(segment.first));
+            self.last_unencrypted_segment
+                .set(self.last_unencrypted_segment.get().max(segment.first));
         }
         Ok(entries)
     }

@@ -1,4 +1,5 @@
-//! The queue of inputs to the consensus thread. It limits the number of inputs and their size.
+//! The queue of inputs to the consensus thread. It limits the number of inputs and their size. Both
+//! limits are multiplied by a *scale*, which grows with the memory of the process.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,8 +23,8 @@ pub const INPUTS_MAX: usize = 5_000;
 /// Bytes of proposals that may wait (`Command::entry_bytes`). While they are logged and applied,
 /// they are in memory three times.
 pub const BYTES_MAX: u64 = 32 << 20;
-/// Both limits are multiplied by the *scale*, which is the memory of the process divided by this
-/// size. For example, 2 GiB allow four times as many inputs.
+/// The scale is the memory of the process divided by this size. For example, 2 GiB allow four times
+/// as many inputs.
 const MEMORY_PER_SCALE: u64 = 512 << 20;
 /// The highest scale. It is enough for one client to write as fast as entries can be applied, even
 /// if the members are 48 ms apart.
@@ -43,6 +44,7 @@ pub enum Input {
     Propose(Proposal, CallTimes),
     /// The call that waited for this proposal has ended. The proposal still gets an outcome.
     Withdraw {
+        /// The counter in the proposal's id.
         counter: u64,
     },
     /// A round of linearizable reads requests a read index.
@@ -144,10 +146,10 @@ impl Inbox {
                 let is_too_large =
                     queue.proposal_bytes > 0 && queue.proposal_bytes + bytes > bytes_max;
                 let inputs_max = match proposal.command {
-                    // Tests cannot lower the limit for the commands with which a standby copies its
-                    // source: the standby relies on the usual limit for its window of revisions in
-                    // flight.
+                    // A standby copies its source with these commands, and relies on the usual
+                    // limit for its window of revisions in flight.
                     Command::Follow(_) => INPUTS_MAX * self.scale,
+                    // Tests may lower the limit for all other commands.
                     _ => Limit::InboxInputs.or(INPUTS_MAX * self.scale),
                 };
                 if is_too_large || queue.inputs.len() >= inputs_max {
@@ -210,7 +212,7 @@ impl Inbox {
         }
     }
 
-    /// Refuses all inputs from now on.
+    /// Makes [`Self::put`] and [`Self::add`] refuse all inputs from now on.
     pub fn close(&self) {
         self.queue.lock().closed = true;
         self.arrived.notify_one();

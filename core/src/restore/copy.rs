@@ -32,8 +32,8 @@ pub fn temporary_for(source: &RestoreSource, parent: &Path) -> Result<Temporary,
         Fault::setting(format!("{} {why}; name another directory with --scratch", parent.display()))
     };
     let absolute = parent.canonicalize().map_err(|_missing| refusal("does not exist"))?;
-    let source = sources::local(source)?.and_then(|it| it.canonicalize().ok());
-    if source.is_some_and(|it| absolute.starts_with(it)) {
+    let source_path = sources::local(source)?.and_then(|it| it.canonicalize().ok());
+    if source_path.is_some_and(|it| absolute.starts_with(it)) {
         return Err(refusal("is inside the source"));
     }
     Temporary::new(parent, "metastore-inspect-")
@@ -154,6 +154,8 @@ fn history(rows: &Rows<'_>, key: &[u8], limit: usize, with_values: bool) -> Resu
     let mut bytes = 0;
     for (number, change) in changes.iter_mut().enumerate() {
         let KeyChange::Put(version) = change else { continue };
+        // Only the values before this one count, so that the first value is returned whatever its
+        // size, and the suggested limit succeeds.
         if bytes > VALUE_BYTES_MAX {
             return Err(Fault::setting(format!(
                 "the values of {} exceed {} MiB; use --limit {number}",

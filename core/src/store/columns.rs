@@ -8,17 +8,18 @@
 //! The table uses these terms:
 //!
 //! * *position*: the revision of a change and its index in that revision, 8 + 8 bytes;
-//! * *row*: a position, then fields 2 to 6 of `mvccpb.KeyValue`. In place of a large value it has
-//!   the length and the checksum, and the value is in `values` (`domain/src/kv/version.rs`);
+//! * *version*: a position, then fields 2 to 6 of `mvccpb.KeyValue`. In place of a large value it
+//!   has the length and the checksum, and the value is in `values` (`domain/src/kv/version.rs`);
 //! * a change *ends* the version that it overwrites or deletes, and that version is then *dead*;
+//! * *dead rows* and *dead bytes*: the totals of all dead versions since the store was created;
 //! * *escaped key*: each byte 00 is written as 00 FF, and 00 01 follows at the end. So the order
 //!   stays that of the keys, and no key is the beginning of another.
 //!
 //! | column | key | value |
 //! |---|---|---|
-//! | `latest` | user key | row |
+//! | `latest` | user key | version |
 //! | `history` | escaped key, position of the change that ended the version | position of the change that made it |
-//! | `events` | position | kind (0 put, 1 delete), dead rows (8), dead bytes (8), length of the key (4), user key, the row that the change ended, if there was one |
+//! | `events` | position | kind (0 put, 1 delete), dead rows (8), dead bytes (8), length of the key (4), user key, the version that the change ended, if there was one |
 //! | `births` | position | 1 created or 0 deleted, user key |
 //! | `marks` | milliseconds since the epoch (8) | revision (8) |
 //! | `lease` | lease id (8) | time to live in seconds (8); after a checkpoint also the remaining seconds (8) |

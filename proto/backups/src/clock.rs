@@ -19,7 +19,7 @@ pub const STEP_BACK_MS: i64 = 2 * CLOCK_TOLERANCE_MS;
 /// A response is used as a sample of the object store's clock only if its request took at most this
 /// long. Otherwise it is too uncertain when the response was dated.
 const SAMPLE_WITHIN: Duration = Duration::from_secs(1);
-/// The object store's clock was set if a sample differs from the estimate by more than this.
+/// The object store's clock has jumped if a sample differs from the estimate by more than this.
 const STEP_MIN_MS: u64 = 60_000;
 
 /// The clocks of a host. Simulation tests provide their own implementation.
@@ -84,14 +84,14 @@ impl Reading {
 /// This host's clocks, and an estimate of the object store's.
 pub struct Clocks {
     host: Box<dyn HostClock>,
-    store: Mutex<Estimate>,
+    store_estimate: Mutex<Estimate>,
 }
 
 #[derive(Default)]
 struct Estimate {
     /// When the last sample was taken, and the object store's time then.
     sample: Option<(Instant, i64)>,
-    /// When the object store's clock was last found to have been set.
+    /// When the object store's clock was last found to have jumped.
     stepped: Option<Instant>,
 }
 
@@ -120,7 +120,7 @@ impl std::fmt::Debug for Clocks {
 
 impl Clocks {
     pub fn new(host: impl HostClock + 'static) -> Self {
-        Self { host: Box::new(host), store: Mutex::default() }
+        Self { host: Box::new(host), store_estimate: Mutex::default() }
     }
 
     pub fn monotonic(&self) -> Instant {
@@ -156,15 +156,15 @@ impl Clocks {
 
         // On average, the response was dated in the middle of that second and of the round trip.
         let second_ms = unix_ms - unix_ms.rem_euclid(1000);
-        let unix_ms = second_ms + 500 + milliseconds(took / 2);
+        let sample_ms = second_ms + 500 + milliseconds(took / 2);
         let mut estimate = self.estimate();
-        if estimate.at(now).is_some_and(|expected| expected.abs_diff(unix_ms) > STEP_MIN_MS) {
+        if estimate.at(now).is_some_and(|expected| expected.abs_diff(sample_ms) > STEP_MIN_MS) {
             estimate.stepped = Some(now);
         }
-        estimate.sample = Some((now, unix_ms));
+        estimate.sample = Some((now, sample_ms));
     }
 
-    /// Whether the object store's clock was set within the last `time`. The skew does not always
+    /// Whether the object store's clock has jumped within the last `time`. The skew does not always
     /// reveal this: if the object store is a local directory, its clock is the host's, so the two
     /// clocks agree even if they are wrong.
     pub(super) fn has_stepped_within(&self, time: Duration) -> bool {
@@ -172,7 +172,7 @@ impl Clocks {
     }
 
     fn estimate(&self) -> MutexGuard<'_, Estimate> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        self.store_estimate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,6 +7,7 @@ use serde::de::IgnoredAny;
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
+/// What a stored value shows about the state of its Kubernetes object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Object {
     Active,

@@ -23,7 +23,7 @@ use crate::wall_clock::WallClock;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After this time the sidecar logs that a measurement hangs. It starts no second one, which would
 /// hang too.
-const HANGS: Duration = Duration::from_secs(10);
+const HANG_WARNING_AFTER: Duration = Duration::from_secs(10);
 
 /// The task that measures the disk.
 pub struct DiskWatch {
@@ -78,7 +78,7 @@ impl DiskWatch {
     /// Runs one measurement on a blocking thread, and waits for it however long it takes.
     async fn measure_once(&self, measure: &impl Measure) -> io::Result<Volume> {
         let mut measuring = pin!(spawn_blocking(measure.clone()));
-        let measured = match timeout(HANGS, &mut measuring).await {
+        let measured = match timeout(HANG_WARNING_AFTER, &mut measuring).await {
             Ok(measured) => measured,
             Err(_) => {
                 let directory = self.directory.to_str();
@@ -95,19 +95,20 @@ impl DiskWatch {
         let settings = self.tunable.borrow().disk.clone();
         let observation = self.observed.borrow();
         let response = observation.response();
-        let share = volume.share(response, settings.capacity_bytes);
+        let usable = volume.share(response, settings.capacity_bytes);
         let DiskState { level: before, mut alarm_changed_at, .. } = *self.publish.borrow();
-        let level = next_level(before, &share, settings.warn_free, response.is_some_and(is_low));
+        let level =
+            next_level(before, &usable, settings.warn_free, response.is_some_and(has_disk_alarm));
         drop(observation);
         let now = Instant::now();
-        forecast.sample(share.bytes.free, now);
+        forecast.sample(usable.bytes.free, now);
         if (before == Level::Low) != (level == Level::Low) {
             alarm_changed_at = Some(now);
             self.metrics.count_alarm(level == Level::Low);
         }
         let state = DiskState {
-            space: Some(share.bytes),
-            inodes: share.inodes,
+            space: Some(usable.bytes),
+            inodes: usable.inodes,
             measured_at: Some(now),
             level,
             full_in: forecast.full_in(),
@@ -119,7 +120,7 @@ impl DiskWatch {
 }
 
 /// Whether core has raised the alarm NOSPACE because of its disk.
-fn is_low(response: &ObserveResponse) -> bool {
+fn has_disk_alarm(response: &ObserveResponse) -> bool {
     let member = response.consensus.as_ref().map_or(0, |consensus| consensus.member_id);
     response.alarms.iter().any(|alarm| {
         alarm.member_id == member

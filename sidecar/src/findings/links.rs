@@ -15,8 +15,9 @@ use crate::health::response::{
 /// A broken link or a stalled member is reported only after this time, because both occur briefly
 /// at each restart and each election.
 const LASTING_MS: u64 = 10_000;
-/// A stall is blamed on the leader's link only if that link has been down for this long. A
-/// connection that a wrong MTU has blocked is replaced sooner.
+/// A stall is blamed on the leader's link only if that link has been down for this long. A wrong
+/// MTU also breaks the link, but the leader then reconnects sooner, and the advice is about the
+/// MTU.
 const RECONNECT_MS: u64 = 2000;
 /// A report shows that its member reaches a voter only if it is younger than this. The limit is
 /// well below [`LASTING_MS`], so that the report was made after this member's link broke.
@@ -30,6 +31,7 @@ const LINK_DOWN: &str = "Check the peer port between these members: firewalls an
     policies, DNS, both certificates, and the MTU if connections open and then time out.";
 const STALLED: &str = "Small packets arrive and large ones do not, so check the MTU between it \
     and the leader, and any proxy on the way.";
+const TOO_SLOW: &str = "It does not keep up with the leader: check its disk and its CPU.";
 const NEEDS_SNAPSHOT: &str = "Wait for the snapshot. The member's log shows its progress.";
 const UNREADY: &str = "Its clients must use other members. Its own page has the details.";
 const KEEP_OTHERS: &str = "Stop no other member meanwhile.";
@@ -90,15 +92,15 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let reporting = facts.reporting();
     let mut found = Vec::new();
     for voter in voters(facts.members()) {
-        if let Some(absence) = stalled(facts, &reporting, voter) {
+        if let Some(absence) = explain_stall(facts, &reporting, voter) {
             found.push(quorum.finding(Kind::MemberStalled, absence).about(&name(voter)));
         }
-        if let Some(absence) = unreachable(facts, &reporting, voter) {
+        if let Some(absence) = explain_unreachable(facts, &reporting, voter) {
             found.push(quorum.finding(Kind::MemberUnreachable, absence).about(&name(voter)));
         }
     }
-    found.extend(reporting.iter().filter_map(|member| unready(facts, member)));
-    found.extend(broken(facts, &reporting));
+    found.extend(reporting.iter().filter_map(|member| unready_finding(facts, member)));
+    found.extend(broken_link_findings(facts, &reporting));
     found
 }
 
@@ -122,7 +124,8 @@ fn links_to<'r>(
     reporting.iter().filter_map(link)
 }
 
-fn stalled(
+/// Returns the cause and the likely remedy if `voter` is stalled.
+fn explain_stall(
     facts: &Facts<'_>,
     reporting: &[Reporting<'_>],
     voter: &ClusterMember,
@@ -132,13 +135,16 @@ fn stalled(
     }
     let time = milliseconds(voter.stalled_ms);
     let cause = format!("it responds, but has received no entries for {time}, and cannot serve");
-    let reporter = reporting.iter().find(|member| member.listed.id == voter.id);
+    let self_report = reporting.iter().find(|member| member.listed.id == voter.id);
+    let is_too_slow = self_report.is_some_and(|it| it.report.disk_hangs || it.is_slow());
+    // A member waits either for a connection or for a snapshot.
+    let needs_snapshot = !voter.waits_for.is_empty() && connection_failure(voter).is_none();
     let is_cut_from_leader = |(from, link): (&ClusterMember, &Link)| {
         facts.may_lead(from) && !link.failure.is_empty() && link.unchanged_ms >= RECONNECT_MS
     };
-    let remedy = if reporter.is_some_and(|it| it.report.disk_hangs || it.is_slow()) {
-        "It does not keep up with the leader: check its disk and its CPU."
-    } else if !voter.waits_for.is_empty() && connection_failure(voter).is_none() {
+    let remedy = if is_too_slow {
+        TOO_SLOW
+    } else if needs_snapshot {
         NEEDS_SNAPSHOT
     } else if links_to(reporting, voter).any(is_cut_from_leader) {
         LINK_DOWN
@@ -148,7 +154,8 @@ fn stalled(
     Some(Absence { cause, remedy })
 }
 
-fn unreachable(
+/// Returns the cause and the likely remedy if this member has no contact with `voter`.
+fn explain_unreachable(
     facts: &Facts<'_>,
     reporting: &[Reporting<'_>],
     voter: &ClusterMember,
@@ -180,7 +187,7 @@ fn unreachable(
 
 /// Reports another member that says that it serves no clients. For this sidecar's own member, the
 /// probes report that.
-fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
+fn unready_finding(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
     let Reporting { listed: member, name, report } = other;
     let is_explained = facts.is_own(member) || is_unreachable(member) || is_stalled(member);
     if report.unready.is_empty() || is_explained {
@@ -191,7 +198,7 @@ fn unready(facts: &Facts<'_>, other: &Reporting<'_>) -> Option<Finding> {
 }
 
 /// Reports the broken links that other members open, if this member has a steady link to both ends.
-fn broken(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
+fn broken_link_findings(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
     let Some(own) = reporting.iter().find(|member| facts.is_own(member.listed)) else {
         return Vec::new();
     };
@@ -206,16 +213,18 @@ fn broken(facts: &Facts<'_>, reporting: &[Reporting<'_>]) -> Vec<Finding> {
         let links = from.report.links.iter().filter(|link| is_broken(link) && is_steady(link.to));
         pairs.extend(links.filter_map(|link| Pair::new(facts, from.listed, link)));
     }
-    let finding = |group: pairs::Group<'_>| {
-        let Pair { from, to, link } = group.pairs.first()?;
-        let evidence = format!(
-            "its connections with {} are broken: {from} has not reached {to} for {} ({})",
-            group.others(),
-            milliseconds(link.unchanged_ms),
-            link.failure
-        );
-        let advice = format!("{LINK_DOWN} Stop a member only if status --may-stop allows it.");
-        Some(Finding::new(Kind::LinkBroken, "Broken link", evidence, &advice).about(&group.member))
-    };
-    pairs::by_member(facts, pairs).into_iter().filter_map(finding).collect()
+    pairs::by_member(facts, pairs).into_iter().filter_map(|it| group_finding(&it)).collect()
+}
+
+/// Builds one finding for the broken links of one member, with the first link as its example.
+fn group_finding(group: &pairs::Group<'_>) -> Option<Finding> {
+    let Pair { from, to, link } = group.pairs.first()?;
+    let evidence = format!(
+        "its connections with {} are broken: {from} has not reached {to} for {} ({})",
+        group.others(),
+        milliseconds(link.unchanged_ms),
+        link.failure
+    );
+    let advice = format!("{LINK_DOWN} Stop a member only if status --may-stop allows it.");
+    Some(Finding::new(Kind::LinkBroken, "Broken link", evidence, &advice).about(&group.member))
 }

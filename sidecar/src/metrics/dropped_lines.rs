@@ -11,7 +11,7 @@ static FAILED: AtomicU64 = AtomicU64::new(0);
 
 /// Registers the log writer's own counter of the lines that did not fit into its queue, so that the
 /// total includes them.
-pub fn count_queue(counter: ErrorCounter) {
+pub fn register_queue_counter(counter: ErrorCounter) {
     QUEUE.get_or_init(|| counter);
 }
 

@@ -71,8 +71,8 @@ fn choose(view: &impl View, txn: Txn, reads: &mut u32) -> Result<Chosen, Fault> 
     Ok(Chosen { succeeded, steps })
 }
 
-/// Returns the first rejection among the chosen operations, and adds the keys that it reads to
-/// `reads`. The outer error is a fault of the store.
+/// Returns the first rejection among the chosen operations, and adds the number of keys that it has
+/// read to `reads`. The outer error is a fault of the store.
 fn check(
     view: &impl View,
     context: &Context<'_>,
@@ -132,7 +132,7 @@ fn position_of<V: View>(writer: &Writer<'_, '_, V>, query: Range) -> RangeAt {
         // The range names no revision.
         0 => writer.next_position(),
         // The state at a revision is the state before the first write of the next one.
-        older => Revision::start_of(older + 1),
+        named => Revision::start_of(named + 1),
     };
     RangeAt { query, before }
 }

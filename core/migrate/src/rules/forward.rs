@@ -1,9 +1,17 @@
-//! The rules of the four steps of a migration: prepare, stop, convert and start.
+//! The rules of the four steps that take a migration forward: prepare, stop, convert and start.
+//! Each rule returns a refusal, or the actions to perform. A step that is complete has no actions.
 //!
 //! A *move in* replaces etcd with metastore, and a *move out* does the opposite. The *source* is
 //! the server that is replaced by the *target*. The members stop in a fixed order (`order.rs`): the
 //! *first* ones until exactly a quorum remains, then the *converter*, which therefore has every
 //! write and whose data is converted, and then the *last* ones.
+//!
+//! A host stores its progress in a [`Record`], whose stages compare in the order in which they are
+//! reached: `Prepared`, `Stopping`, `Stopped`, `Converting`, `Converted`, `Switching`, `Started`.
+//!
+//! [`Facts::sources`] and [`Facts::targets`] are the other members of the old and of the new
+//! cluster, each with the server that now responds at its peer URL. Both clusters usually have the
+//! same URLs, so either list can show either server.
 
 use super::action::{Action, Decision};
 use super::facts::{Facts, Other, Seen, View, names, not_running, running};
@@ -18,7 +26,7 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
     let mut actions = Vec::new();
     if let Some(record) = &facts.record {
         let is_same = record.direction == direction;
-        if is_same && record.stage >= Stage::Prepared && has_any_stopped(record, facts) {
+        if is_same && record.stage >= Stage::Prepared && is_too_late_to_rehearse(record, facts) {
             return Ok(Vec::new());
         }
         if record.is_in_outage() {
@@ -30,8 +38,9 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
         }
     }
 
-    // A host that is left behind may prepare although its metastore is stopped.
-    let is_left_behind = direction == Direction::Out && is_left_behind(facts);
+    // If the other hosts have moved out without this one, its metastore must be stopped before it
+    // prepares. In every other case, the source must be running.
+    let is_left_behind = direction == Direction::Out && have_others_moved_out(facts);
     if is_left_behind && facts.metastore.runs {
         return Err(Refusal::new("the other members already run etcd")
             .then(Step::UndoStop, Hosts::This)
@@ -45,12 +54,13 @@ pub(super) fn prepare(direction: Direction, facts: &Facts) -> Decision {
 }
 
 /// Whether the other hosts have moved out without this one, whose metastore has lost its quorum.
-fn is_left_behind(facts: &Facts) -> bool {
+fn have_others_moved_out(facts: &Facts) -> bool {
     let Some(record) = &facts.record else { return false };
-    // The others cannot skip the converter, unless the members have changed since its record was
-    // written. A different cluster id of the running etcd shows that.
-    let has_etcd_another_id = facts.is_undone_elsewhere == Some(false);
-    let may_be_skipped = own_position(record) != Position::Converter || has_etcd_another_id;
+    // The others cannot move out without the converter, unless the members have changed since this
+    // host's record was written. Their etcd then has another cluster id than this host's old etcd
+    // data. `is_undone_elsewhere` tells whether those two ids are equal.
+    let has_new_etcd_cluster_id = facts.is_undone_elsewhere == Some(false);
+    let may_be_skipped = own_position(record) != Position::Converter || has_new_etcd_cluster_id;
     let is_etcd_running = !running(&facts.sources, Server::Etcd).is_empty();
     // `facts.sources` contains only the other members, so both numbers add this host's member.
     let running_members = running(&facts.sources, Server::Metastore).len() + 1;
@@ -75,16 +85,21 @@ fn source_is_not_running(direction: Direction, facts: &Facts) -> Refusal {
     }
 }
 
-/// Whether a member has stopped, so that a rehearsal could no longer succeed.
-fn has_any_stopped(record: &Record, facts: &Facts) -> bool {
+/// Whether the source has stopped on some member, so that a rehearsal could no longer succeed. The
+/// record must be at the stage `Prepared` or later.
+fn is_too_late_to_rehearse(record: &Record, facts: &Facts) -> bool {
     let source = record.direction.source();
     match record.stage {
         Stage::Prepared => {
-            let has_changed =
+            // If the members have changed, the record is outdated and the host must prepare again.
+            // A recorded member that is stopped may then have been removed.
+            let have_members_changed =
                 matches!(&facts.view, Some(Ok(view)) if view.members != record.sources);
-            !has_changed && facts.sources.iter().any(|other| other.seen == Seen::Stopped)
+            !have_members_changed && facts.sources.iter().any(|other| other.seen == Seen::Stopped)
         }
+        // The move has finished, and can be rehearsed again only if the source runs again.
         Stage::Started => !facts.local(source).runs,
+        // The step `stop` has begun on this host.
         _ => true,
     }
 }
@@ -116,15 +131,16 @@ pub(super) fn stop(record: &Record, facts: &Facts) -> Decision {
         return Ok(Vec::new());
     }
     let direction = record.direction;
-    let local = facts.local(direction.source());
-    // An interrupted step may already have stopped the source. It has then passed the checks.
+    let source = direction.source();
+    let local = facts.local(source);
+    // An interrupted run of this step may already have stopped the source, and disabled its
+    // restart. That run has passed the checks, so they are not repeated.
     let has_stopped = record.stage == Stage::Stopping && !local.runs && !local.may_start;
     if !has_stopped {
         require_stopped_api_servers(facts)?;
         require_turn(record, facts)?;
         require_every_entry(record, facts)?;
     }
-    let source = direction.source();
     let mut actions = Vec::new();
     if own_position(record) == Position::Converter && !has_stopped {
         actions.push(Action::CheckDirectory(source));
@@ -150,9 +166,10 @@ fn require_stopped_api_servers(facts: &Facts) -> Result<(), Refusal> {
 
 /// Refuses unless it is this host's turn to stop.
 ///
-/// The converter and the first members also require that no member other than a first one has
-/// stopped. If the converter has stopped, it may have mistaken a restart of a first member for its
-/// final stop, and so may lack the writes that were committed after the restart.
+/// On the converter and on the first members, this also refuses if the converter or a last member
+/// has already stopped. A first member that has only crashed looks stopped to the converter. If it
+/// returns after the converter's stop, it can commit writes with the last members, and the
+/// converter lacks those writes.
 fn require_turn(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     require_known(&facts.sources)?;
     let direction = record.direction;
@@ -177,8 +194,10 @@ fn require_turn(record: &Record, facts: &Facts) -> Result<(), Refusal> {
         .then(Step::Stop(direction), Hosts::Named(next)))
 }
 
-/// Checks the linearizable read that precedes a stop. On the converter, that read is mandatory,
-/// because it proves that the member has every committed entry.
+/// Checks the result of the linearizable read that precedes a stop. That result is [`Facts::view`],
+/// which is `None` if the source no longer runs on this host. On the converter, the read is
+/// mandatory, because it proves that the member has every committed entry. The last members have no
+/// quorum left, and make no read.
 fn require_every_entry(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     let direction = record.direction;
     let source = direction.source();
@@ -225,7 +244,8 @@ pub(super) fn convert(record: &Record, facts: &Facts) -> Decision {
             .then(Step::Convert(direction), Hosts::Named(vec![converter])));
     }
     let is_export_missing = direction == Direction::Out && !facts.has_export;
-    if record.stage > Stage::Converted || (record.stage == Stage::Converted && !is_export_missing) {
+    let has_result = record.stage == Stage::Converted && !is_export_missing;
+    if has_result || record.stage > Stage::Converted {
         return Ok(Vec::new());
     }
     require_stopped_sources(record, facts)?;
@@ -241,12 +261,14 @@ pub(super) fn start(record: &Record, facts: &Facts) -> Decision {
     let direction = record.direction;
     let start = Action::Start(direction.target());
     if record.stage == Stage::Started && facts.local(direction.target()).runs {
+        // The action also waits for the target, so it is repeated although the target runs.
         return Ok(vec![start]);
     }
     require_not_undone(record, facts)?;
     require_stopped_sources(record, facts)?;
     require_data(record, facts)?;
     if record.stage == Stage::Started {
+        // The host is already switched. Recording the stage again clears `Record::is_halted`.
         return Ok(vec![Action::Record(Stage::Started), start]);
     }
     let mut actions = Vec::new();
@@ -307,9 +329,12 @@ fn require_converted_data(record: &Record, facts: &Facts) -> Result<(), Refusal>
     }
 }
 
-/// Makes a last member wait in a move out, because etcd, unlike metastore, serves as soon as it has
-/// a quorum. The first members can start only if they stopped in the right order. Without this
-/// wait, etcd could serve an outdated export.
+/// In a move out, refuses to start a last member until etcd runs on the first members.
+///
+/// The export is outdated if a first member was still running after the converter had stopped. Such
+/// a member cannot start etcd, so the last members keep waiting. Without the wait, they would form
+/// a quorum with the converter, and etcd would serve the outdated export. A move in needs no such
+/// rule, because a converted metastore waits for all members.
 fn require_etcd_on_first_members(order: Order, facts: &Facts) -> Result<(), Refusal> {
     let Order { first, converter, .. } = order;
     let with_etcd = running(&facts.sources, Server::Etcd);

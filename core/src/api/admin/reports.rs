@@ -28,6 +28,7 @@ pub(super) fn add_clients(context: &Context, report: &mut pb::ObserveResponse) {
     };
     let AdmissionControl { rates, busiest, .. } = &context.admission;
     report.rate_rules = rates.uses().into_iter().map(rule).collect();
+    // No prefix is shown unless the usage is measured periodically.
     let depth = context.public_depth().unwrap_or(0);
     report.clients = busiest.clients().iter().map(|used| client(used, depth)).collect();
     report.slow_calls =
@@ -68,8 +69,6 @@ fn slow_call(call: &CallRecord) -> pb::SlowCall {
         late_members: call.late_members.get().cloned().unwrap_or_default(),
     }
 }
-
-const BEHIND: &str = "a snapshot: the leader has removed the log entries that it needs";
 
 /// Describes all members, including this one, sorted by name.
 pub(super) fn members(context: &Context) -> Vec<pb::ClusterMember> {
@@ -191,8 +190,11 @@ pub(super) fn unknown_priority_names(context: &Context) -> Option<String> {
 }
 
 fn connection_failure(peer: &Peer) -> Option<String> {
-    peer.trouble().map(|why| shortened(&why))
+    peer.link_failure().map(|why| shortened(&why))
 }
+
+/// What a member waits for if it is too far behind to catch up from the log.
+const WAITS_FOR_SNAPSHOT: &str = "a snapshot: the leader has removed the log entries that it needs";
 
 /// Describes what a member is waiting for. Returns an empty string if it waits for nothing.
 fn waits_for(connection_failure: Option<&str>, progress: Option<&Progress>) -> String {
@@ -201,7 +203,7 @@ fn waits_for(connection_failure: Option<&str>, progress: Option<&Progress>) -> S
         return format!("a connection: {why}");
     }
     let is_behind = progress.is_some_and(|it| it.is_behind);
-    if is_behind { BEHIND.to_owned() } else { String::new() }
+    if is_behind { WAITS_FOR_SNAPSHOT.to_owned() } else { String::new() }
 }
 
 #[cfg(test)]
@@ -212,9 +214,9 @@ mod tests {
     #[test]
     fn a_member_waits_for_a_connection_or_for_what_it_lacks() {
         let behind = Progress { id: 2, lag: 9, is_behind: true };
-        assert_eq!(waits_for(None, Some(&behind)), BEHIND);
+        assert_eq!(waits_for(None, Some(&behind)), WAITS_FOR_SNAPSHOT);
         assert_eq!(waits_for(None, Some(&Progress { is_behind: false, ..behind })), "");
-        let added = Peers::default().follow([(2, Vec::new())].into(), true);
+        let added = Peers::default().set_members([(2, Vec::new())].into(), true);
         let failure = connection_failure(&added[0]);
         assert!(waits_for(failure.as_deref(), Some(&behind)).starts_with("a connection: "));
     }

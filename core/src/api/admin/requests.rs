@@ -46,8 +46,8 @@ struct Bucket {
 }
 
 impl Requests {
-    /// Takes a new sample if one is due, and returns the current figures. The sidecar causes a call
-    /// about once a second.
+    /// Takes a new sample if one is due, and returns the current figures. This runs about once a
+    /// second, at the sidecar's request.
     pub(super) fn report(&self, metrics: &Metrics, now_ms: i64) -> pb::Requests {
         let mut samples = self.0.lock();
         update_samples(&mut samples, metrics, now_ms);
@@ -115,9 +115,9 @@ fn buckets(durations: &Durations, requests: &[Request]) -> Vec<Bucket> {
 }
 
 /// The rate and the latency percentiles of the requests between two samples.
-fn rate(before: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
+fn rate(first: &[Bucket], last: &[Bucket], span_ms: u64) -> pb::RequestRate {
     // There is no histogram before the first request.
-    let earlier_counts = before.iter().map(|it| it.count).chain(std::iter::repeat(0));
+    let earlier_counts = first.iter().map(|it| it.count).chain(std::iter::repeat(0));
     let added: Vec<_> = last
         .iter()
         .zip(earlier_counts)

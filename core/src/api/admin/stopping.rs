@@ -8,8 +8,8 @@ use metastore_domain::cluster::stopping::{self, Absence, Availability, FRESH, Ou
 use metastore_messages::admin as pb;
 use metastore_messages::words::id;
 
+use crate::api::transport::peer::Timed;
 use crate::api::transport::peer_facts::ReportedFacts;
-use crate::api::transport::peers::Timed;
 use crate::api::worker::context::Context;
 
 /// A voter that lags by more entries than this counts as unavailable, because writes would stall

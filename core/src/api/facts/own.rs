@@ -25,7 +25,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         unready: shortened(&unready_reason(context).unwrap_or_default()),
         tls_ports: tls_ports().into_iter().map(shorten).collect(),
         unix_ms: clock::unix_ms(),
-        links: peers.map(|peer| peer.link(context.identity.member_id, now_ms)).collect(),
+        links: peers.map(|peer| peer.link_status(context.identity.member_id, now_ms)).collect(),
         settings: Some(common_settings(context)),
         memory: Some(memory(status)),
         disk_hangs: status.disk_hangs(),

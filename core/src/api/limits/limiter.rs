@@ -1,6 +1,9 @@
-//! One rate limit. The library `governor` decides whether a call is within the limit. This file
-//! supplies its state store, which has a fixed size and accepts later charges: for delayed calls,
-//! and for the bytes of responses.
+//! Enforces one rate limit. A *rule* is the limit as an operator has configured it, and a [`Rate`]
+//! is a rule with its state.
+//!
+//! The library `governor` decides whether a call is within the limit. This file supplies its state
+//! store, which has a fixed size and accepts later charges: for delayed calls, and for the bytes of
+//! responses.
 //!
 //! Every charge is a time: under a rule of 10 calls per second, a call costs 100 ms. The state is
 //! the time by which all charges are paid off, and a charge moves it into the future. A call is
@@ -29,21 +32,21 @@ use crate::clock;
 /// `governor` counts in cells. A cell is one call, or this many bytes for a rule about bytes.
 const CELL_BYTES: u64 = 1 << 10;
 
-/// After a rule for all clients has delayed two different clients, the rule counts as shared for
-/// this time (see [`Rate::take`]). The time is long, so that a client that calls rarely is admitted
-/// too.
-const SHARED_FOR: Duration = Duration::from_secs(3600);
+/// A rule for all clients is *contended* for this time after two different clients have exceeded
+/// it. No single client may then fill the whole wait (see [`Rate::take`]). The time is long, so
+/// that this protection still applies at the next call of a client that calls rarely.
+const CONTENDED_FOR: Duration = Duration::from_secs(3600);
 
 /// No client has this slot index.
 const NO_CLIENT: usize = usize::MAX;
 
 /// The clock of all rules, in the time since the start of the process.
 pub(super) fn now() -> Duration {
-    at(clock::monotonic_us())
+    from_monotonic_us(clock::monotonic_us())
 }
 
 /// Converts microseconds of the monotonic clock to the clock of the rules.
-pub(super) fn at(monotonic_us: i64) -> Duration {
+pub(super) fn from_monotonic_us(monotonic_us: i64) -> Duration {
     Duration::from_micros(monotonic_us.unsigned_abs())
 }
 
@@ -138,9 +141,9 @@ impl Rate {
     /// Charges a call of this client. If the call exceeds the limit, `may_wait` decides whether it
     /// is delayed or refused.
     ///
-    /// When several clients share a rule, the cost of the client's own waiting calls counts twice
-    /// in that decision. So one client fills at most half of the longest wait, and the calls of the
-    /// other clients are still admitted.
+    /// While the rule is contended, the cost of the client's own waiting calls is added to the wait
+    /// that `may_wait` sees, although the wait already includes that cost. So one client fills at
+    /// most half of the longest wait, and the calls of the other clients are still admitted.
     pub(super) fn take(
         &self,
         slot_index: usize,
@@ -158,7 +161,7 @@ impl Rate {
         };
 
         self.waiters.note_over_limit(slot_index, now);
-        let own_calls = self.waiters.own_calls_if_shared(slot_index, now);
+        let own_calls = self.waiters.own_calls_if_contended(slot_index, now);
         let own_cost = Duration::from_nanos(self.cell_nanos.saturating_mul(own_calls));
         if !may_wait(wait.saturating_add(own_cost)) {
             slot.refused.fetch_add(1, Relaxed);
@@ -184,7 +187,7 @@ impl Rate {
     }
 
     /// Refunds a call that was abandoned while it waited. `bytes` is the length of its request.
-    pub(super) fn refund(&self, slot_index: usize, bytes: usize) {
+    pub(super) fn refund_abandoned(&self, slot_index: usize, bytes: usize) {
         let slot = self.slots.get(slot_index);
         let cost = if self.is_about_bytes() { self.cost_of_bytes(bytes) } else { self.cell_nanos };
         slot.refund(cost);
@@ -228,7 +231,8 @@ impl Rate {
         (bytes as f64 * self.unit_nanos) as u64
     }
 
-    /// Whether this client has its full burst again, like a new client.
+    /// Whether this client has its full burst again, like a new client. That is always true under a
+    /// rule for all clients, which keeps no charges for a single client.
     pub(super) fn has_recovered(&self, slot_index: usize, now: Duration) -> bool {
         if !self.rule.per_client {
             return true;
@@ -272,7 +276,7 @@ impl Rate {
     }
 
     /// The result of the last measurement, in thousandths of the rate.
-    pub(super) fn used(&self) -> u64 {
+    pub(super) fn used_thousandths(&self) -> u64 {
         self.used_thousandths.load(Relaxed)
     }
 }
@@ -282,11 +286,11 @@ impl Rate {
 #[derive(Debug)]
 struct Waiters {
     /// Indexed by the client's slot index. This is empty for a per-client rule, which is never
-    /// shared.
+    /// contended.
     calls_by_client: Box<[AtomicU64]>,
     /// The client whose call exceeded the limit last, or [`NO_CLIENT`].
     last_over_limit: AtomicUsize,
-    shared_until_nanos: AtomicU64,
+    contended_until_nanos: AtomicU64,
 }
 
 impl Waiters {
@@ -294,12 +298,12 @@ impl Waiters {
         Self {
             calls_by_client: (0..clients).map(|_| AtomicU64::new(0)).collect(),
             last_over_limit: AtomicUsize::new(NO_CLIENT),
-            shared_until_nanos: AtomicU64::new(0),
+            contended_until_nanos: AtomicU64::new(0),
         }
     }
 
     /// Records that a call of this client exceeds the limit. If the previous call over the limit
-    /// came from another client, the rule counts as shared.
+    /// came from another client, the rule becomes contended.
     fn note_over_limit(&self, slot_index: usize, now: Duration) {
         if self.calls_by_client.is_empty() {
             return;
@@ -308,16 +312,16 @@ impl Waiters {
         if previous != slot_index {
             self.last_over_limit.store(slot_index, Relaxed);
             if previous != NO_CLIENT {
-                self.shared_until_nanos.store(saturating_nanos(now + SHARED_FOR), Relaxed);
+                self.contended_until_nanos.store(saturating_nanos(now + CONTENDED_FOR), Relaxed);
             }
         }
     }
 
-    /// The number of this client's waiting calls, or 0 if the rule does not count as shared.
-    fn own_calls_if_shared(&self, slot_index: usize, now: Duration) -> u64 {
+    /// The number of this client's waiting calls, or 0 if the rule is not contended.
+    fn own_calls_if_contended(&self, slot_index: usize, now: Duration) -> u64 {
         let Some(calls) = self.calls_by_client.get(slot_index) else { return 0 };
-        let is_shared = saturating_nanos(now) <= self.shared_until_nanos.load(Relaxed);
-        if is_shared { calls.load(Relaxed) } else { 0 }
+        let is_contended = saturating_nanos(now) <= self.contended_until_nanos.load(Relaxed);
+        if is_contended { calls.load(Relaxed) } else { 0 }
     }
 }
 
@@ -474,7 +478,7 @@ mod tests {
         let rate = rate("client:write=1/1");
         let take = |slot_index| take(&rate, slot_index, START, Duration::ZERO).is_some();
         assert!(take(1) && !take(1) && take(2));
-        rate.refund(2, 0);
+        rate.refund_abandoned(2, 0);
         assert!(take(2));
         assert!(!rate.has_recovered(1, START) && rate.has_recovered(1, START + SECOND));
         rate.forget(1);
@@ -496,7 +500,7 @@ mod tests {
         assert!(!waits(2), "another client comes");
         (0..10).for_each(|_| {
             rate.wait_ends(1);
-            rate.refund(1, 0);
+            rate.refund_abandoned(1, 0);
         });
         assert_eq!((0..100).filter(|_| waits(1)).count(), 5, "now it gets half");
         assert!(waits(2) && waits(3) && !waits(1));
@@ -508,10 +512,10 @@ mod tests {
         let used = |slot_index, calls| {
             assert!((0..calls).all(|_| take(&rate, slot_index, START, SECOND).is_some()));
             rate.measure(10 * SECOND);
-            rate.used()
+            rate.used_thousandths()
         };
         assert_eq!([used(1, 90), used(2, 50), used(1, 0)], [900, 500, 0]);
-        rate.refund(1, 0);
+        rate.refund_abandoned(1, 0);
         assert_eq!(used(1, 11), 100, "a refunded call does not count");
     }
 }

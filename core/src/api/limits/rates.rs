@@ -34,7 +34,7 @@ pub struct AdmissionRequest<'c> {
     /// The length of the request.
     pub bytes: usize,
     pub deadline: Option<Instant>,
-    /// When the request had arrived, in microseconds of the monotonic clock.
+    /// When the request arrived, in microseconds of the monotonic clock.
     pub received_us: i64,
 }
 
@@ -71,7 +71,7 @@ impl Rates {
         self.clients.connect_as(name, address, forget)
     }
 
-    /// How long the settings let a call wait.
+    /// The longest wait that the settings allow, for a new call without a deadline.
     pub fn max_wait(&self) -> Duration {
         self.rules.load().max_wait(Duration::ZERO, None)
     }
@@ -88,7 +88,7 @@ impl Rates {
         on_delayed: impl FnOnce(),
     ) -> Result<Admission, TooMany> {
         let AdmissionRequest { connection, bytes, deadline, received_us } = request;
-        let received = limiter::at(received_us);
+        let received = limiter::from_monotonic_us(received_us);
         let mut now = received;
         loop {
             let (admission, reservation) = {
@@ -100,7 +100,8 @@ impl Rates {
             };
             let Some(reservation) = reservation else {
                 // `now` advances only after a wait that a change of the rules has ended.
-                if now > received {
+                let was_delayed = now > received;
+                if was_delayed {
                     on_delayed();
                 }
                 return Ok(admission);

@@ -154,7 +154,7 @@ impl Rules {
             name: rate.name.clone(),
             is_trial: false,
             counts: rate.counts(),
-            used: rate.used(),
+            used: rate.used_thousandths(),
         };
         let trial = self.trial.iter().map(|rate| RuleUse { is_trial: true, ..use_of(rate) });
         self.enforced.iter().map(use_of).chain(trial).collect()

@@ -16,8 +16,9 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, call_with_timeout};
+use crate::api::transport::peer::Peer;
 use crate::api::transport::peer_errors;
-use crate::api::transport::peers::{OpenCall, Peer};
+use crate::api::transport::peers::OpenCall;
 use crate::api::worker::context::Context;
 
 /// How often a handshake checks whether the link has reached its caller.
@@ -72,12 +73,12 @@ pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
 /// An unknown caller is recorded only while this member has no leader. The caller may then be a
 /// leader that was added recently, and this member can learn of that addition only from it.
 fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<OpenCall<'c>> {
-    let is_of_member = context.replica.status.members().iter().any(|it| it.id == hello.from);
+    let is_in_member_list = context.replica.status.members().iter().any(|it| it.id == hello.from);
     let may_be_new = context.peers.get(hello.from).is_some()
         || (!context.reaches_leader() && !hello.peer_urls.is_empty());
     let claim = Claim { boot: hello.boot, urls: hello.peer_urls.clone() };
-    let is_plausible = hello.from != hello.to && (is_of_member || may_be_new);
-    if is_plausible { context.peers.claim(hello.from, claim, is_of_member) } else { None }
+    let is_plausible = hello.from != hello.to && (is_in_member_list || may_be_new);
+    if is_plausible { context.peers.claim(hello.from, claim, is_in_member_list) } else { None }
 }
 
 /// Builds the error for a caller that the link has not reached. That member logs it.
@@ -85,7 +86,8 @@ fn unreached_error(context: &Context, hello: &Hello) -> Status {
     let peer = context.peers.get(hello.from);
     let urls = peer.as_ref().map(|it| it.urls.clone()).unwrap_or_default();
     if shares_place(&urls, &hello.peer_urls) {
-        let why = peer.and_then(|it| it.trouble()).unwrap_or("another process responds".to_owned());
+        let why =
+            peer.and_then(|it| it.link_failure()).unwrap_or("another process responds".to_owned());
         let urls = urls.join(",");
         return Status::unavailable(format!("this member cannot connect back to {urls}: {why}"));
     }

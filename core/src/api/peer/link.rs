@@ -18,7 +18,7 @@ use super::moves::MoveDetector;
 use crate::api::leader::candidates;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::{Delivery, Frames};
-use crate::api::transport::peers::Peer;
+use crate::api::transport::peer::Peer;
 use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED};
 use crate::api::transport::reach::reach;
 use crate::api::transport::{known, peer_errors};
@@ -177,7 +177,7 @@ async fn ping_until_failure(
             context.peers.request_url_update();
             context.telemetry.metrics.peers.round_trip(peer.id, pinged_at.elapsed());
             shortest_round_trip = shortest_round_trip.min(pinged_at.elapsed());
-            peer.set_round_trip(shortest_round_trip);
+            peer.set_shortest_round_trip(shortest_round_trip);
             delivery.record_response(response.frames_taken, sent_frames.count, Instant::now());
             // A peer that is starting, or that refuses this member, accepts the connection but no
             // frames. That does not count as connected.

@@ -37,7 +37,7 @@ use crate::api::error::RequestError;
 use crate::api::facts::own_facts;
 use crate::api::leader::transfers::transfer_on_request;
 use crate::api::leader::{leases, members};
-use crate::api::transport::peers::readable;
+use crate::api::transport::peer::sanitized_version;
 use crate::api::transport::pending::Caller;
 use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED};
 use crate::api::transport::{known, peer_errors};
@@ -179,7 +179,7 @@ impl PeerService {
     ) -> Result<(), Status> {
         let context = &self.worker()?.context;
         let from = hello.from;
-        let version = &Arc::new(readable(&hello.version));
+        let version = &Arc::new(sanitized_version(&hello.version));
         let received = context.telemetry.metrics.peers.received(from);
         loop {
             // Records the version before any packet arrives: followers rarely send each other

@@ -50,14 +50,18 @@ impl Service<Request<Body>> for LimitedService {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let is_packets = request.uri().path().ends_with("/Packets");
         let limit = if is_packets { FRAME_BYTES_MAX } else { SMALL_BYTES_MAX };
-        let is_meet = request.uri().path().ends_with("/Meet");
-        // `Meet` records the address that the caller dialed, but tonic does not pass the URI on to
-        // the handler.
-        if is_meet && let Some(dialled) = request.uri().authority().cloned() {
-            request.extensions_mut().insert(dialled);
-        }
+        record_dialed_address(&mut request);
         let request = request.map(|body| SmallFirstMessage { body, prefix: Vec::new() });
         PeersServer::new(self.0.clone()).max_decoding_message_size(limit).call(request)
+    }
+}
+
+/// Copies the address that a caller of `Meet` has dialed into the request's extensions. The handler
+/// needs that address, and tonic does not pass the URI on to it.
+fn record_dialed_address(request: &mut Request<Body>) {
+    let is_meet = request.uri().path().ends_with("/Meet");
+    if is_meet && let Some(dialed) = request.uri().authority().cloned() {
+        request.extensions_mut().insert(dialed);
     }
 }
 

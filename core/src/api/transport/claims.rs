@@ -16,7 +16,7 @@ const KEPT_MS: i64 = 30_000;
 struct Caller {
     claim: Claim,
     /// Whether the caller's id is in the member list.
-    is_of_member: bool,
+    is_in_member_list: bool,
     /// The number of open calls with this id.
     calls: usize,
     /// When the last call ended, on the monotonic clock.
@@ -28,13 +28,13 @@ pub(super) struct Claims(BTreeMap<u64, Caller>);
 
 impl Claims {
     /// Records the handshake of a call. Returns false if there is no space for an unknown caller.
-    pub(super) fn begin(&mut self, id: u64, claim: Claim, is_of_member: bool) -> bool {
-        let unknown = self.0.iter().filter(|(other, it)| **other != id && !it.is_of_member);
-        if !is_of_member && unknown.count() >= UNKNOWN_MAX {
+    pub(super) fn begin(&mut self, id: u64, claim: Claim, is_in_member_list: bool) -> bool {
+        let unknown = self.0.iter().filter(|(other, it)| **other != id && !it.is_in_member_list);
+        if !is_in_member_list && unknown.count() >= UNKNOWN_MAX {
             return false;
         }
         let calls = self.0.get(&id).map_or(0, |it| it.calls) + 1;
-        self.0.insert(id, Caller { claim, is_of_member, calls, ended_at: 0 });
+        self.0.insert(id, Caller { claim, is_in_member_list, calls, ended_at: 0 });
         true
     }
 

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial_at};
-use super::peers::Peer;
+use super::peer::Peer;
 use crate::rpc::connect::authority;
 use crate::rpc::names::{self, DialError};
 

@@ -338,7 +338,7 @@ impl Context {
     /// The round trip to the most distant other voter.
     fn longest_round_trip(&self) -> Duration {
         let peers = self.voter_ids().into_iter().filter_map(|id| self.peers.get(id));
-        peers.map(|peer| peer.round_trip()).max().unwrap_or_default()
+        peers.map(|peer| peer.shortest_round_trip()).max().unwrap_or_default()
     }
 
     /// The median duration of the voters' newest log syncs, within which a majority has synced.

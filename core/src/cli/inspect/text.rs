@@ -42,7 +42,8 @@ fn summary(document: &Document) -> String {
         ("alarms", (!document.alarms.is_empty()).then(|| document.alarms.join(", "))),
     ];
 
-    // The facts come from a foreign file, so `harmless` keeps control characters from the terminal.
+    // The facts come from an untrusted file. `harmless` prevents their control characters from
+    // reaching the terminal.
     let line = |label: &str, fact: &str| format!("{label:<10}{}\n", harmless(fact));
     let mut text = String::new();
     for (label, fact) in facts {

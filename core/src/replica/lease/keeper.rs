@@ -53,7 +53,8 @@ impl AtomicRenewal {
             Renewal::NotLeader => Self::NOT_LEADER,
             Renewal::Suspended => Self::SUSPENDED,
             Renewal::Always => Self::ALWAYS,
-            // An election takes longer than 1 ms, so a time is never one of the constants.
+            // The monotonic clock starts with the process, and an election takes longer than 1 ms,
+            // so this time is never one of the constants.
             Renewal::Until(until_ms) => until_ms,
         };
         self.0.store(encoded, Ordering::Release);
@@ -179,7 +180,7 @@ impl LeaseKeeper {
     }
 
     /// Starts the deadline of a lease that was granted for `ttl` seconds.
-    pub(crate) fn granted(&self, id: i64, ttl: i64, now_ms: i64) {
+    pub(crate) fn start_deadline(&self, id: i64, ttl: i64, now_ms: i64) {
         let lease_clock_ms = self.lease_clock_at(now_ms);
         self.deadlines.lock().start(id, ttl, lease_clock_ms);
     }
@@ -196,18 +197,21 @@ impl LeaseKeeper {
         self.deadlines.lock().due_for_checkpoint(lease_clock_ms, interval_ms, CHECKPOINTS_MAX)
     }
 
+    /// Records the replica's newest reading of the monotonic clock, for [`Self::apply_mutation`].
     pub(crate) fn set_now(&self, now_ms: i64) {
         self.replica_now_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// Updates deadlines and counters for a grant, checkpoint, revocation or take-over.
-    /// A lease begins now, however long its job has waited for a thread or the disk.
-    pub(crate) fn follow(&self, mutation: &Mutation) {
+    /// Updates deadlines and counters for a grant, checkpoint, revocation or take-over. A deadline
+    /// starts at the time of the last [`Self::set_now`], so the time for which the mutation has
+    /// waited for a thread or the disk does not shorten the lease.
+    pub(crate) fn apply_mutation(&self, mutation: &Mutation) {
         let now_ms = self.replica_now_ms.load(Ordering::Relaxed);
         match mutation {
             Mutation::SetLease { id, ttl } => {
-                self.granted(*id, *ttl, now_ms);
-                // A time to live of 0 marks a lease whose keys are deleted by several entries.
+                self.start_deadline(*id, *ttl, now_ms);
+                // A TTL of 0 is not a grant. It marks a revoked lease whose remaining keys will be
+                // deleted by later entries.
                 if *ttl > 0 {
                     self.grants.fetch_add(1, Ordering::Relaxed);
                 }
@@ -218,7 +222,8 @@ impl LeaseKeeper {
                 self.revocations.fetch_add(1, Ordering::Relaxed);
             }
             Mutation::SetTakeOver(Some(take_over)) if take_over.serves() => {
-                // The source's renewals are unknown here.
+                // This standby has become the primary, and does not know when its source last
+                // renewed each lease.
                 let lease_clock_ms = self.lease_clock_at(now_ms);
                 self.deadlines.lock().restart_all(lease_clock_ms, TAKE_OVER_GRACE_MS);
             }
@@ -247,9 +252,11 @@ impl LeaseKeeper {
         self.deadlines.lock().restart_all(lease_clock_ms, grace_ms);
     }
 
-    /// Sets whether this member renews leases, and lets the lease clock run for `span_ms` from
-    /// `now_ms`. The clock stands still instead if renewals are suspended, or if all members refuse
-    /// keep-alives. The consensus thread calls this in each iteration.
+    /// Sets whether this member renews leases. The consensus thread calls this in each iteration.
+    ///
+    /// The lease clock runs for `span_ms` from `now_ms`, and then stops unless another call extends
+    /// that time. It does not run on if renewals are suspended, or if all members refuse
+    /// keep-alives.
     pub(crate) fn set_renewal(&self, renewal: Renewal, now_ms: i64, span_ms: i64) {
         self.run_clock(now_ms, if renewal == Renewal::Suspended { 0 } else { span_ms });
         self.renewal.store(renewal);
@@ -300,7 +307,7 @@ mod tests {
     #[test]
     fn no_lease_runs_down_while_all_members_refuse_keep_alives() {
         let keeper = LeaseKeeper::default();
-        keeper.granted(7, 6, 1000);
+        keeper.start_deadline(7, 6, 1000);
         for (is_refusing, seconds, expired) in [(true, 1..30, vec![]), (false, 30..38, vec![7])] {
             keeper.set_refusing(is_refusing);
             for second in seconds.clone() {
@@ -314,9 +321,9 @@ mod tests {
     fn a_revocation_in_several_entries_is_no_grant() {
         let keeper = LeaseKeeper::default();
         for ttl in [60, 0, 0] {
-            keeper.follow(&Mutation::SetLease { id: 7, ttl });
+            keeper.apply_mutation(&Mutation::SetLease { id: 7, ttl });
         }
-        keeper.follow(&Mutation::RemoveLease { id: 7 });
+        keeper.apply_mutation(&Mutation::RemoveLease { id: 7 });
         let counted = [keeper.grants, keeper.revocations].map(AtomicU64::into_inner);
         assert_eq!(counted, [1, 1]);
     }

@@ -41,11 +41,7 @@ pub(super) async fn record_former(
     worker: &Arc<Worker>,
     directory: &Arc<Directory>,
 ) -> Result<Incarnation, Fault> {
-    // This file is obsolete. It is removed because, after a rollback, an earlier release would dial
-    // the addresses in it.
-    if let Err(fault) = directory.record(Name::Addresses).remove() {
-        tracing::warn!("cannot remove an obsolete file: {fault}");
-    }
+    remove_obsolete_addresses(directory);
     let last_start = directory.incarnation()?;
     let urls = relocation::after_replay(&worker.context, &last_start).await;
     worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
@@ -57,6 +53,14 @@ pub(super) async fn record_former(
         tokio::spawn(forget_former(Arc::clone(&worker.context), Arc::clone(directory)));
     }
     Ok(last_start)
+}
+
+/// Removes the file in which earlier releases kept addresses. After a rollback, such a release
+/// would dial the addresses in it.
+fn remove_obsolete_addresses(directory: &Directory) {
+    if let Err(fault) = directory.record(Name::Addresses).remove() {
+        tracing::warn!("cannot remove an obsolete file: {fault}");
+    }
 }
 
 /// Clears the former URLs once a connection at one of them works, which proves that this directory
@@ -88,24 +92,28 @@ pub(super) async fn publish_if_changed(
     last_start: &Incarnation,
 ) {
     let configured = worker.context.settings().member.advertise_peer_urls.clone();
-    let has_new_urls = last_start.advertised != configured || last_start.is_moving;
-    let has_recorded_urls = !last_start.advertised.is_empty();
-    let begins_move = has_new_urls && has_recorded_urls && !last_start.is_moving;
-    if begins_move {
-        // The new URLs may be a mistake that the operator reverts. `is_moving` then makes the next
-        // start publish its URLs, although they equal the recorded ones.
+    let must_publish = last_start.advertised != configured || last_start.is_moving;
+    let has_new_urls = &worker.context.peers.has_new_urls;
+    if last_start.advertised.is_empty() {
+        // No earlier start has recorded its URLs, so no change can be detected.
+        has_new_urls.store(must_publish, Ordering::Relaxed);
+        update_record(Arc::clone(directory), |it| it.advertised = configured).await;
+        return;
+    }
+
+    if must_publish && !last_start.is_moving {
+        // The operator may restore the old URLs after the new ones have been published. The next
+        // start then finds its URLs equal to the recorded ones, and only `is_moving` tells it to
+        // publish them again.
         update_record(Arc::clone(directory), |it| it.is_moving = true).await;
     }
-    worker.context.peers.has_new_urls.store(has_new_urls, Ordering::Relaxed);
-    if !has_recorded_urls {
-        // No earlier start has recorded its URLs, so no change can be detected.
-        update_record(Arc::clone(directory), |it| it.advertised = configured).await;
-    } else if has_new_urls {
+    has_new_urls.store(must_publish, Ordering::Relaxed);
+    if must_publish {
         tokio::spawn(publish(Arc::clone(worker), Arc::clone(directory), configured));
     }
 }
 
-/// Waits until a single member gets a second member, and then records the configured peer URLs.
+/// Waits until a cluster of one member gains a second, and then records the configured peer URLs.
 /// Without that record, the next start could not tell this directory from a copy.
 pub(super) async fn record_when_grown(worker: Arc<Worker>, directory: Arc<Directory>) {
     worker.context.until(|state| state.members.len() > 1).await;
@@ -117,7 +125,6 @@ pub(super) async fn record_when_grown(worker: Arc<Worker>, directory: Arc<Direct
 /// reaches the member list.
 async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<String>) {
     let context = &worker.context;
-    let id = context.identity.member_id;
     let listed = || relocation::own_entry(context).unwrap_or_default().peer_urls;
     let equals_listed =
         |urls: &[String]| BTreeSet::from_iter(&listed()) == BTreeSet::from_iter(urls);
@@ -125,29 +132,20 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
     let mut incomplete_attempts = 0;
     while !equals_listed(&urls) {
         let confirmed = confirmed_urls(context, &urls, &listed()).await;
-        let lacks_some = confirmed.len() < urls.len();
-        if lacks_some {
+        if confirmed.len() < urls.len() {
             incomplete_attempts += 1;
-        }
-        if lacks_some && incomplete_attempts == ATTEMPTS_BEFORE_WARNING {
-            tracing::warn!(
-                urls = urls.join(","),
-                "a new peer URL does not lead to this member, so it is not published; correct it, or run \
-                 etcdctl member update if only the other members can reach it"
-            );
+            if incomplete_attempts == ATTEMPTS_BEFORE_WARNING {
+                warn_of_unconfirmed_url(&urls);
+            }
         }
         let mut is_taken = false;
         if !confirmed.is_empty() && !equals_listed(&confirmed) {
-            let command = Command::ChangeMember(MemberChange::Update { id, peer_urls: confirmed });
-            let outcome = worker.propose(command, AS_MEMBER).await;
+            let outcome = worker.propose(update_command(context, confirmed), AS_MEMBER).await;
             is_taken = matches!(outcome, Err(RequestError::Rejected(Rejection::PeerUrlExists)));
         }
         if is_taken && !has_warned_of_taken_url {
             has_warned_of_taken_url = true;
-            tracing::warn!(
-                urls = urls.join(","),
-                "this member has moved, and the list has another member at its URL: run etcdctl member update"
-            );
+            warn_of_taken_url(&urls);
         }
         sleep(if is_taken { TAKEN_RETRY } else { RETRY }).await;
     }
@@ -159,13 +157,33 @@ async fn publish(worker: Arc<Worker>, directory: Arc<Directory>, urls: Vec<Strin
     update_record(directory, finish).await;
 }
 
+/// The command that lists this member at `peer_urls`.
+fn update_command(context: &Context, peer_urls: Vec<String>) -> Command {
+    Command::ChangeMember(MemberChange::Update { id: context.identity.member_id, peer_urls })
+}
+
+fn warn_of_unconfirmed_url(urls: &[String]) {
+    tracing::warn!(
+        urls = urls.join(","),
+        "a new peer URL does not lead to this member, so it is not published; correct it, or run \
+         etcdctl member update if only the other members can reach it"
+    );
+}
+
+fn warn_of_taken_url(urls: &[String]) {
+    tracing::warn!(
+        urls = urls.join(","),
+        "this member has moved, and the list has another member at its URL: run etcdctl member update"
+    );
+}
+
 /// Returns the `urls` that are known to lead to this process: a URL has the address of a `listed`
 /// URL, another member has reached this process at it, or this process reaches itself at it.
 async fn confirmed_urls(context: &Context, urls: &[String], listed: &[String]) -> Vec<String> {
     let view = context.view();
     // Each process draws this random id at its start, so it shows whether a URL leads back here.
     let own_boot_id = view.own.boot;
-    let is_on_one_host = match listed.first() {
+    let is_listed_at_local_url = match listed.first() {
         Some(url) => is_local(url).await,
         None => false,
     };
@@ -174,7 +192,8 @@ async fn confirmed_urls(context: &Context, urls: &[String], listed: &[String]) -
         // Reaching itself at a loopback address proves nothing for members on other hosts, so it
         // counts only if the listed URL is local too.
         let reaches_itself = async {
-            (is_on_one_host || !is_local(url).await) && reach_at(url, own_boot_id).await.is_some()
+            (is_listed_at_local_url || !is_local(url).await)
+                && reach_at(url, own_boot_id).await.is_some()
         };
         if is_among(url, listed) || view.is_reached_at(url) || reaches_itself.await {
             confirmed.push(url.clone());

@@ -7,8 +7,8 @@ use std::ptr::{null, null_mut};
 
 use rocksdb::{AsColumnFamilyRef, AsRawPtr, ColumnFamily, DB, LiveFile, Options};
 
-/// Reads the tables of all columns, one after the other, and checks each block. It observes the
-/// limit of [`limit_verification`].
+/// Reads the tables of all columns, one after the other, and checks each block.
+/// [`limit_verification`] limits the rate of these reads.
 pub(super) fn verify_checksums(db: &DB) -> Result<(), String> {
     /// `Env::IO_LOW`. Reads without a priority bypass the rate limiter.
     const PRIORITY: i32 = 0;

@@ -1,4 +1,5 @@
-//! A compressed list of the names of stored log segments.
+//! A compressed list of the names of stored log segments. Each segment continues the log of its
+//! predecessor, as in a chain, so an element of the list is called a *link*.
 //!
 //! A year of log has three million segments, whose names take 240 MiB as structs. Most fields of a
 //! name can be predicted from the previous name. The list therefore consists of encoded *blocks*
@@ -41,6 +42,7 @@ impl Link {
     }
 }
 
+/// A list of links. It consists of ranges of encoded blocks, which several lists may share.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Links {
     parts: Vec<Part>,
@@ -50,6 +52,7 @@ pub(crate) struct Links {
 #[derive(Clone, Debug)]
 struct Part {
     block: Arc<[u8]>,
+    /// The positions of these links among the links of the block.
     range: Range<usize>,
     /// The number of links in the parts before it.
     position: usize,
@@ -59,11 +62,15 @@ struct Part {
 
 impl Part {
     fn links(&self) -> impl Iterator<Item = Link> {
-        let links = decode(&self.block).zip(1..=self.range.end).skip(self.range.start);
-        links.map(|(link, end)| match self.cut {
-            Some(last) if end == self.range.end => Link { last, ..link },
+        let links = decode(&self.block).enumerate().take(self.range.end).skip(self.range.start);
+        links.map(|(index, link)| match self.cut {
+            Some(last) if index + 1 == self.range.end => Link { last, ..link },
             _ => link,
         })
+    }
+
+    fn first(&self) -> Option<Link> {
+        self.links().next()
     }
 
     fn end(&self) -> usize {
@@ -81,6 +88,7 @@ impl Links {
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Link> {
+        // A block can be decoded only forward, so each part is collected to allow both directions.
         self.parts.iter().flat_map(|part| Vec::from_iter(part.links()))
     }
 
@@ -96,7 +104,7 @@ impl Links {
     /// As [`slice::partition_point`].
     pub(crate) fn partition_point(&self, holds: impl Fn(&Link) -> bool) -> usize {
         let matching_parts =
-            self.parts.partition_point(|part| part.links().take(1).all(|first| holds(&first)));
+            self.parts.partition_point(|part| part.first().is_none_or(|first| holds(&first)));
         let part = matching_parts.checked_sub(1).and_then(|index| self.parts.get(index));
         part.map_or(0, |part| part.position + part.links().take_while(holds).count())
     }
@@ -157,8 +165,12 @@ impl Links {
     /// Encodes `links` into blocks of about equal size, and appends them. The links must be whole
     /// segments, because the encoding omits [`Link::last`].
     fn compress(&mut self, links: &[Link]) {
-        let blocks = links.len().div_ceil(BLOCK_LINKS).max(1);
-        for links in links.chunks(links.len().div_ceil(blocks).max(1)) {
+        if links.is_empty() {
+            return;
+        }
+        let blocks = links.len().div_ceil(BLOCK_LINKS);
+        let links_per_block = links.len().div_ceil(blocks);
+        for links in links.chunks(links_per_block) {
             self.push(Part { block: encode(links), range: 0..links.len(), position: 0, cut: None });
         }
     }
@@ -200,9 +212,10 @@ impl Sorter {
         let mut rest = self.batch.as_slice();
         let mut parts = std::mem::take(&mut self.sorted.parts).into_iter().peekable();
         while let Some(part) = parts.next() {
-            let next = parts.peek().and_then(|next| next.links().next());
-            let count =
-                rest.iter().take_while(|link| next.is_none_or(|next| **link < next)).count();
+            // A part receives the new links that sort before the next part.
+            let next_start = parts.peek().and_then(Part::first);
+            let belongs_to_part = |link: &&Link| next_start.is_none_or(|start| **link < start);
+            let count = rest.iter().take_while(belongs_to_part).count();
             let (new, later) = rest.split_at(count);
             rest = later;
             if new.is_empty() {

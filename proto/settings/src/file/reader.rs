@@ -16,9 +16,9 @@ const BYTES_MAX: u64 = 1 << 20;
 /// The time in which the writer of a pipe must finish.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The content of each pipe that was read, or the reason why it was refused. A pipe can be read
-/// only once, so a reload uses this copy. The map stays small, because the settings name at most
-/// two files.
+/// What a later read of each path returns if the path is a pipe then: the content, or the reason
+/// for a refusal. A pipe can be read only once, so a reload uses this copy. The map stays small,
+/// because the settings name at most two files.
 static PIPES: Mutex<BTreeMap<PathBuf, Result<Vec<u8>, String>>> = Mutex::new(BTreeMap::new());
 
 /// Reads a regular file or a pipe, such as the shell's `<(…)`, of at most 1 MiB. Devices are
@@ -72,7 +72,11 @@ fn read_pipe(path: &Path) -> Result<Vec<u8>, String> {
 
 /// The content in UTF-8, if it is valid UTF-16 with a byte order mark, as PowerShell writes it.
 fn from_utf16(content: &[u8]) -> Option<Vec<u8>> {
-    let (&[mark, ref units @ ..], []) = content.as_chunks::<2>() else { return None };
+    let (pairs, odd_byte) = content.as_chunks::<2>();
+    if !odd_byte.is_empty() {
+        return None;
+    }
+    let (&mark, units) = pairs.split_first()?;
     let unit: fn([u8; 2]) -> u16 = match mark {
         [0xff, 0xfe] => u16::from_le_bytes,
         [0xfe, 0xff] => u16::from_be_bytes,
@@ -90,7 +94,8 @@ fn decode_utf8(content: &[u8]) -> Result<String, usize> {
     if valid.len() == content.len() {
         Ok(valid.to_owned())
     } else {
-        Err(syntax::split(valid).count())
+        let lines = syntax::split(valid);
+        Err(lines.count())
     }
 }
 

@@ -53,7 +53,7 @@ pub fn start(settings: &LogSettings) -> (Verbosity, WorkerGuard) {
         .buffered_lines_limit(LINES_MAX)
         .thread_name("log")
         .finish(Stderr::default());
-    dropped_lines::count_queue(writer.error_counter());
+    dropped_lines::register_queue_counter(writer.error_counter());
     let (filter, handle) = reload::Layer::new(level_filter(settings.level));
     let lines = fmt::layer().with_writer(writer).with_target(false);
     let lines = match settings.format {

@@ -1,9 +1,17 @@
 //! The URLs that a member dials, and the processes that it accepts there.
 //!
 //! A copy of a data directory has the same member id as the original, so an id alone does not prove
-//! that a process is a member. A member's *listed* URLs are those in the replicated member list,
-//! and its *configured* URLs are those in the local settings. *Former* URLs are stored URLs that
-//! may lead to the cluster from which this directory was copied. A *link* is a peer connection.
+//! that a process is a member. The rules therefore also compare URLs. Two URLs are the same *place*
+//! if they have the same host and port. A *link* is a connection to another member.
+//!
+//! A member has several kinds of URLs:
+//!
+//! * Its *listed* URLs are those in the replicated member list.
+//! * Its *configured* URLs are those that the settings of a process give for it. Each process
+//!   reports them as part of its [`MemberList`].
+//! * Its *claimed* URLs are those that a caller with its id has sent, and are not verified.
+//! * *Former* URLs are stored URLs that may lead to the cluster from which this directory was
+//!   copied.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +25,7 @@ pub struct Process {
     pub id: u64,
     /// A random number that is drawn at each start.
     pub boot: u64,
+    /// The process's own peer URLs, according to its settings.
     pub advertised: Vec<String>,
     /// Whether the process has the same peer URLs in its settings as at its previous start.
     pub keeps_urls: bool,
@@ -111,8 +120,8 @@ impl View {
         urls
     }
 
-    /// The other members' lists that are newer than this member's, for example because this member
-    /// has been absent.
+    /// The other members' lists that reflect more log entries than this member's, for example
+    /// because this member has been absent.
     fn newer_lists(&self) -> impl Iterator<Item = &MemberList> {
         self.others.iter().filter(|it| it.index > self.own.list.index)
     }
@@ -133,15 +142,17 @@ impl View {
                 Err(Refusal::NotTheCaller)
             };
         };
+        // A former URL may lead to the original cluster. Unless this member's settings contain the
+        // URL, the process there must show that it wants this member, by calling first.
         let must_call_first = self.former.contains(url) && !is_among(url, &entry.configured);
         if must_call_first && !is_caller {
             return Err(Refusal::NotTheCaller);
         }
-        // If the member has moved and this process does not know that, a copy may have replaced it.
-        // The process is then accepted only at a listed URL. Otherwise stale settings would let the
-        // two directories vote in turn.
-        let is_outdated = self.has_missed_move(found) && !is_among(url, &entry.listed);
-        if is_outdated { Err(Refusal::MissedMove) } else { Ok(()) }
+        // If `found` does not know that its member has moved, it may run on the old data directory,
+        // while a copy of that directory serves at the new URL. `found` is then accepted only at a
+        // listed URL. Otherwise stale settings would let the two directories vote in turn.
+        let may_be_replaced = self.has_missed_move(found) && !is_among(url, &entry.listed);
+        if may_be_replaced { Err(Refusal::MissedMove) } else { Ok(()) }
     }
 
     /// Whether `found` is the process that has most recently called with its member id.
@@ -152,9 +163,9 @@ impl View {
     /// Whether `found` lists itself at different URLs than this member does, although its list is
     /// not newer.
     fn has_missed_move(&self, found: &Process) -> bool {
-        let known = found.list.urls_of(found.id);
-        !known.is_empty()
-            && !are_same_places(known, self.own.list.urls_of(found.id))
+        let urls_in_its_list = found.list.urls_of(found.id);
+        !urls_in_its_list.is_empty()
+            && !are_same_places(urls_in_its_list, self.own.list.urls_of(found.id))
             && found.list.index <= self.own.list.index
     }
 
@@ -201,10 +212,11 @@ impl View {
         links.any(|it| it.linked_boot == self.own.boot && it.linked_url == url)
     }
 
-    /// Decides whether to propose the URLs that `found` claims as the new URLs of its member. The
-    /// leader calls this while it has no link to that member. The member therefore cannot take part
-    /// in the commit, so a successful commit proves that a majority of the other members has every
-    /// write that the member has acknowledged.
+    /// Decides whether to propose the URLs that `found` claims as the new URLs of its member.
+    ///
+    /// The leader calls this while it has no link to that member, so the change can be committed
+    /// only by the other members. Those that commit it have all earlier entries. No committed write
+    /// is therefore lost, even if `found` is an outdated copy that lacks the write.
     ///
     /// `first_urls` are the URLs with which the cluster was bootstrapped, which settings often
     /// still contain. `acknowledged` is the last entry that the member has acknowledged to this
@@ -218,6 +230,8 @@ impl View {
         if !self.is_caller(found) {
             return Err(Refusal::NotTheCaller);
         }
+        // If the settings of `found` are unchanged and it knows its listed URLs, an operator has
+        // chosen those URLs.
         if found.keeps_urls && !self.has_missed_move(found) {
             return Err(Refusal::NotMoved);
         }
@@ -243,9 +257,12 @@ impl View {
         for (id, entry) in self.own.list.members.iter().filter(|(id, _)| **id != found.id) {
             let Some(their_entry) = found.list.members.get(id) else { continue };
             let known = [&entry.listed, &entry.configured, first_urls].concat();
+            // An unknown URL in the settings of `found` is named, so that the operator can correct
+            // it.
             if let Some(url) = their_entry.configured.iter().find(|url| !is_among(url, &known)) {
                 return Err(Refusal::UnknownUrl(url.clone()));
             }
+            // An unknown URL in its replicated list suggests that it belongs to another cluster.
             if !their_entry.listed.iter().all(|url| is_among(url, &known)) {
                 return Err(Refusal::OtherCluster);
             }

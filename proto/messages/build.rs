@@ -47,16 +47,25 @@ fn main() -> Result<(), Box<dyn Error>> {
     for changed in ["build.rs", "../etcd", "../metastore"] {
         println!("cargo:rerun-if-changed={changed}");
     }
-    let descriptors = Path::new(&std::env::var("OUT_DIR")?).join("etcd.descriptors");
-    let mut etcd = protox::compile(ETCD, [INCLUDE])?;
-    etcd.file.iter_mut().for_each(|file| file.source_code_info = None);
-    std::fs::write(descriptors, etcd.encode_to_vec())?;
+    write_etcd_descriptors()?;
     generate(ETCD.into_iter().chain([RAFT, STORE, SOURCE]), configure().build_server(false))?;
-    // The peer protocol uses the messages of `facts.proto`, which belong to the module `admin`.
+    // The peer protocol uses the messages of `facts.proto`, which it imports. They are generated
+    // below, in the module `admin`.
     generate([PEER], configure().extern_path(".metastore.admin.v1", "crate::admin"))?;
     generate([ADMIN, TAKE_OVER, UNDO], configure())
 }
 
+/// Writes the descriptors of etcd's API, without comments. Core converts messages to and from JSON
+/// with them.
+fn write_etcd_descriptors() -> Result<(), Box<dyn Error>> {
+    let descriptors = Path::new(&std::env::var("OUT_DIR")?).join("etcd.descriptors");
+    let mut etcd = protox::compile(ETCD, [INCLUDE])?;
+    etcd.file.iter_mut().for_each(|file| file.source_code_info = None);
+    std::fs::write(descriptors, etcd.encode_to_vec())?;
+    Ok(())
+}
+
+/// Generates the code for `files`. Every field of the type `bytes` becomes a `Bytes`.
 fn generate(
     files: impl IntoIterator<Item = &'static str>,
     builder: Builder,

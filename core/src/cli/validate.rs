@@ -163,7 +163,7 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
 /// The paths to which core writes for its Unix sockets and log files, each with its setting's name.
 fn socket_and_log_paths(settings: &Settings) -> Vec<(&str, &Path)> {
     let mut paths = Vec::new();
-    for (variable, url) in settings.listened() {
+    for (variable, url) in settings.bound_urls() {
         if let Some(parent) = url.socket_path().and_then(Path::parent) {
             paths.push((variable, parent));
         }
@@ -185,7 +185,7 @@ fn socket_and_log_paths(settings: &Settings) -> Vec<(&str, &Path)> {
 
 /// Returns an error for each listen URL with an address that this machine does not have.
 fn missing_addresses(settings: &Settings) -> impl Iterator<Item = ConfigError> {
-    settings.listened().filter_map(|(variable, url)| {
+    settings.bound_urls().filter_map(|(variable, url)| {
         let error = listen::obstacle(url.addresses(), &settings.listen)?;
         let reason = format!("core cannot listen on {}: {error}", url.text);
         let remedy = "set an address of this machine (0.0.0.0 for all)";
@@ -196,7 +196,7 @@ fn missing_addresses(settings: &Settings) -> impl Iterator<Item = ConfigError> {
 /// Returns an error for each Unix socket, and each log file without rotation, whose directory does
 /// not exist.
 fn missing_directories(settings: &Settings) -> impl Iterator<Item = ConfigError> {
-    let sockets = settings.listened().filter_map(|(name, url)| Some((name, url.socket_path()?)));
+    let sockets = settings.bound_urls().filter_map(|(name, url)| Some((name, url.socket_path()?)));
     let logs = settings.log.outputs.iter().filter_map(|output| match output {
         LogOutput::File(path) if settings.log.rotation.is_none() => {
             Some(("METASTORE_LOG_OUTPUTS", path.as_path()))

@@ -11,7 +11,9 @@ use rustix::thread::transparent_huge_pages_are_disabled;
 
 use crate::cgroup::{self, ONE_CPU};
 use crate::replica::MemberStatus;
-use crate::store::engine::budget::{Budget, MEMORY_BESIDES, OPEN_TABLES_MAX, OPEN_TABLES_MIN};
+use crate::store::engine::budget::{
+    Budget, MEMORY_BESIDES_CACHE, OPEN_TABLES_MAX, OPEN_TABLES_MIN,
+};
 
 /// Core warns if the limit of open files is lower than this, because each client needs an open
 /// file.
@@ -129,7 +131,7 @@ impl Limits {
     fn memory_warning(&self, settings: &Settings) -> Option<Finding> {
         // Only the cgroup's limit matters here, so the machine counts as unlimited.
         let cache = self.budget(settings, u64::MAX, ANY_PROCESSORS).cache_bytes_max;
-        let needed = cache.saturating_add(MEMORY_BESIDES);
+        let needed = cache.saturating_add(MEMORY_BESIDES_CACHE);
         let limit = self.memory_bytes.filter(|limit| *limit < needed)?;
         let limit = limit >> 20;
         let needed = needed >> 20;
@@ -252,7 +254,7 @@ mod tests {
     fn each_limit_that_is_too_low_is_named() {
         let enough = Limits {
             open_files: Some(OPEN_FILES_RECOMMENDED),
-            memory_bytes: Some(MEMORY_BESIDES + (64 << 20)),
+            memory_bytes: Some(MEMORY_BESIDES_CACHE + (64 << 20)),
             cpu_thousandths: Some(ONE_CPU),
         };
         for (limits, named, reason) in [

@@ -13,7 +13,7 @@ use crate::tls;
 
 /// An error text from the source is cut off at this length, because it may be arbitrarily long.
 const TEXT_CHARS_MAX: usize = 300;
-const CREDENTIALS: &str = "give a user with the role root, or a certificate of such a user";
+const CREDENTIALS_ADVICE: &str = "give a user with the role root, or a certificate of such a user";
 
 /// A failed call. The text never contains a password or a token. The variant does not tell whether
 /// the source has executed the call.
@@ -57,16 +57,19 @@ impl SourceError {
             return Self::of_connection(url, error);
         }
         let text: String = status.message().chars().take(TEXT_CHARS_MAX).collect();
+        // The text is untrusted, so its control characters are escaped.
         let text = metastore_settings::harmless(&text);
         match (CallFailure::of(status), status.code()) {
             (CallFailure::Refused(Refusal::Password), _) => {
                 Self::Refused(format!("the source {url} refuses the user or the password"))
             }
             (CallFailure::Refused(Refusal::NoUser | Refusal::UnknownUser), _) => {
-                Self::Refused(format!("the source {url} requires a user; {CREDENTIALS}"))
+                Self::Refused(format!("the source {url} requires a user; {CREDENTIALS_ADVICE}"))
             }
             (CallFailure::Refused(Refusal::Permission), _) | (_, Code::PermissionDenied) => {
-                Self::Refused(format!("the source {url} denies the permission; {CREDENTIALS}"))
+                Self::Refused(format!(
+                    "the source {url} denies the permission; {CREDENTIALS_ADVICE}"
+                ))
             }
             (CallFailure::Refused(Refusal::StandbyRead), _) => Self::Refused(format!(
                 "{url} is a standby itself; make it forward writes, or make a new copy of its source"
@@ -82,6 +85,7 @@ impl SourceError {
     /// Explains a failure of the connection itself.
     pub(super) fn of_connection(url: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         let root = cause::root(error);
+        // An I/O error is either the root cause itself, or wrapped in an error of HTTP/2.
         let io_error = root.downcast_ref().or_else(|| root.downcast_ref::<h2::Error>()?.get_io());
         if io_error.is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut) {
             return Self::silent(url);

@@ -44,12 +44,7 @@ impl FakeCore {
         self.metrics.lock().unwrap().extend(responses);
     }
 
-    /// Ends the connection.
-    pub(crate) fn disconnect(&self) {
-        self.disconnected.notify_one();
-    }
-
-    /// Returns a receiver of the revisions that the sidecar asks it to compact to.
+    /// Scripts the responses to `compact`. Returns a receiver of the requested revisions.
     pub(crate) fn will_compact(
         &self,
         responses: impl IntoIterator<Item = Result<i64, CoreError>>,
@@ -60,7 +55,8 @@ impl FakeCore {
         receiver
     }
 
-    /// Returns a receiver of the settings that the sidecar sends.
+    /// Scripts the responses to `configure`. Returns a receiver of the settings that the sidecar
+    /// sends.
     pub(crate) fn will_configure(
         &self,
         responses: impl IntoIterator<Item = Result<ConfigureResponse, CoreError>>,
@@ -69,6 +65,11 @@ impl FakeCore {
         let (sender, receiver) = mpsc::channel(CALLS_MAX);
         *self.configure_calls.lock().unwrap() = Some(sender);
         receiver
+    }
+
+    /// Ends the connection.
+    pub(crate) fn disconnect(&self) {
+        self.disconnected.notify_one();
     }
 }
 

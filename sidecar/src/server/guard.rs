@@ -43,14 +43,14 @@ impl Default for Guard {
 
 impl Guard {
     /// Limits the request rate of each client on these routes. Excess requests get status 429.
-    ///
-    /// The responses use tonic's body type. tower-governor's feature for axum's body would
-    /// indirectly enable tracing's feature `log`, which slows down each log line of both programs.
     pub fn protect<S>(&self, routes: Router<S>) -> Router<S>
     where
         S: Clone + Send + Sync + 'static,
     {
         let guard = GovernorLayer::new(Arc::clone(&self.governor)).error_handler(refusal_response);
+        // The responses use tonic's body type. tower-governor's feature for axum's body would
+        // indirectly enable tracing's feature `log`, which slows down each log line of both
+        // programs.
         let with_tonic_body = |response: Response| response.map(Body::new);
         routes.layer(ServiceBuilder::new().layer(guard).map_response(with_tonic_body))
     }

@@ -46,8 +46,10 @@ fn raise_maximum(maxima: &mut ByPrefix<Growth>, position: usize, growth: Growth)
 }
 
 /// Calls `visit` with the position of each prefix of each put, and an upper bound of its growth.
-/// The bound assumes that the key is new and that all branches run. A revision that a standby
-/// copies from its source does not count as puts, so it is never refused.
+/// The bound assumes that the key is new and that all branches run.
+///
+/// The command with which a standby copies a revision from its source contains no puts in this
+/// sense, so a quota never refuses it.
 pub fn growth_at_most<T>(
     command: &Command,
     prefixes: &Prefixes<T>,
@@ -142,6 +144,7 @@ fn growth_of_put(view: &impl View, put: &Put) -> Result<Amount, Fault> {
         return Ok(if put.ignore_value { Amount::ZERO } else { growth_of_new_key(put) });
     };
     let old = old.fields();
+    // A large value is stored apart from its row, which contains its length.
     let old_len = old.apart.map_or(old.value.len(), |apart| apart.len);
     let of_value = if put.ignore_value { 0 } else { put.value.len() as i64 - old_len as i64 };
     let of_lease =

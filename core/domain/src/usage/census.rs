@@ -131,8 +131,9 @@ impl Census {
         let levels = self.prefix_levels.map(|level| level.finish(limit));
         let children = children_by_parent(&levels, &prefix);
         let mut tree = Vec::new();
+        // Every prefix counts as omitted until it is appended to the tree.
         let mut omitted = levels.each_ref().map(|level| level.offered);
-        append_within(&[], &children, &mut omitted, &mut tree);
+        append_descendants(&[], &children, &mut omitted, &mut tree);
         let keys = self.key_level.finish(limit).groups;
         Sizes { prefix, total: self.total, prefixes: tree, keys, omitted }
     }
@@ -158,17 +159,17 @@ fn children_by_parent<'g>(levels: &'g [Heaviest], query_prefix: &Bytes) -> Child
 
 /// Appends the descendants of `parent` to `tree`, depth first. `omitted` has one counter for each
 /// remaining level, which is decremented for each appended group.
-fn append_within(
+fn append_descendants(
     parent: &[u8],
     children: &Children<'_>,
     omitted: &mut [u64],
     tree: &mut Vec<Group>,
 ) {
-    let Some((omitted, deeper)) = omitted.split_first_mut() else { return };
+    let Some((omitted_here, omitted_deeper)) = omitted.split_first_mut() else { return };
     for &group in children.get(parent).into_iter().flatten() {
-        *omitted -= 1;
+        *omitted_here -= 1;
         tree.push(group.clone());
-        append_within(&group.name, children, deeper, tree);
+        append_descendants(&group.name, children, omitted_deeper, tree);
     }
 }
 
@@ -225,8 +226,8 @@ impl Size {
     }
 }
 
-/// The number of names in a [`Sketch`]. No sum is too low by more than 2 / `CAPACITY` of the total
-/// weight.
+/// The number of names in a [`Sketch`]. No sum is too low by more than 2 / `CAPACITY` of all bytes
+/// that were added.
 pub(super) const CAPACITY: usize = 1024;
 
 /// The true sum is from `counted` to `counted + error`.

@@ -99,21 +99,21 @@ impl RangeIndex {
         let Some(node) = &mut self.0 else { return };
         if skew > 1 {
             if node.right.skew() < 0 {
-                node.right.rotate(left, right);
+                node.right.raise_child(left, right);
             }
-            self.rotate(right, left);
+            self.raise_child(right, left);
         } else if skew < -1 {
             if node.left.skew() > 0 {
-                node.left.rotate(right, left);
+                node.left.raise_child(right, left);
             }
-            self.rotate(left, right);
+            self.raise_child(left, right);
         } else {
             node.update();
         }
     }
 
     /// Makes the child on the side `rising` the root. `other` must be the opposite side.
-    fn rotate(&mut self, rising: Side, other: Side) {
+    fn raise_child(&mut self, rising: Side, other: Side) {
         let Some(root) = &mut self.0 else { return };
         let Some(mut child) = rising(root).0.take() else { return };
         // The child's inner subtree moves to the old root, which then moves below the child.

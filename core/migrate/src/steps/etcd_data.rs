@@ -34,7 +34,7 @@ pub(super) fn tool(host: &Host, details: &Details) -> Result<&'static str> {
             output_of(&unit.program.to_string_lossy(), &["--version"])?
         }
         (Route::Kubeadm, _) => {
-            let image = kubeadm::etcds_image(details)?;
+            let image = kubeadm::configured_etcd_image(details)?;
             image.rsplit(':').next().unwrap_or_default().to_owned()
         }
         _ => output_of("etcd", &["--version"])?,

@@ -40,14 +40,14 @@ pub(super) fn check_image(image: Option<&str>, host: &Host) -> Result<()> {
 
 /// Returns etcd's manifest with core's image, and with all members in `--initial-cluster`. The list
 /// that kubeadm writes contains only some of the members.
-pub(super) fn cores_manifest(record: &Record) -> Result<Manifest> {
+pub(super) fn core_manifest(record: &Record) -> Result<Manifest> {
     let image = record.details.image.as_deref().unwrap_or_default();
     let list = members::listed(&record.targets);
     Manifest::of(ETCD)?.with_image(image)?.with_flag("initial-cluster", &list)
 }
 
 /// Saves a copy of etcd's manifest for an undo. Does nothing if the manifest already runs core.
-pub(super) fn keep_etcds_manifest(host: &Host) -> Result<()> {
+pub(super) fn save_etcd_manifest(host: &Host) -> Result<()> {
     let current = Manifest::of(ETCD)?;
     if host.runs_core(&current) {
         return Ok(());
@@ -57,7 +57,9 @@ pub(super) fn keep_etcds_manifest(host: &Host) -> Result<()> {
 
 /// Restores the saved copy of etcd's manifest if the move in has changed anything: the manifest
 /// runs core, or etcd's directory `member` was renamed to `member.old` (`has_old_member`).
-pub(super) fn put_etcds_manifest_back(host: &Host, has_old_member: bool) -> Result<()> {
+///
+/// The copy is written outside kubelet's directory of manifests, so the Pod does not start yet.
+pub(super) fn restore_etcd_manifest(host: &Host, has_old_member: bool) -> Result<()> {
     if has_old_member || host.runs_core(&Manifest::of(ETCD)?) {
         let before = Manifest::read(Path::new(ETCD_BEFORE))?;
         files::write(&manifest::stopped_path(ETCD), &before.text, 0o600)?;
@@ -68,7 +70,7 @@ pub(super) fn put_etcds_manifest_back(host: &Host, has_old_member: bool) -> Resu
 /// Has kubeadm write a new manifest for etcd if the Pod is stopped and its manifest still runs
 /// core. The copy from before the move in is not used, because Kubernetes may have been upgraded
 /// since.
-pub(super) fn write_etcds_manifest(host: &Host, record: &Record) -> Result<()> {
+pub(super) fn regenerate_etcd_manifest(host: &Host, record: &Record) -> Result<()> {
     if manifest::active_path(ETCD).exists() || !host.runs_core(&Manifest::of(ETCD)?) {
         return Ok(());
     }
@@ -87,7 +89,7 @@ fn run_with_config(mut command: Command, details: &Details) -> Result<String> {
 }
 
 /// Asks kubeadm which image of etcd it uses with the saved configuration.
-pub(super) fn etcds_image(details: &Details) -> Result<String> {
+pub(super) fn configured_etcd_image(details: &Details) -> Result<String> {
     let listed =
         run_with_config(programs::command("kubeadm", &["config", "images", "list"])?, details)?;
     match listed.lines().find(|image| image.contains("/etcd:")) {
@@ -125,7 +127,7 @@ fn with_image(configuration: &str, repository: Option<&str>, tag: Option<&str>) 
     output_with_input(kubectl(&local)?.arg(patch.to_string()), configuration)
 }
 
-fn with_etcds_image(configuration: &str, details: &Details) -> Result<String> {
+fn with_etcd_image(configuration: &str, details: &Details) -> Result<String> {
     let repository = details.etcd_image_repository.as_deref();
     with_image(configuration, repository, details.etcd_image_tag.as_deref())
 }
@@ -140,7 +142,7 @@ fn names_core(configuration: &str, details: &Details) -> Result<bool> {
 }
 
 /// Copies kubeadm's choice of etcd's image to `details`, unless kubeadm already uses core's image.
-pub(super) fn remember_etcds_image(details: &mut Details) -> Result<()> {
+pub(super) fn remember_etcd_image(details: &mut Details) -> Result<()> {
     let configuration = cluster_configuration()?;
     if !names_core(&configuration, details)? {
         let image = chosen_image(&configuration)?;
@@ -154,10 +156,11 @@ pub(super) fn remember_etcds_image(details: &mut Details) -> Result<()> {
 /// available, and pulls etcd's image.
 pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> Result<()> {
     let details = &mut record.details;
-    // The manifest still names core's image. The next line needs it to recognise that image.
+    // The manifest still names core's image. `remember_etcd_image` needs it to recognize that
+    // image in kubeadm's configuration.
     details.image = Some(Manifest::of(ETCD)?.container.image);
-    remember_etcds_image(details)?;
-    let cluster = with_etcds_image(&cluster_configuration()?, details)?;
+    remember_etcd_image(details)?;
+    let cluster = with_etcd_image(&cluster_configuration()?, details)?;
     let (address, _port) = pods::api_server()?;
     let node = json!({
         "apiVersion": parsed(&cluster)?.get("apiVersion"),
@@ -168,7 +171,7 @@ pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> R
     details.kubeadm_config = Some(format!("{cluster}\n---\n{node}\n"));
     details.kubeadm_patches =
         patches.map(|path| path.canonicalize().on("read", path)).transpose()?;
-    pods::pull(&etcds_image(details)?)
+    pods::pull(&configured_etcd_image(details)?)
 }
 
 fn running_server(host: &Host) -> Result<Server> {
@@ -180,6 +183,7 @@ fn running_server(host: &Host) -> Result<Server> {
     }
 }
 
+/// Waits until every member votes, then starts this node's API server and waits until it is ready.
 pub(super) fn start_api_server(host: &Host) -> Result<()> {
     programs::find("kubectl")?;
     // Fail before the wait if the manifest cannot be read.
@@ -216,7 +220,7 @@ pub(crate) fn configure() -> Result<()> {
         let (repository, tag) = image_parts(&image)?;
         with_image(&old, Some(repository), Some(tag))?
     } else if names_core(&old, &details)? {
-        with_etcds_image(&old, &details)?
+        with_etcd_image(&old, &details)?
     } else {
         old
     };
@@ -236,6 +240,7 @@ pub(crate) fn configure() -> Result<()> {
 /// Restarts core with another image, and then makes sure that the API server runs.
 pub(crate) fn change_image(image: &str) -> Result<()> {
     let (host, _details) = require_kubeadm_node()?;
+    // Core may be down, for example because of its image, so its data is the evidence.
     if !host.local(Server::Metastore)?.has_data {
         fail!("this node does not run core");
     }

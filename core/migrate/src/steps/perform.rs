@@ -78,7 +78,7 @@ impl Performer<'_> {
 
     fn stop(&self, server: Server) -> Result<()> {
         if self.host.route == Route::Kubeadm && server == Server::Etcd {
-            kubeadm::keep_etcds_manifest(self.host)?;
+            kubeadm::save_etcd_manifest(self.host)?;
         }
         let was_running = self.host.local(server)?.runs;
         if let Err(failure) = self.host.stop(server) {
@@ -106,7 +106,7 @@ impl Performer<'_> {
     fn start(&self, server: Server) -> Result<()> {
         let record = self.record()?;
         if self.host.route == Route::Kubeadm && server == Server::Etcd {
-            kubeadm::write_etcds_manifest(self.host, record)?;
+            kubeadm::regenerate_etcd_manifest(self.host, record)?;
         }
         self.host.start(server)?;
         say(&format!("Started {server}."));

@@ -188,9 +188,9 @@ impl Rehearsal<'_> {
                     kubeadm::check_image(request.image.as_deref(), rehearsal.host)
                 });
                 self.attempt(|rehearsal| {
-                    kubeadm::remember_etcds_image(&mut rehearsal.record.details)
+                    kubeadm::remember_etcd_image(&mut rehearsal.record.details)
                 });
-                configured = Service::of_manifest(&kubeadm::cores_manifest(&self.record)?)?;
+                configured = Service::of_manifest(&kubeadm::core_manifest(&self.record)?)?;
                 &configured
             }
         };

@@ -26,7 +26,7 @@ pub(super) fn to_metastore(host: &Host, record: &Record) -> Result<()> {
     rename_member(etcd)?;
     let Some(unit) = &etcd.unit else {
         // Without a unit, etcd runs in kubeadm's static Pod.
-        let changed = kubeadm::cores_manifest(record)?;
+        let changed = kubeadm::core_manifest(record)?;
         return files::write(&changed.path, &changed.text, 0o600);
     };
     write_drop_in(&unit.drop_in(&programs::find("metastore-core")?))
@@ -106,7 +106,7 @@ pub(super) fn revert(host: &Host) -> Result<()> {
     let etcd = host.service(Server::Etcd)?;
     let old = etcd.data.join(OLD_MEMBER);
     if host.route == Route::Kubeadm {
-        kubeadm::put_etcds_manifest_back(host, old.exists())?;
+        kubeadm::restore_etcd_manifest(host, old.exists())?;
     }
     if has_database(&old) {
         files::set_aside(&etcd.data, is_data)?;

@@ -42,10 +42,13 @@ pub async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Respo
     if !request.serializable {
         forward::linearize(&call).await?;
     }
-    let has_order = request.sort_order() != SortOrder::None;
+    // Only an explicit order is refused. A sort target without an order is accepted, and sorts in
+    // ascending order.
+    let has_explicit_order = request.sort_order() != SortOrder::None;
     let query = convert::range(request);
-    let is_by_key = query.sort.is_none_or(|it| it.target == SortTarget::Key && !it.descending);
-    if has_order && !is_by_key {
+    let is_ascending_by_key =
+        query.sort.is_none_or(|it| it.target == SortTarget::Key && !it.descending);
+    if has_explicit_order && !is_ascending_by_key {
         return Err(Status::unimplemented("RangeStream does not support custom sort orders"));
     }
     if query.is_filtered() {
@@ -79,20 +82,16 @@ async fn stream(
     let mut listing_memory = call.memory(Held::Buffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
-        let memory = call.memory(Held::Responses);
-        let bytes_max =
-            if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
-        let needed =
-            context.settings().limits.max_request_bytes.min(bytes_max).max(refused_row_len);
-        let memory = tokio::select! {
-            memory = memory.wait_for(needed, Turn::Begins) => memory,
+        let granted = tokio::select! {
+            granted = wait_for_message_memory(&call, refused_row_len) => granted,
             () = sender.closed() => return,
         };
-        let Some(memory) = memory else { return slot.send(Err(status::overloaded())) };
+        let Some(message_memory) = granted else { return slot.send(Err(status::overloaded())) };
 
         // The listing moves to a pool thread for the read, and comes back with the result.
-        let reading = context.admission.read_pools.messages.read(None, move || {
-            let next = read_message(header_at, memory, &mut listing)?;
+        let deadline = None;
+        let reading = context.admission.read_pools.messages.read(deadline, move || {
+            let next = read_message(header_at, message_memory, &mut listing)?;
             Ok((next, listing))
         });
         let read_and_check = async {
@@ -123,6 +122,18 @@ async fn stream(
     }
 }
 
+/// Waits until the memory for one message, of at least `bytes_min`, is reserved. Returns `None` if
+/// the wait times out.
+async fn wait_for_message_memory(call: &Call, bytes_min: usize) -> Option<Share> {
+    let memory = call.memory(Held::Responses);
+    let affordable_bytes =
+        if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
+    let request_bytes_max = call.worker.context.settings().limits.max_request_bytes;
+    let message_bytes = request_bytes_max.min(affordable_bytes).max(bytes_min);
+    // Each message waits with the priority of a new call.
+    memory.wait_for(message_bytes, Turn::Begins).await
+}
+
 /// Charges `memory` for the rows that `listing` holds between messages, unless it has been charged
 /// before.
 fn charge_listing(listing: &Listing, memory: &mut Share) -> Result<(), Status> {
@@ -150,16 +161,20 @@ enum Next {
 fn read_message(
     header_at: impl Fn(i64) -> pb::ResponseHeader,
     memory: Share,
-    rows: &mut Listing,
+    listing: &mut Listing,
 ) -> Result<Next, Unreadable> {
-    let target = memory.bytes();
+    let reserved_bytes = memory.bytes();
     let mut builder = ResponseBuilder::new(memory);
     builder.message(RANGE_RESPONSE_TAG, |builder| {
-        builder.rows_within(BATCH_BYTES_MAX, RANGE_KVS_TAG, rows, |_, bytes| bytes >= target)?;
-        if rows.has_more() {
+        // The message ends when it has filled the reserved memory. Only a single long row can make
+        // it exceed `BATCH_BYTES_MAX`.
+        let is_full = |_rows, bytes| bytes >= reserved_bytes;
+        builder.rows_within(BATCH_BYTES_MAX, RANGE_KVS_TAG, listing, is_full)?;
+        if listing.has_more() {
             return Ok(());
         }
-        responses::range(builder, rows, header_at)
+        // No row is left, so this appends only the header, `more` and `count`.
+        responses::range(builder, listing, header_at)
     })?;
     Ok(match builder.refused_first_row {
         Some(row_len) => Next::NeedsMemory { row_len },

@@ -10,7 +10,7 @@ use metastore_settings::Exempt;
 
 /// A name is shortened to this many characters for display. This is the maximum length of a
 /// CommonName in X.509.
-const SHOWN_LETTERS: usize = 64;
+const SHOWN_CHARS_MAX: usize = 64;
 
 /// The name of a client: its user, else its certificate, else its address.
 ///
@@ -48,7 +48,7 @@ impl fmt::Display for ClientName {
             Self::Certificate(name) => ("cn", name),
             Self::Address(address) => return write!(f, "{address}"),
         };
-        let shown: String = name.chars().take(SHOWN_LETTERS).collect();
+        let shown: String = name.chars().take(SHOWN_CHARS_MAX).collect();
         let rest = if shown.len() < name.len() { "…" } else { "" };
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:@/*".contains(letter);
         if !shown.is_empty() && shown.chars().all(is_plain) {
@@ -73,8 +73,9 @@ impl Address {
 
 impl From<IpAddr> for Address {
     fn from(address: IpAddr) -> Self {
+        const PREFIX_64_MASK: u128 = u128::MAX << 64;
         Self(match address.to_canonical() {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & PREFIX_64_MASK).into(),
             address @ IpAddr::V4(_) => address,
         })
     }
@@ -120,10 +121,10 @@ mod tests {
     #[test]
     fn a_long_name_is_shortened() {
         let shown = |name: String| ClientName::User(name.into()).to_string();
-        let longest = "a".repeat(SHOWN_LETTERS);
+        let longest = "a".repeat(SHOWN_CHARS_MAX);
         assert_eq!(shown(longest.clone()), format!("user:{longest}"));
         assert_eq!(shown("a".repeat(1 << 20)), format!("user:{longest}…"));
-        assert_eq!(shown("ä".repeat(100)), format!("user:\"{}\"…", "ä".repeat(SHOWN_LETTERS)));
+        assert_eq!(shown("ä".repeat(100)), format!("user:\"{}\"…", "ä".repeat(SHOWN_CHARS_MAX)));
     }
 
     #[test]

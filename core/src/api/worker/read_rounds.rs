@@ -40,11 +40,11 @@ impl ReadRounds {
         if is_new {
             rounds.next_workers.push(worker);
         }
-        // The first read of each worker asks, because the worker with the round's first read may be
-        // busy.
+        // Each worker asks for its own first read. If only the worker that joined first did, the
+        // reads of all others would be delayed while that worker is busy.
         Joined {
             round: rounds.requested_round + 1,
-            must_ask: is_new && rounds.waiting_workers.is_empty(),
+            must_ask: is_new && !rounds.is_round_in_flight(),
         }
     }
 
@@ -65,8 +65,13 @@ impl ReadRounds {
 }
 
 impl Rounds {
+    /// Whether a round has requested its read index and has not ended yet.
+    fn is_round_in_flight(&self) -> bool {
+        !self.waiting_workers.is_empty()
+    }
+
     fn ask(&mut self, inbox: &Inbox) -> Result<(), Unavailable> {
-        if self.waiting_workers.is_empty() && !self.next_workers.is_empty() {
+        if !self.is_round_in_flight() && !self.next_workers.is_empty() {
             inbox.put(Input::Read { round: self.requested_round + 1 })?;
             self.requested_round += 1;
             self.waiting_workers = std::mem::take(&mut self.next_workers);

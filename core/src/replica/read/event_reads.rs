@@ -6,6 +6,8 @@
 //!
 //! A compaction at revision `c` keeps the events of `c`, but not their previous versions. So a read
 //! is refused only for a revision `< c`, whereas a version may be missing for a revision `<= c`.
+//!
+//! Each read passes its result through `Reader::report`, which reports damage of the store.
 
 use std::ops::ControlFlow;
 
@@ -21,12 +23,12 @@ use crate::store::codec::EventRow;
 const SLICE_ROWS: usize = 1000;
 
 impl Reader {
-    /// Reads the events of whole revisions in `from..=until`, as many as `pass` allows. Also
-    /// returns the last revision that was read completely, which is `from - 1` if the revision
-    /// `from` alone is too large.
+    /// Reads the events of whole revisions in `from..=until`, within the size limits in `pass`.
+    /// `wanted` selects the events. Also returns the last revision that was read completely, which
+    /// is `from - 1` if the revision `from` alone is too large.
     ///
-    /// Fails with `Rejected(Compacted)` if `from` is compacted. While `hold` lasts, compactions
-    /// that happened after its creation are ignored.
+    /// Fails with `Rejected(Compacted)` if `from` is compacted. `hold` is a guard that keeps events
+    /// readable: while it lasts, compactions that happened after its creation are ignored.
     pub fn events(
         &self,
         from: i64,
@@ -55,12 +57,13 @@ impl Reader {
                     reached = main - 1;
                     break;
                 }
-                if let Some(event) = self.complete(rows, event, compacted)? {
+                if let Some(event) = self.with_versions(rows, event, compacted)? {
                     bytes += whole_weight(&event);
                     events.push(event);
                 }
             }
-            self.add_values(rows, &mut events)?;
+            self.load_large_values(rows, &mut events)?;
+            // Unless a hold has lasted until now, a compaction may have removed rows meanwhile.
             if hold.is_none_or(Hold::is_over) {
                 self.check_not_compacted(from)?;
             }
@@ -90,11 +93,11 @@ impl Reader {
             };
             let mut events = Vec::with_capacity(logged.len());
             for event in logged {
-                if let Some(event) = self.complete(rows, event, compacted)? {
+                if let Some(event) = self.with_versions(rows, event, compacted)? {
                     events.push(event);
                 }
             }
-            self.add_values(rows, &mut events)?;
+            self.load_large_values(rows, &mut events)?;
             Ok((events, next))
         }))
     }
@@ -102,7 +105,7 @@ impl Reader {
     /// Looks up the versions of an event. Returns `Ok(None)` if a compaction has removed the
     /// written version, and the event is then left out. A failed lookup means that the store is
     /// damaged, unless the event's revision is compacted.
-    fn complete(
+    fn with_versions(
         &self,
         rows: &Rows<'_>,
         event: Logged,
@@ -114,7 +117,7 @@ impl Reader {
 
     /// Reads the large values, which are stored apart from their versions, into the events. All
     /// values are requested in one read, because that is much faster on a slow disk.
-    fn add_values(&self, rows: &Rows<'_>, events: &mut [Event]) -> Result<(), Unreadable> {
+    fn load_large_values(&self, rows: &Rows<'_>, events: &mut [Event]) -> Result<(), Unreadable> {
         // If this read fails, the loop below finds out for which event, and why.
         drop(rows.add_values(events.iter_mut().flat_map(versions).collect()));
         for event in events {
@@ -209,7 +212,7 @@ fn versions(event: &mut Event) -> impl Iterator<Item = &mut Version> {
     event.version.iter_mut().chain(&mut event.previous)
 }
 
-/// The weight that the event has with its large values.
+/// The size of the event in bytes (its *weight*), once its large values are read.
 fn whole_weight(event: &Event) -> usize {
     let versions = event.version.iter().chain(&event.previous);
     // Until a value is read, the version contains a checksum in its place. A very short value is

@@ -85,7 +85,7 @@ impl MemberStatus {
     /// because each RPC calls it.
     pub fn withholds_data(&self) -> Option<Withheld> {
         let state = self.state();
-        if state.is_never_written {
+        if state.refuses_as_empty_copy {
             return Some(Withheld::NeverWritten);
         }
         if state.is_catching_up() {

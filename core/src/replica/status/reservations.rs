@@ -6,13 +6,21 @@
 //! has the space to apply it.
 //!
 //! RocksDB needs space as well: it writes new files before it removes old ones, and if the disk
-//! fills meanwhile, a flush fails and the member exits. So a delete is accepted only in these
-//! cases:
+//! fills meanwhile, a flush fails and the member exits. So a delete is accepted only if at least
+//! one of these conditions holds:
 //!
 //! * The delete is small (see `SMALL_BYTES` and `ALL_SMALL_BYTES`).
 //! * After the delete, at least [`Measured::for_rewriting`] is still free.
 //! * After the delete, the free space is at least the total size of all deletes whose space is not
-//!   reclaimed yet, including this delete.
+//!   reclaimed yet, including this delete. So deletes can use up to half of the free space even
+//!   if `for_rewriting` is not free.
+//!
+//! A follower also reserves space for the leader's entries in two situations: while the cluster
+//! does not need it for a majority (*following*), and when it receives committed entries that it
+//! has missed because its disk was full (*catching up*).
+//!
+//! Finally, this file keeps the [`Level`] that decides the alarm NOSPACE, and the time of the last
+//! refused delete.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -72,6 +80,7 @@ pub struct SpaceReservations {
     account: Mutex<Account>,
     /// When a delete was last refused for lack of space, on the monotonic clock.
     refused_at: AtomicI64,
+    /// The admin API has raised the alarm, so core must not clear it.
     is_alarm_held: AtomicBool,
 }
 
@@ -133,8 +142,8 @@ impl Account {
         leaving_rewriting.max(leaving_unreclaimed)
     }
 
-    /// The margin that large work requires: half of the space of one compaction of RocksDB. That is
-    /// a quarter of the space that the volume keeps free.
+    /// The margin that large work requires: half of the space of one compaction of RocksDB. See
+    /// [`DeleteSpace`] for what counts as large work.
     fn large_work_margin(&self) -> u64 {
         self.measured.for_rewriting / 2
     }
@@ -145,10 +154,11 @@ impl SpaceReservations {
     /// hang.
     ///
     /// Only the reservations of deletes outlast a measurement. Those for growth and for catching up
-    /// are not tracked by proposal, and are forgotten. The measurement includes their bytes if they
-    /// are written, and otherwise a later measurement does. Growth, and catching up by more than
-    /// `SMALL_BYTES` at a time, stop at a margin before the disk is full, and the writes that are
-    /// still in flight use that margin.
+    /// are not tracked by proposal, and are forgotten, even if their bytes are not written yet.
+    ///
+    /// That is safe because growth, and catching up by more than `SMALL_BYTES` at a time, stop at a
+    /// margin before the disk is full. The forgotten writes use that margin until a later
+    /// measurement includes them.
     pub fn measure(&self, read_disk: impl FnOnce() -> Measured) {
         let ended_before = self.account.lock().ended_deletes_total;
         let measured = read_disk();
@@ -231,7 +241,8 @@ impl SpaceReservations {
         self.account.lock().measured.level = Level::Low;
     }
 
-    /// Whether deletes that take `bytes` would leave [`Measured::for_rewriting`] free.
+    /// Whether deletes that take `bytes` would leave [`Measured::for_rewriting`] free. A negative
+    /// size counts as 0.
     pub fn can_delete_and_rewrite(&self, bytes: i64) -> bool {
         let bytes = u64::try_from(bytes).unwrap_or(0);
         let account = self.account.lock();
@@ -279,9 +290,10 @@ impl SpaceReservations {
         }
     }
 
-    /// Records that history and the raft log can give back at most `bytes`. Whatever earlier
-    /// deletes have reserved beyond that is free again, or was never written, and no longer counts
-    /// against new deletes.
+    /// Lowers the total of the unreclaimed deletes, so that fewer bytes count against new deletes.
+    ///
+    /// `bytes` is the most that compacting history and the raft log could still free. Whatever
+    /// earlier deletes have reserved beyond that is free again, or was never written.
     pub fn note_reclaimable(&self, bytes: u64) {
         let mut account = self.account.lock();
         // The caller cannot have counted the reserved bytes that may not be written yet.

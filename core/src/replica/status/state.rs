@@ -96,7 +96,7 @@ pub struct MemberState {
     pub has_users_in_log: bool,
     /// The cluster is configured as a standby, but is empty and is not a copy of its source
     /// (`server/standby/unwritten.rs`).
-    pub is_never_written: bool,
+    pub refuses_as_empty_copy: bool,
 
     /// Which file is damaged, and how (`server/cluster/block_check.rs`).
     pub damage: Option<String>,

@@ -88,7 +88,7 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
         );
     }
     // A cluster that refuses its clients has a warning of its own.
-    context.until(|state| !state.is_never_written).await;
+    context.until(|state| !state.refuses_as_empty_copy).await;
     loop {
         let named = identify(settings, context.identity.cluster_id).await;
         let finding = match named {

@@ -5,6 +5,9 @@
 //! is added later, the cluster stays an empty primary and copies nothing. As long as it has never
 //! been written, it then refuses its clients, because they expect the source's keys and locks.
 //!
+//! There is one exception. The setting of a primary may name a standby of that primary. Such a
+//! cluster is the source and not the copy, so it serves its clients even while it is empty.
+//!
 //! All members refuse clients even if only one has the setting. A rolling update stops at the first
 //! member that is not ready, and the other members would otherwise continue to accept writes.
 
@@ -20,15 +23,18 @@ use crate::api::{Context, Worker};
 use crate::server::limits;
 use crate::source::{Named, identify};
 
-/// How often the member asks whether the setting names its own standby.
-const INTERVAL: Duration = Duration::from_secs(2);
+/// How often the member asks the cluster that the setting names whether it is a standby of this
+/// one.
+const IDENTIFY_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a member that refuses clients looks for a write, of which there is no notification.
-const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Decides whether the member refuses clients, and returns when it may listen. `add_root` creates
-/// the user root. While clients are refused, it is postponed, because the new user would count as a
-/// write.
-pub(crate) async fn guard(
+/// Makes the member refuse clients if its cluster is an empty would-be standby. The caller may open
+/// the client port once this returns; a background task keeps the decision up to date.
+///
+/// `add_root` creates the user root. If this member expects a copy, that is postponed, because the
+/// new user would count as a write.
+pub(crate) async fn refuse_clients_if_copy_expected(
     worker: &Arc<Worker>,
     add_root: impl Future<Output = ()> + Send + 'static,
 ) {
@@ -36,25 +42,31 @@ pub(crate) async fn guard(
     if expects_copy(&context).await {
         let finding = start_refusing(&context);
         tokio::spawn(async move {
-            // Keep checking: this member may not have applied the first write yet, or the setting
-            // may name this cluster's own standby, which was down.
-            loop {
-                let due = Instant::now() + INTERVAL;
-                while is_unwritten(&context) && Instant::now() < due {
-                    sleep(WRITE_INTERVAL).await;
-                }
-                if !expects_copy(&context).await {
-                    break;
-                }
-            }
+            wait_while_copy_expected(&context).await;
             add_root.await;
             stop_refusing(&context, &finding);
         });
         return;
     }
     add_root.await;
-    if context.settings().follow.urls.is_empty() {
+    // A member with the setting has decided for itself. One without it depends on the others.
+    let has_setting = !context.settings().follow.urls.is_empty();
+    if !has_setting {
         tokio::spawn(refuse_with_others(context));
+    }
+}
+
+/// Returns once [`expects_copy`] is false. The first result may be wrong: this member may not have
+/// applied the first write yet, or the setting may name this cluster's own standby, which was down.
+async fn wait_while_copy_expected(context: &Context) {
+    loop {
+        let due = Instant::now() + IDENTIFY_INTERVAL;
+        while is_unwritten(context) && Instant::now() < due {
+            sleep(POLL_INTERVAL).await;
+        }
+        if !expects_copy(context).await {
+            return;
+        }
     }
 }
 
@@ -76,17 +88,17 @@ async fn refuse_with_others(context: Arc<Context>) {
         let mut peers = members.iter().filter_map(|member| context.peers.get(member.id));
         peers.any(|peer| peer.expects_copy())
     };
-    let has_had_key = || context.replica.status.visible_revision() > Revision::FIRST;
+    let was_key_written = || context.replica.status.visible_revision() > Revision::FIRST;
     let must_refuse = || another_expects_copy() && is_unwritten(&context);
     loop {
         // The condition is evaluated again whenever another member responds.
-        context.until(|_state| has_had_key() || must_refuse()).await;
-        if has_had_key() {
+        context.until(|_state| was_key_written() || must_refuse()).await;
+        if was_key_written() {
             return;
         }
         let finding = start_refusing(&context);
         while must_refuse() {
-            sleep(WRITE_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         stop_refusing(&context, &finding);
     }
@@ -96,22 +108,24 @@ async fn refuse_with_others(context: Arc<Context>) {
 fn start_refusing(context: &Context) -> Finding {
     let settings = context.settings();
     let status = &context.replica.status;
-    let place = if settings.follow.urls.is_empty() { "another member has it, but " } else { "" };
-    let reason = format!(
-        "{place}this cluster was first started without the setting, so it is not a copy of the \
-         source; it has never been written, and refuses clients"
-    );
+    let problem = "this cluster was first started without the setting, so it is not a copy of the \
+                   source; it has never been written, and refuses clients";
+    let reason = if settings.follow.urls.is_empty() {
+        format!("another member has it, but {problem}")
+    } else {
+        problem.to_owned()
+    };
     let remedy = format!(
         "{NEW_COPY}; to use this cluster as it is, remove the setting, and restart all members"
     );
     let finding = settings.finding("METASTORE_FOLLOW", reason, remedy);
     limits::warn(status, &finding);
-    status.update(|state| state.is_never_written = true);
+    status.update(|state| state.refuses_as_empty_copy = true);
     finding
 }
 
 fn stop_refusing(context: &Context, finding: &Finding) {
-    context.replica.status.update(|state| state.is_never_written = false);
+    context.replica.status.update(|state| state.refuses_as_empty_copy = false);
     context.replica.status.withdraw_warning(&finding.to_string());
     tracing::info!("METASTORE_FOLLOW no longer keeps this member from serving clients");
 }

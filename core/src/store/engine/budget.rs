@@ -10,7 +10,7 @@ const MIB: u64 = 1 << 20;
 /// The block cache of a small store.
 const CACHE_BYTES_MIN: u64 = 32 * MIB;
 /// The block cache may grow to at least this size, however little memory the process has.
-const CACHE_BYTES_USUAL: u64 = 64 * MIB;
+const CACHE_LIMIT_BYTES_MIN: u64 = 64 * MIB;
 /// The usual minimum for the memtables of all columns together. With less, `latest` would be
 /// flushed and compacted more often, and a put would write more bytes.
 const MEMTABLE_BYTES_MIN: u64 = 48 * MIB;
@@ -19,11 +19,15 @@ const MEMTABLE_BYTES_MIN: u64 = 48 * MIB;
 const MEMTABLE_BYTES_MAX: u64 = 192 * MIB;
 /// The minimum memory that core needs besides its block cache: 48 MiB for memtables, 80 MiB for the
 /// program and the Raft log, and 128 MiB for clients.
-pub const MEMORY_BESIDES: u64 = 256 * MIB;
-/// Of the memory beyond [`MEMORY_BESIDES`], the block cache may use a quarter, and the memtables a
-/// sixteenth.
+pub const MEMORY_BESIDES_CACHE: u64 = 256 * MIB;
+/// Of the memory beyond [`MEMORY_BESIDES_CACHE`], the block cache may use a quarter, and the
+/// memtables a sixteenth.
 const CACHE_SHARE_DIVISOR: u64 = 4;
 const MEMTABLE_SHARE_DIVISOR: u64 = 16;
+/// The block cache contains this fraction of the data outside `latest`.
+const CACHED_OTHERS_DIVISOR: u64 = 16;
+/// The memtables are this fraction of `latest`.
+const MEMTABLE_OF_LATEST_DIVISOR: u64 = 8;
 /// Each compaction thread requires both this many processors and `MEMORY_PER_THREAD`.
 const PROCESSORS_PER_THREAD: u64 = 4;
 const MEMORY_PER_THREAD: u64 = 512 * MIB;
@@ -84,12 +88,12 @@ impl Budget {
     /// For a process with this much memory and this many processors. Most of a large memory is left
     /// to the page cache, which holds the files.
     pub fn of_process(memory_bytes: u64, processors: u64) -> Self {
-        let spare = memory_bytes.saturating_sub(MEMORY_BESIDES);
+        let spare = memory_bytes.saturating_sub(MEMORY_BESIDES_CACHE);
         let threads = (processors / PROCESSORS_PER_THREAD).min(memory_bytes / MEMORY_PER_THREAD);
         let files = memory_bytes / MEMORY_PER_OPEN_FILE;
         Self {
             cache_bytes_min: CACHE_BYTES_MIN,
-            cache_bytes_max: (spare / CACHE_SHARE_DIVISOR).max(CACHE_BYTES_USUAL),
+            cache_bytes_max: (spare / CACHE_SHARE_DIVISOR).max(CACHE_LIMIT_BYTES_MIN),
             memtable_bytes_max: (spare / MEMTABLE_SHARE_DIVISOR)
                 .clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
             compaction_threads: threads.clamp(1, COMPACTION_THREADS_MAX.into()) as u8,
@@ -132,14 +136,17 @@ impl Budget {
     /// files, for their indexes and most used blocks.
     pub(super) fn cache_bytes(&self, data: DataBytes) -> u64 {
         let others = data.all.saturating_sub(data.latest);
-        (data.latest + others / 16).clamp(self.cache_bytes_min, self.cache_bytes_max)
+        (data.latest + others / CACHED_OTHERS_DIVISOR)
+            .clamp(self.cache_bytes_min, self.cache_bytes_max)
     }
 
     /// The memtable size for this much data: an eighth of `latest`, because flushed rows are merged
     /// into that column, and fewer flushes save more work if the column is large.
     pub(super) fn memtable_bytes(&self, data: DataBytes) -> u64 {
         // `clamp` could panic, because `with_memtables` may set a maximum below the minimum.
-        (data.latest / 8).max(MEMTABLE_BYTES_MIN).min(self.memtable_bytes_max)
+        (data.latest / MEMTABLE_OF_LATEST_DIVISOR)
+            .max(MEMTABLE_BYTES_MIN)
+            .min(self.memtable_bytes_max)
     }
 }
 

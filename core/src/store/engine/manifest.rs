@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use rocksdb::{DB, LiveFile};
 
-use super::budget::MEMORY_BESIDES;
+use super::budget::MEMORY_BESIDES_CACHE;
 use super::rocks_calls::set_db_option;
 use super::rocks_options::MANIFEST_BYTES;
 use crate::cgroup;
@@ -43,7 +43,7 @@ pub(crate) fn warn_if_too_large(directory: &Path) {
     }
     // A deleted table takes at least 80 bytes in the file, and at most 105 in memory. So one
     // and a half times the file's size is enough to read it.
-    let needed = MEMORY_BESIDES + bytes + bytes / 2;
+    let needed = MEMORY_BESIDES_CACHE + bytes + bytes / 2;
     let Some(limit) = cgroup::limits().memory_bytes else { return };
     if limit >= needed {
         return;

@@ -1,4 +1,5 @@
-//! Opens a RocksDB checkpoint read-only for long reads, and summarizes a store's contents.
+//! Opens a RocksDB checkpoint read-only for long reads, and summarizes a store's contents. It also
+//! reads the revision and the role of a store that this process has not opened.
 //!
 //! A RocksDB snapshot is not suitable for a long read: [`crate::store::Store::reclaim`] removes
 //! compacted rows even from a snapshot, and the snapshot's cursors keep memtables in memory and
@@ -40,20 +41,21 @@ fn open_for_reading(path: &Path) -> Result<RocksEngine, Fault> {
     // The kernel would not read ahead otherwise.
     options.set_advise_random_on_open(false);
     let columns = Column::ALL.map(|column| (column.name(), options.clone()));
-    let db = DB::open_cf_with_opts_for_read_only(&options, path, columns, false);
+    let fail_if_wal_exists = false;
+    let db = DB::open_cf_with_opts_for_read_only(&options, path, columns, fail_if_wal_exists);
     Ok(RocksEngine::read_only(db.map_err(|error| fault(path, &error))?))
 }
 
-/// Reads the revision from the files in the directory `state`. It changes no file, so another
+/// Reads the revision from the files in the directory `state_dir`. It changes no file, so another
 /// process may have the store open.
-pub fn flushed_revision(state: &Path) -> Result<i64, Fault> {
-    Ok(StateRow::read(&open_for_reading(state)?)?.revision)
+pub fn flushed_revision(state_dir: &Path) -> Result<i64, Fault> {
+    Ok(StateRow::read(&open_for_reading(state_dir)?)?.revision)
 }
 
-/// Whether the files in the directory `state` belong to a standby, a live copy of another cluster.
-/// Log entries that the files do not include yet may have changed that role.
-pub fn was_standby(state: &Path) -> Result<bool, Fault> {
-    Ok(role(&open_for_reading(state)?)?.is_some())
+/// Whether the files in the directory `state_dir` belong to a standby, a live copy of another
+/// cluster. Log entries that the files do not include yet may have changed that role.
+pub fn was_standby(state_dir: &Path) -> Result<bool, Fault> {
+    Ok(role(&open_for_reading(state_dir)?)?.is_some())
 }
 
 impl Frozen {

@@ -237,7 +237,7 @@ fn named_paths(settings: &Settings) -> Vec<NamedPath> {
     if let Some(path) = settings.backup.url.as_ref().and_then(|it| it.directory()) {
         paths.push(named("METASTORE_BACKUP_URL", &path, Use::Keep));
     }
-    for (variable, url) in settings.listened() {
+    for (variable, url) in settings.bound_urls() {
         if let Some(path) = url.socket_path() {
             paths.push(named(variable, path, Use::Write));
         }

@@ -48,7 +48,8 @@ pub(crate) fn may_mean(misread: &str, working: &Path, meant: &Path) -> bool {
     let meant = components(meant);
     if let Some(first) = given.first_mut().filter(|name| name.starts_with(['~', '%'])) {
         // At the start of a path, these stand for a home directory or a systemd specifier, so the
-        // component is treated as a placeholder. Elsewhere they are ordinary characters.
+        // component is replaced by an arbitrary placeholder. Elsewhere they are ordinary
+        // characters.
         *first = "$HOME".to_owned();
     }
     let Some(last_placeholder) = given.iter().rposition(|name| is_placeholder(name)) else {
@@ -66,11 +67,13 @@ pub(crate) fn may_mean(misread: &str, working: &Path, meant: &Path) -> bool {
         && meant.ends_with(given.get(last_placeholder + 1..).unwrap_or_default())
 }
 
+/// Whether a path component stands for another text, as `<your-dir>` and `$USER` do.
 fn is_placeholder(name: &str) -> bool {
     name.starts_with('<') || syntax::has_expansion(name)
 }
 
-/// Removes quotes and backslashes, and cuts off a comment, a second command or a second line.
+/// Removes quotes and backslashes, and cuts off a comment, a second command, a second line, or a
+/// second `METASTORE_` assignment on the same line.
 fn without_syntax(text: &str) -> String {
     let text = text.split(['\r', ';']).next().unwrap_or(text);
     let text = text.split(" METASTORE_").next().unwrap_or(text);

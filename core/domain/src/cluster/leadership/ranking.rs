@@ -42,6 +42,7 @@ impl Speed {
         }
     }
 
+    /// Whether this member is degraded in comparison with `other`, in its disk or in its CPU.
     /// Members that are equally slow are not degraded, because no transfer would help.
     pub fn is_far_slower(self, other: Self) -> bool {
         self.has_slower_disk(other) || self.is_more_throttled(other)
@@ -100,7 +101,8 @@ pub struct Candidate {
 /// The fields are compared in this order, and a greater value is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// A voter that is silent or hangs cannot take over, whereas an unfit one can.
+    /// A voter that is silent or hangs cannot take over at all. An unfit one can, as a last resort,
+    /// so this ranks above `is_fit`.
     responds: bool,
     is_fit: bool,
     /// Voters without a recent failed transfer come first, and then the voter whose failure is the

@@ -2,17 +2,20 @@
 //!
 //! A *vacancy* is a voter that is in the member list, but has never started. Normally a committed
 //! entry binds its id to one data directory. If the cluster has no quorum without that voter, no
-//! such entry can be committed. The id may then already have been given to another directory, which
-//! has acknowledged entries and was lost.
+//! such entry can be committed, so the id must be given out without a record. Nothing then shows
+//! whether an earlier directory had the same id, acknowledged entries, and was lost.
 //!
 //! That does no harm if the number of voters is even: any two majorities share two voters, and at
 //! least one of the two still has its log. With an odd number, a write could be lost, so the new
 //! member waits for a leader.
 //!
-//! This argument requires the newest list of voters. The member that gives the id away must
-//! therefore have no unapplied entry that could change the list. As in an election, its log must
-//! also be at least as new as the logs of half of the voters, because every majority includes one
-//! of them.
+//! This argument requires the newest list of voters, so the member that gives the id away checks
+//! two conditions:
+//!
+//! * It has no unapplied entry that could change the list ([`Vacancy::is_contested_by`]).
+//! * Its log is at least as new as the logs of half of the voters ([`Vacancy::is_confirmed`]).
+//!   Every majority includes one of those voters, so as in an election, it lacks no committed
+//!   entry.
 
 use std::collections::BTreeMap;
 

@@ -41,6 +41,7 @@ pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -
         ));
     }
     let pause = parsed_pause.unwrap_or(DEFAULT_PAUSE);
+    // If this argument is missing or invalid, the hook does not wait for the quorum.
     let wait_seconds = quorum_seconds.and_then(|it| it.to_str()?.parse().ok()).unwrap_or(0);
     let settings = settings();
     let request = DrainRequest { wait_seconds };
@@ -60,8 +61,8 @@ pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -
 }
 
 /// Polls core until it no longer waits for the quorum, or until the time limit. The wait also ends
-/// if core fails its liveness probe, because kubelet runs the hook before it restarts such a core
-/// too.
+/// if core fails its liveness probe, because kubelet also runs the hook before it restarts a
+/// container that has failed that probe.
 fn wait_for_quorum(
     settings: &Settings,
     request: DrainRequest,
@@ -69,10 +70,13 @@ fn wait_for_quorum(
     has_responded: bool,
 ) {
     let limit = Duration::from_secs(request.wait_seconds);
+    if limit.is_zero() {
+        return;
+    }
     let mut responded_at = has_responded.then(Instant::now);
     let mut printed = String::new();
     // Core itself ends the wait at the limit, and logs that. So the hook polls slightly longer.
-    while !limit.is_zero() && begun.elapsed() < limit.saturating_add(CALL_TIMEOUT) {
+    while begun.elapsed() < limit.saturating_add(CALL_TIMEOUT) {
         match drain(settings, request) {
             Ok(DrainResponse { waits_for }) if waits_for.is_empty() => return,
             Ok(DrainResponse { waits_for }) => {

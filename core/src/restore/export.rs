@@ -1,4 +1,5 @@
-//! Exports the data of any source as a snapshot file in etcd's format, which etcd can restore.
+//! Exports a [`RestoreSource`], such as a backup, as a snapshot file in etcd's format, which etcd
+//! can restore.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -19,6 +20,8 @@ use crate::store::etcd::write::{self, Exported};
 
 /// Only the owner may read the file, because it contains all keys and all password hashes.
 const MODE: u32 = 0o600;
+/// The total in progress reports, because the size of the snapshot is not known in advance.
+const UNKNOWN_TOTAL: u64 = 0;
 
 /// Writes the snapshot `file`, which appears only when it is complete and durable. Returns a
 /// summary of the snapshot, and warnings about data that may be missing. This function blocks.
@@ -36,10 +39,8 @@ pub fn export(
     sources::refuse_inside(source, &part)?;
     check_target(file)?;
     let out = create_locked(&part)?;
-    let mut outcome = write_part(source, &out, &part, Scratch { path: &scratch, progress });
-    if outcome.is_ok() {
-        outcome = rename_durably(&part, file).and(outcome);
-    }
+    let written = write_part(source, &out, &part, Scratch { path: &scratch, progress });
+    let outcome = written.and_then(|summary| rename_durably(&part, file).map(|()| summary));
     // If this fails, the next export removes the directory.
     drop(remove_if_exists(&scratch));
     if outcome.is_err() {
@@ -55,7 +56,8 @@ fn rename_durably(part: &Path, file: &Path) -> Result<(), Fault> {
     sync(parent.unwrap_or(Path::new(".")))
 }
 
-/// An export replaces only an empty file, or an earlier snapshot.
+/// Refuses a name that promises compression, and an existing file that is neither empty nor an
+/// earlier snapshot.
 fn check_target(file: &Path) -> Result<(), Fault> {
     let name = file.display();
     if file.extension().is_some_and(|it| it == "gz") {
@@ -93,7 +95,7 @@ fn write_part(
     created.map_err(|error| unwritable(scratch.path, &error))?;
     let Loaded { store, warnings, .. } = sources::load(source, Purpose::History, scratch)?;
     let mut out = BufWriter::with_capacity(1 << 20, ProgressWriter { file, scratch, bytes: 0 });
-    scratch.report(Stage::Exporting, 0, 0);
+    scratch.report(Stage::Exporting, 0, UNKNOWN_TOTAL);
     let exported = write::export(&store, scratch.path, &mut out)?;
     out.flush().and_then(|()| file.sync_all()).map_err(|error| unwritable(path, &error))?;
     Ok((exported, warnings))
@@ -136,7 +138,7 @@ impl Write for ProgressWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.bytes += written as u64;
-        self.scratch.report(Stage::Exporting, self.bytes, 0);
+        self.scratch.report(Stage::Exporting, self.bytes, UNKNOWN_TOTAL);
         Ok(written)
     }
 

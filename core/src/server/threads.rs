@@ -29,12 +29,12 @@ pub(super) fn spawn_serving(
     pool_threads: usize,
     work: impl FnOnce(Runtime) + Send + 'static,
 ) -> Result<(), Fault> {
-    spawn_sharing(name, 1, pool_threads, work)
+    spawn_serving_on_threads(name, 1, pool_threads, work)
 }
 
 /// Like [`spawn_serving`], but if `threads` is more than 1, the runtime runs its tasks on that many
 /// additional worker threads.
-pub(super) fn spawn_sharing(
+pub(super) fn spawn_serving_on_threads(
     name: String,
     threads: usize,
     pool_threads: usize,

@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
 
-use super::server_name::Hellos;
+use super::server_name::HelloFilter;
 use super::x509::Role;
 
 /// Enough of HTTP/2's preface to distinguish it from every method of HTTP/1.
@@ -36,9 +36,9 @@ pub struct Socket {
     /// The socket while it is between two runtimes. At most one of the two fields is set.
     detached: Option<Detached>,
     address: SocketAddr,
-    /// Set if the other side begins a TLS handshake. It hides (*masks*) a server name in the
-    /// ClientHello that rustls would refuse (`server_name.rs`).
-    hellos: Option<Box<Hellos>>,
+    /// A filter for reads, which is set if the other side begins a TLS handshake. The filter hides
+    /// (*masks*) a server name in the ClientHello that rustls would refuse (`server_name.rs`).
+    hellos: Option<Box<HelloFilter>>,
     /// Whether [`Self::limit_unsent`] was called.
     limits_unsent: bool,
 }
@@ -63,7 +63,7 @@ impl Socket {
     /// After [`Self::limit_unsent`], the kernel accepts a write only while it holds fewer unsent
     /// bytes than this.
     pub const UNSENT_BYTES: usize = 16 << 10;
-    /// If a write is at most this long, the kernel may append later writes to its segment.
+    /// If a write is at most this long, the kernel may append later writes to the same TCP segment.
     pub const JOINED_WRITE_MAX: usize = 4 << 10;
 
     /// `address` is the address of the other side.
@@ -107,9 +107,9 @@ impl Socket {
         }
     }
 
-    /// Writes `parts`. If unsent bytes are limited, a long TCP write is sent with `MSG_EOR`, which
-    /// ends the segment. Otherwise the kernel would append later writes to that segment up to 64
-    /// KiB, regardless of the limit.
+    /// Performs a vectored write. If unsent bytes are limited, a long TCP write is sent with
+    /// `MSG_EOR`, which ends the segment. Otherwise the kernel would append later writes to that
+    /// segment up to 64 KiB, regardless of the limit. A plain `poll_write` does not set the flag.
     fn poll_send(
         &mut self,
         context: &mut Context<'_>,
@@ -222,6 +222,7 @@ enum Stream {
     Tls(Box<TlsStream<Socket>>),
 }
 
+/// A byte stream to a client or to another member, with or without TLS.
 pub struct Connection {
     stream: Stream,
     /// The bytes that [`Self::is_http2`] has consumed. The next read returns them first.

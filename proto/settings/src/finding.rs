@@ -36,65 +36,6 @@ pub type ConfigError = Finding;
 /// Something that an operator should know, and that does not keep a process from starting.
 pub type Warning = Finding;
 
-/// [`Findings`] keeps at most this many errors and warnings, and only counts the rest. A settings
-/// file of 1 MiB may contain half a million invalid lines.
-const ERRORS_MAX: usize = 20;
-const WARNINGS_MAX: usize = 100;
-
-/// Collects errors and warnings while the settings are read.
-#[derive(Debug, Default)]
-pub(super) struct Findings {
-    errors: Vec<ConfigError>,
-    more_errors: usize,
-    warnings: Vec<Warning>,
-    more_warnings: usize,
-    /// Findings about the settings for etcd's discovery service. They are kept apart because they
-    /// are errors only at a first start. There are only three such settings, so the list needs no
-    /// limit.
-    pub(super) of_discovery: Vec<Finding>,
-}
-
-impl Findings {
-    /// Whether one more error would be reported.
-    pub(super) fn has_space(&self) -> bool {
-        self.errors.len() < ERRORS_MAX
-    }
-
-    /// Records an error. `make` is called only if the error will be reported.
-    pub(super) fn error(&mut self, make: impl FnOnce() -> ConfigError) {
-        if self.has_space() {
-            self.errors.push(make());
-        } else {
-            self.more_errors += 1;
-        }
-    }
-
-    pub(super) fn warning(&mut self, warning: Warning) {
-        if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(warning);
-        } else {
-            self.more_warnings += 1;
-        }
-    }
-
-    /// Returns the errors and the warnings. If some were omitted, the list ends with an entry that
-    /// counts them.
-    pub(super) fn finish(self) -> (Vec<ConfigError>, Vec<Warning>) {
-        let with_count = |mut shown: Vec<Finding>, more: usize, what: &str| {
-            if more > 0 {
-                let reason = format!("{more} more {what} are not shown");
-                let remedy = format!("correct the first {}", shown.len());
-                shown.push(Finding::of_name("METASTORE_*", reason, remedy));
-            }
-            shown
-        };
-        (
-            with_count(self.errors, self.more_errors, "errors"),
-            with_count(self.warnings, self.more_warnings, "warnings"),
-        )
-    }
-}
-
 impl Finding {
     /// Whether one of `errors` repeats this warning, possibly with more text after the same reason.
     pub fn is_among(&self, errors: &[ConfigError]) -> bool {
@@ -126,5 +67,64 @@ impl fmt::Display for Finding {
             Some(value) => write!(f, "{variable}={value:?}: {reason}; {remedy}"),
             None => write!(f, "{variable}: {reason}; {remedy}"),
         }
+    }
+}
+
+/// [`Findings`] keeps at most this many errors and warnings, and only counts the rest. A settings
+/// file of 1 MiB may contain half a million invalid lines.
+const ERRORS_MAX: usize = 20;
+const WARNINGS_MAX: usize = 100;
+
+/// Collects errors and warnings while the settings are read.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    errors: Vec<ConfigError>,
+    more_errors: usize,
+    warnings: Vec<Warning>,
+    more_warnings: usize,
+    /// Findings about the settings for etcd's discovery service. They are kept apart because they
+    /// are errors only at a first start. There are only three such settings, so the list needs no
+    /// limit.
+    pub(super) of_discovery: Vec<Finding>,
+}
+
+impl Findings {
+    /// Whether one more error would be reported.
+    pub(super) fn has_room_for_error(&self) -> bool {
+        self.errors.len() < ERRORS_MAX
+    }
+
+    /// Records an error. `make` is called only if the error will be reported.
+    pub(super) fn error(&mut self, make: impl FnOnce() -> ConfigError) {
+        if self.has_room_for_error() {
+            self.errors.push(make());
+        } else {
+            self.more_errors += 1;
+        }
+    }
+
+    pub(super) fn warning(&mut self, warning: Warning) {
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.push(warning);
+        } else {
+            self.more_warnings += 1;
+        }
+    }
+
+    /// Returns the errors and the warnings. If some were omitted, the list ends with an entry that
+    /// counts them.
+    pub(super) fn finish(self) -> (Vec<ConfigError>, Vec<Warning>) {
+        let with_count = |mut shown: Vec<Finding>, more: usize, what: &str| {
+            if more > 0 {
+                let reason = format!("{more} more {what} are not shown");
+                let remedy = format!("correct the first {}", shown.len());
+                shown.push(Finding::of_name("METASTORE_*", reason, remedy));
+            }
+            shown
+        };
+        (
+            with_count(self.errors, self.more_errors, "errors"),
+            with_count(self.warnings, self.more_warnings, "warnings"),
+        )
     }
 }

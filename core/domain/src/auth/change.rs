@@ -13,7 +13,8 @@ use crate::rejection::AuthError;
 type Decided = Result<Vec<Row>, AuthError>;
 
 /// Returns the rows that `change` writes, or no rows if it changes nothing. If there are rows, the
-/// last is the [`Switch`], which contains the enabled flag and the auth revision.
+/// last is the [`Switch`], which contains the enabled flag, the auth revision and the number of
+/// changes. The last two differ because AuthEnable increments only the number of changes.
 pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
     let before = tables.switch();
     let mut switch =
@@ -44,16 +45,8 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
         AuthChange::DeleteUser { name } => rules.delete_user(&name)?,
         AuthChange::SetPassword { name, password } => rules.set_password(&name, password)?,
         AuthChange::GrantRole { user, role } => {
-            let mut grantee = rules.existing_user(&user)?;
-            // The role root can be granted even if it was never added.
-            if role != ROOT {
-                rules.existing_role(&role)?;
-            }
-            let is_new = grantee.roles.insert(role);
-            if !is_new {
-                return Ok(Vec::new());
-            }
-            user_row(&user, grantee)
+            let Some(rows) = rules.grant_role(&user, role)? else { return Ok(Vec::new()) };
+            rows
         }
         AuthChange::RevokeRole { user, role } => rules.revoke_role(&user, &role)?,
         AuthChange::AddRole { name } => rules.add_role(&name)?,
@@ -69,15 +62,16 @@ pub(super) fn decide(tables: &Tables, change: AuthChange) -> Decided {
 /// tables.
 struct Rules<'t> {
     tables: &'t Tables,
-    /// The auth revision after the change.
+    /// The auth revision after the change. Storing it in a user's `since` invalidates the tokens
+    /// that were issued earlier.
     revision: u64,
 }
 
-fn user_row(name: &str, user: User) -> Vec<Row> {
+fn rows_for_user(name: &str, user: User) -> Vec<Row> {
     vec![Row::User(name.into(), Some(user))]
 }
 
-fn role_row(name: &str, role: Role) -> Vec<Row> {
+fn rows_for_role(name: &str, role: Role) -> Vec<Row> {
     vec![Row::Role(name.into(), Some(role))]
 }
 
@@ -104,12 +98,12 @@ impl Rules<'_> {
         let roles = [ROOT.to_owned()].into();
         let root = User { password: Some(password), roles, since: self.revision };
         let role = self.tables.role(ROOT).cloned().unwrap_or_default();
-        [user_row(ROOT, root), role_row(ROOT, role)].concat()
+        [rows_for_user(ROOT, root), rows_for_role(ROOT, role)].concat()
     }
 
     fn reset_root(&self, password: PasswordHash) -> Decided {
         let root = self.tables.user(ROOT).cloned().ok_or(AuthError::NoRootUser)?;
-        Ok(user_row(ROOT, User { password: Some(password), since: self.revision, ..root }))
+        Ok(rows_for_user(ROOT, User { password: Some(password), since: self.revision, ..root }))
     }
 
     fn add_user(&self, name: &str, password: Option<PasswordHash>) -> Decided {
@@ -119,7 +113,7 @@ impl Rules<'_> {
         if self.tables.user(name).is_some() {
             return Err(AuthError::UserExists);
         }
-        Ok(user_row(name, User { password, roles: [].into(), since: self.revision }))
+        Ok(rows_for_user(name, User { password, roles: [].into(), since: self.revision }))
     }
 
     fn delete_user(&self, name: &str) -> Decided {
@@ -133,14 +127,25 @@ impl Rules<'_> {
     fn set_password(&self, name: &str, password: PasswordHash) -> Decided {
         let user = self.existing_user(name)?;
         let password = user.password.is_some().then_some(password);
-        Ok(user_row(name, User { password, since: self.revision, ..user }))
+        Ok(rows_for_user(name, User { password, since: self.revision, ..user }))
+    }
+
+    /// Returns `None` if the user already has the role.
+    fn grant_role(&self, name: &str, role: String) -> Result<Option<Vec<Row>>, AuthError> {
+        let mut user = self.existing_user(name)?;
+        // The role root can be granted even if it was never added.
+        if role != ROOT {
+            self.existing_role(&role)?;
+        }
+        let is_new = user.roles.insert(role);
+        Ok(is_new.then(|| rows_for_user(name, user)))
     }
 
     fn revoke_role(&self, name: &str, role: &str) -> Decided {
         self.check_root_remains(name == ROOT && role == ROOT)?;
         let mut user = self.existing_user(name)?;
         let was_granted = user.roles.remove(role);
-        if was_granted { Ok(user_row(name, user)) } else { Err(AuthError::RoleNotGranted) }
+        if was_granted { Ok(rows_for_user(name, user)) } else { Err(AuthError::RoleNotGranted) }
     }
 
     fn add_role(&self, name: &str) -> Decided {
@@ -150,7 +155,7 @@ impl Rules<'_> {
         if self.tables.role(name).is_some() {
             return Err(AuthError::RoleExists);
         }
-        Ok(role_row(name, Role::default()))
+        Ok(rows_for_role(name, Role::default()))
     }
 
     fn delete_role(&self, role: &str) -> Decided {
@@ -175,10 +180,11 @@ impl Rules<'_> {
         if let Some(granted) = permissions.iter_mut().find(|it| it.range == *range) {
             granted.access = permission.access;
         } else {
+            // The permissions stay ordered by their first keys.
             let at = permissions.partition_point(|it| it.range.start() <= range.start());
             permissions.insert(at, permission);
         }
-        Ok(role_row(name, Role { permissions }))
+        Ok(rows_for_role(name, Role { permissions }))
     }
 
     fn revoke_permission(&self, name: &str, range: &KeyRange) -> Decided {
@@ -187,6 +193,6 @@ impl Rules<'_> {
             return Err(AuthError::PermissionNotGranted);
         };
         permissions.remove(index);
-        Ok(role_row(name, Role { permissions }))
+        Ok(rows_for_role(name, Role { permissions }))
     }
 }

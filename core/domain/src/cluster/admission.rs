@@ -60,10 +60,10 @@ pub struct Admitted {
     /// The changes to propose, one after the other. The request is answered when the last one is
     /// applied.
     pub changes: Vec<MemberChange>,
-    /// Whether the applicant is added with a new id, which replaces any member at its URLs. It must
-    /// then first respond at those URLs. Otherwise any program could cause the removal of a member
-    /// that is only restarting.
-    pub replaces: bool,
+    /// Whether an applicant is added with a new id. If so, the leader must first verify that the
+    /// applicant responds at its URLs. The new id replaces any member at those URLs, so without
+    /// that check any program could cause the removal of a member that is only restarting.
+    pub adds_applicant: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,7 +115,7 @@ impl Roster {
             }
             Request::Update { id, peer_urls } => (id, vec![MemberChange::Update { id, peer_urls }]),
         };
-        Ok(Admitted { id, changes, replaces: false })
+        Ok(Admitted { id, changes, adds_applicant: false })
     }
 
     fn check_addition(&self, is_learner: bool) -> Result<(), Refusal> {
@@ -149,7 +149,8 @@ impl Roster {
             let voters_after = if member.has_started() {
                 Voters::Without(id)
             } else {
-                // For this check, a removed voter that has not started still counts as a voter.
+                // Removing a voter that has not started requires that the present voters pass the
+                // check. It is not enough that the remaining voters would.
                 Voters::Unchanged
             };
             self.check_started(voters_after)?;
@@ -163,25 +164,28 @@ impl Roster {
     /// old id may have acknowledged entries. The leader removes the old member later
     /// (`replica/step/ticks.rs`).
     fn join(&self, applicant: &Applicant) -> Result<Admitted, Refusal> {
-        // A member that got its id without a committed change (`vacancy.rs`) acknowledges entries
-        // before it is known to have started. Its id must not be given out again.
+        // If the cluster has no quorum without an announced voter, a directory can get that id
+        // without a committed change (`vacancy.rs`). The member then acknowledges entries while it
+        // is still listed as announced, and its id must not be given out again.
         let is_unused = |it: &&Member| self.matched.get(&it.id).is_none_or(|matched| *matched == 0);
         let mut admitted = match applicant.announced(&self.members).filter(is_unused) {
-            // The announced member is not bound to a directory yet.
+            // The announced member is not bound to a directory yet, so `Take` binds it to this one.
             Some(Member { id, incarnation: 0, .. }) => {
                 self.check_connected(Voters::Unchanged)?;
                 let take = MemberChange::Take { id: *id, incarnation: applicant.incarnation };
-                Admitted { id: *id, changes: vec![take], replaces: false }
+                Admitted { id: *id, changes: vec![take], adds_applicant: false }
             }
             // An earlier request has already bound the id to this directory.
-            Some(Member { id, .. }) => Admitted { id: *id, changes: Vec::new(), replaces: false },
+            Some(Member { id, .. }) => {
+                Admitted { id: *id, changes: Vec::new(), adds_applicant: false }
+            }
             None => {
-                let add = MemberChange::Add(self.successor(applicant)?);
-                Admitted { id: applicant.id, changes: vec![add], replaces: true }
+                let add = MemberChange::Add(self.new_learner(applicant)?);
+                Admitted { id: applicant.id, changes: vec![add], adds_applicant: true }
             }
         };
-        // Other learners at the applicant's URLs are removed last. If the request ends early, their
-        // URL is then still listed, and the applicant asks again.
+        // Other learners at the applicant's URLs are removed last. So if only some of the changes
+        // are applied, a member is still listed at those URLs when the applicant asks again.
         let is_replaced_learner =
             |it: &&Member| it.id != admitted.id && it.is_learner && it.is_at(&applicant.peer_urls);
         let replaced: Vec<_> =
@@ -192,7 +196,7 @@ impl Roster {
 
     /// Builds the learner to add for the applicant. The learner either grows the cluster, or
     /// replaces the unreachable member at the applicant's URLs.
-    fn successor(&self, applicant: &Applicant) -> Result<Member, Refusal> {
+    fn new_learner(&self, applicant: &Applicant) -> Result<Member, Refusal> {
         let Applicant { id, peer_urls, incarnation, is_wanted } = applicant.clone();
         let listed: Vec<_> = self.members.iter().filter(|it| it.is_at(&peer_urls)).collect();
         if listed.is_empty() {
@@ -202,10 +206,11 @@ impl Roster {
             return Err(Refusal::Alive(alive.name.clone()));
         }
         self.check_connected(Voters::Unchanged)?;
-        // The new learner is promoted automatically, unless it replaces only learners that were
-        // added with `etcdctl member add --learner`.
-        let is_joining =
-            listed.is_empty() || listed.iter().any(|it| !it.is_learner || it.is_joining);
+        // A *joining* learner is promoted automatically. A learner that was added with `etcdctl
+        // member add --learner` is not, and neither is the member that replaces it.
+        let replaces_only_manual_learners =
+            !listed.is_empty() && listed.iter().all(|it| it.is_learner && !it.is_joining);
+        let is_joining = !replaces_only_manual_learners;
         Ok(Member { id, peer_urls, is_learner: true, is_joining, incarnation, ..Member::default() })
     }
 
@@ -311,7 +316,7 @@ mod tests {
     #[test]
     fn a_directory_never_gets_the_id_of_a_member_that_has_started() {
         let admitted = three(&[2]).admit(join(3)).unwrap();
-        assert_eq!((admitted.id, admitted.replaces), (9, true));
+        assert_eq!((admitted.id, admitted.adds_applicant), (9, true));
         assert_eq!(three(&[2, 3]).admit(join(3)), Err(Refusal::Alive("m3".to_owned())));
         assert_eq!(three(&[]).admit(join(3)), Err(Refusal::Unhealthy));
         assert_eq!(three(&[2]).admit(join(4)), Err(Refusal::NotAnnounced));

@@ -1,4 +1,5 @@
-//! The steps of a migration that an operator runs, and the program's response if it refuses a step.
+//! The steps of a migration that an operator runs. If a step is not allowed yet, a [`Refusal`] says
+//! why, and what to run instead.
 
 use super::record::Direction;
 
@@ -16,7 +17,9 @@ pub(crate) enum Step {
     StartApiServer,
     /// `move-out cancel`.
     Cancel,
+    /// `undo stop`: stops metastore, as the first step of undoing a move from etcd.
     UndoStop,
+    /// `undo start`: starts etcd again, as the second step.
     UndoStart,
 }
 

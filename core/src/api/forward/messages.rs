@@ -31,7 +31,8 @@ use crate::disk::unnamed;
 use crate::replica::Scratch;
 use crate::source::{Incoming, framed};
 
-/// A number that etcd defines neither for a result nor for a target of a compare.
+/// A number that etcd defines neither for a result nor for a target of a compare. If the client
+/// has sent such a number, this one is forwarded in its place.
 const UNDEFINED: i32 = 100;
 
 /// Returns the path of the RPC and the framed request for a command, or `None` if the command is
@@ -146,10 +147,12 @@ pub(super) async fn receive(
     let header = Some(header::at(context, incoming.revision));
     let mut response = EncodedResponse::of(&pb::CompactionResponse { header });
     let mut memory = call.memory(Held::Responses);
-    let fits_in_memory = incoming.left <= UNCOUNTED_BYTES
-        || (incoming.left <= BATCH_BYTES_MAX && memory.grow(incoming.left));
+    let body_bytes = incoming.left;
+    // A small response is not charged to the memory budget.
+    let fits_in_memory =
+        body_bytes <= UNCOUNTED_BYTES || (body_bytes <= BATCH_BYTES_MAX && memory.grow(body_bytes));
     if fits_in_memory {
-        let mut body = BytesMut::with_capacity(incoming.left);
+        let mut body = BytesMut::with_capacity(body_bytes);
         while let Some(part) = incoming.next().await? {
             body.extend_from_slice(&part);
         }
@@ -160,7 +163,8 @@ pub(super) async fn receive(
     Ok(EncodedResponse { memory: Some(memory), ..response })
 }
 
-/// Writes the rest of the response to an unnamed file, and returns a reader for its parts.
+/// Writes the rest of the response to an unnamed file, and returns a [`Later`], which reads the
+/// file in parts while the client receives the response.
 async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Status> {
     let replica = &context.replica;
     let len = incoming.left;
@@ -181,6 +185,7 @@ async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Statu
         sent += part.len();
         if part.is_empty() { Ok(None) } else { Ok(Some(Bytes::from(part))) }
     };
+    // `longest` is the length of the longest row, but the file is not read in rows.
     Ok(Later { len, longest: 0, next: Box::new(next) })
 }
 

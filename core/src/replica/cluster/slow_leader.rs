@@ -3,23 +3,49 @@
 //! An election costs several syncs, so a transfer is worthwhile only if the other voters commit far
 //! faster without the leader. One fast commit does not prove that, because their disks may have
 //! slowed down since, as happens on shared storage. So the leader appends one more entry, the
-//! *probe*, and measures how long the others take to commit it.
+//! *probe*, and measures how long the others take to commit it. If the leader's sync hangs while
+//! the others commit, the leader transfers without a probe, because any disk that works is better.
 
 use crate::raft::HANG_TIMEOUTS;
 
-/// The others must be this many times as fast as the leader.
-const FASTER: i64 = 3;
+/// A transfer requires that the others are more than this many times as fast as the leader.
+const SPEEDUP_MIN: i64 = 3;
 
 /// The state of the leader's log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogState {
     /// When the leader's current sync began, if one is under way.
     pub syncing_since_ms: Option<i64>,
-    /// The newest entry that the leader has synced. If `commit` is higher, the other voters have
-    /// committed entries without the leader.
+    /// The index of the newest entry that the leader has synced.
     pub durable: u64,
+    /// The index of the newest committed entry.
     pub commit: u64,
+    /// The index of the newest entry, whether or not it is synced.
     pub last: u64,
+}
+
+/// The progress of the other voters, compared with the leader's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Others {
+    /// They have committed entries that the leader has not synced yet.
+    Ahead,
+    /// The leader has unsynced entries, and the others have committed none of them.
+    AlsoWaiting,
+    /// They have nothing to commit, because the leader has synced all entries. The leader may still
+    /// be waiting for a sync that stores only its commit index.
+    Idle,
+}
+
+impl LogState {
+    fn others(self) -> Others {
+        if self.commit > self.durable {
+            Others::Ahead
+        } else if self.last > self.durable {
+            Others::AlsoWaiting
+        } else {
+            Others::Idle
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,12 +64,14 @@ struct Probe {
     waited_ms: i64,
 }
 
+/// The measurements that a leader keeps from one tick to the next.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLeader {
-    /// When the sync to which `others_ms` belongs began.
+    /// The start time of the sync that was under way at the previous tick.
     syncing_since_ms: Option<i64>,
-    /// How long the others have taken for a commit during the current sync.
-    others_ms: Option<i64>,
+    /// How long the others needed for the last commit that was measured during that sync.
+    others_commit_ms: Option<i64>,
+    /// The probe that is not committed yet.
     probe: Option<Probe>,
 }
 
@@ -52,54 +80,51 @@ impl SlowLeader {
     /// `timeout_ms` is the election timeout.
     pub(crate) fn judge(&mut self, log: LogState, now_ms: i64, timeout_ms: i64) -> Verdict {
         if self.syncing_since_ms != log.syncing_since_ms {
-            // Another sync has begun, or the sync has ended.
+            // The sync has ended or another has begun, so the measurement no longer applies.
             self.syncing_since_ms = log.syncing_since_ms;
-            self.others_ms = None;
+            self.others_commit_ms = None;
         }
-        let are_others_ahead = log.commit > log.durable;
-
-        // A committed probe shows how fast the others are now.
-        if let Some(probe) = self.probe
-            && probe.index <= log.commit
-        {
-            let others_ms = now_ms - probe.appended_ms;
-            self.probe = None;
-            self.others_ms = Some(others_ms);
-            if are_others_ahead && probe.waited_ms > FASTER * others_ms {
-                return Verdict::Transfer;
+        match self.probe {
+            Some(probe) if probe.index <= log.commit => {
+                self.probe = None;
+                let commit_ms = now_ms - probe.appended_ms;
+                self.others_commit_ms = Some(commit_ms);
+                let are_others_far_faster = probe.waited_ms > SPEEDUP_MIN * commit_ms;
+                if log.others() == Others::Ahead && are_others_far_faster {
+                    return Verdict::Transfer;
+                }
             }
+            // The log has refused the entry, so this probe will never be committed.
+            Some(probe) if probe.index > log.last => self.probe = None,
+            Some(_pending) => return Verdict::Stay,
+            None => {}
         }
+        self.judge_without_probe(log, now_ms, timeout_ms)
+    }
 
-        // Forgets a probe that is not in the log, because the log has refused the entry.
-        if self.probe.is_some_and(|probe| probe.index > log.last) {
-            self.probe = None;
-        }
-
+    /// Decides while no probe is pending. If the verdict is to probe, this records the new probe.
+    fn judge_without_probe(&mut self, log: LogState, now_ms: i64, timeout_ms: i64) -> Verdict {
         let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
-        // There is nothing to decide while a probe is pending, or while the others have not
-        // committed the leader's unsynced entries either. If the leader syncs only its commit
-        // index, the others have nothing to commit, so only a probe can measure them.
-        let are_others_waiting_too = !are_others_ahead && log.last > log.durable;
-        if self.probe.is_some() || are_others_waiting_too {
+        let probe_after_ms = match log.others() {
+            Others::AlsoWaiting => return Verdict::Stay,
+            // Only a probe can show how fast idle voters are.
+            Others::Idle => timeout_ms,
+            Others::Ahead => {
+                // If nothing is measured yet, they have just got ahead, so their commit has taken
+                // as long as the leader has waited.
+                let commit_ms = *self.others_commit_ms.get_or_insert(waited_ms);
+                let is_sync_hung = waited_ms > i64::from(HANG_TIMEOUTS) * timeout_ms;
+                if is_sync_hung {
+                    return Verdict::Transfer;
+                }
+                timeout_ms.max(SPEEDUP_MIN * commit_ms)
+            }
+        };
+        if waited_ms <= probe_after_ms {
             return Verdict::Stay;
         }
-
-        if are_others_ahead && self.others_ms.is_none() {
-            // The others are ahead for the first time in this sync, so their commit took this long.
-            self.others_ms = Some(waited_ms);
-        }
-        // If they are not ahead, they have nothing to commit, and only the timeout delays a probe.
-        let others_ms = if are_others_ahead { self.others_ms.unwrap_or(waited_ms) } else { 0 };
-        // If the leader's sync hangs, it transfers without a probe, because any disk that works is
-        // better.
-        if are_others_ahead && waited_ms > i64::from(HANG_TIMEOUTS) * timeout_ms {
-            Verdict::Transfer
-        } else if waited_ms > timeout_ms.max(FASTER * others_ms) {
-            self.probe = Some(Probe { index: log.last + 1, appended_ms: now_ms, waited_ms });
-            Verdict::Probe
-        } else {
-            Verdict::Stay
-        }
+        self.probe = Some(Probe { index: log.last + 1, appended_ms: now_ms, waited_ms });
+        Verdict::Probe
     }
 }
 

@@ -2,6 +2,8 @@
 //! before the command is proposed. A refusal raises no alarm.
 //!
 //! An *enforced* quota refuses writes. A *trial* quota only counts the writes that it would refuse.
+//! Existing keys may grow beyond a quota's limit by an *allowance*, and the sum of the two is the
+//! *ceiling*.
 
 use std::sync::Arc;
 
@@ -36,6 +38,8 @@ impl Reservation {
         let mut reservation = Self::default();
         let mut is_ample = true;
         quota::growth_at_most(command, &lists.enforced, &mut |position, at_most| {
+            // The callback cannot end the iteration, so it skips the quotas after one that is near
+            // its limit. Any verdict other than `Fits` only means that nothing is reserved.
             if is_ample && let Some(quota) = lists.enforced.get(position) {
                 let verdict = reservation.reserve_if_fits(&quota.usage, at_most, |balance| {
                     if balance.is_ample(quota.limit, at_most) {

@@ -8,6 +8,7 @@ use metastore_domain::vacancy::Vacancy;
 use metastore_messages::peer::Progress;
 
 use super::MemberStatus;
+use super::numbers::LatePeriod;
 use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::status::delays::Late;
 use crate::store::Applied;
@@ -139,16 +140,16 @@ impl MemberStatus {
     /// overlaps a recorded period of the same member, that period is extended. Otherwise a new
     /// period is added, and the oldest period is dropped if the list is full.
     pub(in crate::replica) fn record_late(&self, members: &[Late], now_ms: i64) {
-        let periods = &mut self.contents.lists.lock().late;
+        let periods = &mut self.contents.lists.lock().late_periods;
         for late in members {
-            let overlapping = periods.iter_mut().find(|(recorded, until)| {
-                recorded.member == late.member && late.since_ms <= *until
+            let overlapping = periods.iter_mut().find(|period| {
+                period.late.member == late.member && late.since_ms <= period.until_ms
             });
-            if let Some((_, until)) = overlapping {
-                *until = now_ms;
+            if let Some(period) = overlapping {
+                period.until_ms = now_ms;
             } else {
                 periods.truncate(LATE_MAX - 1);
-                periods.push_front((*late, now_ms));
+                periods.push_front(LatePeriod { late: *late, until_ms: now_ms });
             }
         }
     }
@@ -157,9 +158,11 @@ impl MemberStatus {
     pub fn late_members(&self, from_ms: i64, to_ms: i64) -> Vec<String> {
         let members = self.members();
         let lists = self.contents.lists.lock();
-        let overlapping =
-            lists.late.iter().filter(|(late, until)| late.since_ms <= to_ms && *until >= from_ms);
-        let ids: BTreeSet<_> = overlapping.map(|(late, _)| late.member).collect();
+        let overlapping = lists
+            .late_periods
+            .iter()
+            .filter(|it| it.late.since_ms <= to_ms && it.until_ms >= from_ms);
+        let ids: BTreeSet<_> = overlapping.map(|period| period.late.member).collect();
         let name = |id: &u64| match members.iter().find(|member| member.id == *id) {
             Some(member) if !member.name.is_empty() => member.name.clone(),
             _ => format!("{id:x}"),

@@ -1,6 +1,8 @@
-//! The fields of [`MemberStatus`]. They are grouped by subject, and the accessors of each group,
-//! which also explain its fields, are in the sibling file of that name. The accessors of `Time` are
-//! in `revisions.rs`.
+//! Declares [`MemberStatus`], the numbers and lists that the threads of a member publish.
+//!
+//! The fields are grouped by subject. The accessors of each group are in the sibling file of that
+//! name, except that those of `Time` are in `revisions.rs`. A field whose name ends with `_at` or
+//! `_since` is a time in milliseconds of the monotonic clock.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize,
 use arc_swap::{ArcSwap, Guard};
 use metastore_domain::auth::Tables;
 use metastore_domain::kv::tally::{OperationCounts, Tally};
-use metastore_domain::vacancy::Vacancy;
+use metastore_domain::vacancy::{LogEnd, Vacancy};
 use metastore_messages::peer::Progress;
 use parking_lot::Mutex;
 use tokio::sync::futures::Notified;
@@ -50,6 +52,8 @@ pub struct MemberStatus {
     pub candidates: Candidates,
     pub scale: Scale,
     pub sidecar: Sidecar,
+
+    // These numbers describe the current load, whereas `counters` contains totals.
     pub watch_streams: AtomicUsize,
     pub watchers: AtomicUsize,
     pub lagging_watchers: AtomicUsize,
@@ -93,23 +97,28 @@ impl Counters {
 
 #[derive(Debug, Default)]
 pub(super) struct Revisions {
+    /// The newest revision that may be reported to clients.
     pub(super) visible: AtomicI64,
+    /// The newest revision whose rows are written, or are being written.
     pub(super) writing: AtomicI64,
     pub(super) compacted: AtomicI64,
-    /// When a part of a large change was last applied, on the monotonic clock. 0: never.
+    /// When a change that is too large for one write to the store last had a part applied, or 0 if
+    /// that has never happened.
     pub(super) large_change_at: AtomicI64,
+    /// Whether a read of the local store is linearizable without a ReadIndex request.
     pub(super) reads_are_linear: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Consensus {
+    /// The term of the newest durable entry, or 0 if it is not known yet.
     pub(super) synced_term: AtomicU64,
     pub(super) commit_index: AtomicU64,
     pub(super) leader_commit_index: AtomicU64,
     pub(super) applied_index: AtomicU64,
     pub(super) applied_term: AtomicU64,
     /// The term and the index of the newest entry in the log.
-    pub(super) log_end: Mutex<(u64, u64)>,
+    pub(super) log_end: Mutex<LogEnd>,
     /// Bytes of the entries that were applied since the start.
     pub(super) applied_bytes: AtomicU64,
 }
@@ -117,67 +126,87 @@ pub(super) struct Consensus {
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     pub(super) keys: AtomicI64,
+    /// Bytes of the live keys and of the history that can be read.
     pub(super) logical_bytes: AtomicI64,
-    /// Bytes of the disk that deleting all keys would take.
-    pub(super) end_bytes: AtomicI64,
+    /// The disk space that is needed to delete all keys, because each delete writes history.
+    pub(super) delete_all_bytes: AtomicI64,
     /// Bytes of history that can be read.
     pub(super) kept_bytes: AtomicI64,
     /// Bytes of all history that was ever compacted.
     pub(super) compacted_bytes: AtomicI64,
     pub(super) lists: Mutex<Lists>,
     pub(super) auth: ArcSwap<Tables>,
-    pub(super) tokens: AtomicUsize,
+    /// The number of simple auth tokens, which are stored, unlike JWTs.
+    pub(super) simple_tokens: AtomicUsize,
 }
 
 /// Lists that change rarely.
 #[derive(Debug, Default)]
 pub(super) struct Lists {
+    /// The voter that was added to the member list but has never started, if there is one.
     pub(super) vacancy: Option<Vacancy>,
     /// The replication progress of the other members, from when this member last was the leader.
     pub(super) followers: Vec<Follower>,
     /// The replication progress of followers and learners, from the leader's last report.
     pub(super) progress: Vec<Progress>,
-    /// The periods in which the cluster waited for a slow member, newest first, each with its end
-    /// time.
-    pub(super) late: VecDeque<(Late, i64)>,
-    /// The time marks: each is a steady time, and the revision that was the newest then.
+    /// Newest first.
+    pub(super) late_periods: VecDeque<LatePeriod>,
+    /// The *time marks*, oldest first. Each is a pair of a steady time (see [`Time`]) and the
+    /// revision that was the newest at that time.
     pub(super) marks: Arc<Vec<(i64, i64)>>,
 }
 
+/// A period in which the cluster waited for a slow member.
+#[derive(Debug)]
+pub(super) struct LatePeriod {
+    /// The member, and the start of the period.
+    pub(super) late: Late,
+    pub(super) until_ms: i64,
+}
+
+/// The *steady time* is the store's own clock, which a change of the time of day does not move.
 #[derive(Debug, Default)]
 pub(super) struct Time {
     pub(super) steady_ms: AtomicI64,
-    /// A steady time at which the revision `settled` was already readable.
-    pub(super) settled_at: AtomicI64,
-    pub(super) settled: AtomicI64,
+    /// The newest revision that was readable when `steady_ms` was last published.
+    pub(super) settled_revision: AtomicI64,
+    /// The steady time at which `settled_revision` last changed.
+    pub(super) settled_steady_ms: AtomicI64,
+    /// The clock that a leader has last sent to this member.
     pub(super) leader_clock: Mutex<Option<LeaderClock>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Process {
+    /// The progress of a long step of the start, such as the replay of the log, out of
+    /// `replay_total`.
     pub(super) replay_done: AtomicU64,
     pub(super) replay_total: AtomicU64,
-    /// When the sidecar last called. Like all fields below whose names end with `_at` or `_since`,
-    /// it uses the monotonic clock.
+    /// When the sidecar last called on the admin socket.
     pub(super) admin_called_at: AtomicI64,
     pub(super) warnings: Mutex<Vec<String>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
+    /// When the consensus loop last ticked.
     pub(super) ticked_at: AtomicI64,
     pub(super) applied_at: AtomicI64,
-    /// The disk calls of the consensus thread, and of the job that applies entries.
+    /// The current disk call of the consensus thread.
     pub(super) consensus: SharedDiskCall,
+    /// The current disk call of the job that applies entries.
     pub(super) apply: SharedDiskCall,
-    /// When the background sync of the log began, in milliseconds. 0: no sync is under way.
+    /// When the background sync of the log began, or 0 if no sync is under way.
     pub(super) syncing_since: AtomicI64,
+    /// Whether the last periodic test read of the store, at `local_read_at`, succeeded.
     pub(super) local_read_ok: AtomicBool,
     pub(super) local_read_at: AtomicI64,
 }
 
+/// The disk call that one thread is executing, in a form that other threads can read.
 #[derive(Debug, Default)]
 pub(super) struct SharedDiskCall {
+    /// The discriminant of an [`Operation`](super::Operation).
     pub(super) operation: AtomicU8,
     pub(super) since_us: AtomicI64,
 }

@@ -64,8 +64,8 @@ impl MemberStatus {
     /// is normally the newest, but after a write it stays behind until the consensus loop has run
     /// again.
     pub fn settled(&self) -> (i64, i64) {
-        let revision = self.time.settled.load(Ordering::Acquire);
-        (self.time.settled_at.load(Ordering::Acquire), revision)
+        let revision = self.time.settled_revision.load(Ordering::Acquire);
+        (self.time.settled_steady_ms.load(Ordering::Acquire), revision)
     }
 
     /// The clock of the newest leader that has sent it to this member.
@@ -81,12 +81,12 @@ impl MemberStatus {
     pub(in crate::replica) fn set_time(&self, steady_ms: i64, revision: i64) {
         let time = &self.time;
         time.steady_ms.store(steady_ms, Ordering::Release);
-        if time.settled.load(Ordering::Relaxed) != revision {
+        if time.settled_revision.load(Ordering::Relaxed) != revision {
             // The time is stored first. A concurrent reader may then pair the older revision with
             // the later time, which is still true, but never the newer revision with the earlier
             // time.
-            time.settled_at.store(steady_ms, Ordering::Release);
-            time.settled.store(revision, Ordering::Release);
+            time.settled_steady_ms.store(steady_ms, Ordering::Release);
+            time.settled_revision.store(revision, Ordering::Release);
         }
     }
 }

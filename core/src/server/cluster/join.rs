@@ -32,12 +32,14 @@ pub(crate) async fn join(
     urls: &[String],
 ) -> Result<(), FetchError> {
     let Opening { settings, directory, status, .. } = opening;
+    // The *incarnation* is the random number that identifies this data directory. The protocol
+    // calls it `volume`.
     let incarnation = directory.incarnation()?.number;
     let request = |peer_urls: &[String]| MembersRequest {
         kind: Kind::Join.into(),
         peer_urls: peer_urls.to_vec(),
         volume: incarnation,
-        // Whether this process is a pod that its StatefulSet is known to want.
+        // A pod is *wanted* if its ordinal is known to be below its StatefulSet's replica count.
         is_wanted: settings.pod.as_ref().is_some_and(|pod| status.scale.wants(pod.ordinal)),
         ..MembersRequest::default()
     };
@@ -60,7 +62,7 @@ pub(crate) async fn join(
             };
             match response.await {
                 Ok(joined) => return receive(opening, &first_members.name, joined).await,
-                Err(status) => reasons.push(explain_refusal(settings, url, &status)),
+                Err(refusal) => reasons.push(explain_refusal(settings, url, &refusal)),
             }
         }
     }
@@ -75,11 +77,11 @@ fn explain_refusal(settings: &Settings, url: &str, refusal: &Status) -> String {
         let remedy = match settings.pod {
             Some(_) => {
                 "a majority must be connected; if most volumes are lost, set the chart's recoverFrom: \
-                        docs/operations/recovery.md#when-most-volumes-are-lost"
+                 docs/operations/recovery.md#when-most-volumes-are-lost"
             }
             None => {
                 "start the other members, because a majority must be connected; if their volumes are lost: \
-                     docs/operations/recovery.md, \"When a majority is lost\""
+                 docs/operations/recovery.md, \"When a majority is lost\""
             }
         };
         return format!("{text}; {remedy}");
@@ -99,22 +101,29 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
 
     let share = open::disk_share(settings);
     // The snapshot must leave a reserve of free space, or this member would raise the alarm
-    // NOSPACE, which stops the writes of the whole cluster. A running member that fetches a
-    // snapshot keeps twice that reserve, but a join must succeed on a volume of the leader's size.
+    // NOSPACE, which stops the writes of the whole cluster. `is_needed` means that this member is
+    // the missing second voter, without which nothing commits, so the reserve is waived.
     //
-    // `is_needed` means that this member is the missing second voter, without which nothing
-    // commits. The reserve is then waived.
-    let kept_bytes =
-        if is_needed { BESIDE_SNAPSHOT } else { share.keep_free_bytes() + BESIDE_SNAPSHOT };
-    let request =
-        resync::request(cluster_id, id, share.left(incoming.available_bytes(), 0), kept_bytes);
+    // The reserve is only half of what a running member keeps when it fetches a snapshot, because a
+    // join must succeed on a volume of the leader's size.
+    let reserve_bytes = if is_needed { 0 } else { share.keep_free_bytes() };
+    // Opening the snapshot writes further files, such as the log.
+    let kept_free_bytes = reserve_bytes + BESIDE_SNAPSHOT;
+    let used_bytes = 0;
+    let free_bytes = share.left(incoming.available_bytes(), used_bytes);
+    let request = resync::request(cluster_id, id, free_bytes, kept_free_bytes);
+
     let on_begin = || {
         tracing::info!(member = format!("{id:x}"), "{JOINING}");
         status.set_waiting(JOINING);
     };
-    let source =
-        SnapshotSource::choose(settings, &relocation::at_start(settings, 0, &[]), &leader_urls);
-    let peeked = source.fetch_snapshot(settings, request, on_begin, std::future::pending()).await?;
+    // If this directory was copied from another cluster, that cluster's URLs must not be dialled.
+    // This member has no stored id or member list yet, so it passes 0 and an empty list.
+    let former_urls = relocation::at_start(settings, 0, &[]);
+    let source = SnapshotSource::choose(settings, &former_urls, &leader_urls);
+    let never_give_up = std::future::pending();
+    let applied_and_members =
+        source.fetch_snapshot(settings, request, on_begin, never_give_up).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
-    Ok(open::adopt(opening, peeked, &identity)?)
+    Ok(open::adopt(opening, applied_and_members, &identity)?)
 }

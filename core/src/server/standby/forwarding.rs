@@ -1,10 +1,14 @@
 //! A standby is a live copy of another cluster, its source, and may forward client requests to it.
-//! This file keeps a working connection to the source for those requests.
+//! This file keeps a working connection to the source for those requests, and detects a member of
+//! the source that hangs.
 //!
 //! The source executes a forwarded request with the standby's own credentials, and does not check
 //! the original caller. So this member forwards only while its copy of the source's users and roles
-//! (the *rights*) is recent. Lease renewals have weaker requirements than other requests, and may
-//! keep using a connection that the others have given up (`source/link.rs`).
+//! (the *rights*) is recent.
+//!
+//! The [`Link`] offers one connection to lease renewals, and one to all other requests. Normally
+//! they are the same. But a lease expires if its renewals are delayed, so renewals get a new
+//! connection earlier, and keep it after a failed check has taken it from the other requests.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,6 +28,8 @@ use crate::source::{Connected, Link, SourceClient, SourceError};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between checks of a connection that only lease renewals use.
 const RENEWAL_CHECK_PAUSE: Duration = Duration::from_millis(250);
+/// The timeout of such a check.
+const RENEWAL_CHECK_TIMEOUT: Duration = CHECK_INTERVAL;
 /// The shortest pause between two checks, however many requests fail.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// How often the source is asked for its auth status. etcd appends a log entry for each such call.
@@ -64,7 +70,7 @@ async fn check_renewal_connection(link: &Link) -> Infallible {
         if link.is_connected() {
             continue;
         }
-        let has_failed = within(CHECK_INTERVAL, &source.url, source.status()).await.is_err();
+        let has_failed = within(RENEWAL_CHECK_TIMEOUT, &source.url, source.status()).await.is_err();
         // Renewals may have moved to another connection during the call.
         if has_failed && link.renews_at(&source) {
             link.set_for_renewals(None);
@@ -87,6 +93,7 @@ async fn try_each_url(worker: &Worker, urls: &[String]) {
         let failure = without_stop(failure, url);
         let pause = retry.record_failure(context, Task::Forwarding, &failure, urls.len()).pause;
 
+        // Requests learn whether all members have failed, or another one remains to be tried.
         let has_failed = following.is_failing(Task::Forwarding);
         link.suspend(if has_failed { Connected::Failed } else { Connected::Soon });
         if !rights.allow_renewals() {
@@ -101,9 +108,9 @@ async fn try_each_url(worker: &Worker, urls: &[String]) {
     }
 }
 
-/// Turns a reason to stop following into an ordinary failure. Only the leader's copying task may
-/// stop the standby, because its watch may already have received the revision that the source no
-/// longer has.
+/// Turns a reason to stop following, such as a revision that the source has compacted, into an
+/// ordinary failure. The leader's watch may already have received that revision, in which case the
+/// standby can continue. So only the leader's copying task may stop the standby.
 fn without_stop(failure: Failure, url: &str) -> Failure {
     let Failure::Stop { revision, .. } = failure else { return failure };
     let why = format!("the source {url} cannot continue from the standby's revision {revision}");
@@ -131,8 +138,8 @@ async fn keep_connection(
     // All other requests require a recent check of the rights, and a verified history. If the
     // rights were just checked above, this call reuses that result.
     check_rights(context, &source, rights).await?;
-    let given_up = link.until_renewals_leave(&source);
-    Session::verify(worker, SourceClient::clone(&source), given_up).await?;
+    let renewals_have_left = link.until_renewals_leave(&source);
+    Session::verify(worker, SourceClient::clone(&source), renewals_have_left).await?;
     link.set(Connected::To(Arc::clone(&source)));
 
     loop {
@@ -140,6 +147,7 @@ async fn keep_connection(
         sleep(CHECK_INTERVAL_MIN).await;
         let _failed_request_or_timeout = timeout(CHECK_INTERVAL, link.suspected.notified()).await;
         check_rights(context, &source, rights).await?;
+        // This read only tests whether the member still serves requests.
         revision_with_timeout(&source).await?;
     }
 }
@@ -153,7 +161,8 @@ async fn check_rights(
 ) -> Result<(), SourceError> {
     let follow = context.settings().follow.clone();
     let has_credentials = follow.login.is_some() || follow.tls.client_cert_file.is_some();
-    // Without credentials, a source that has enabled auth refuses the forwarded calls itself.
+    // Without credentials, a source that has enabled auth refuses the forwarded calls itself. The
+    // check is still made for a source before etcd 3.5, which does not report its auth revision.
     if !has_credentials && source.reports_auth_revision() {
         rights.usable_at = Some(Instant::now());
         return Ok(());

@@ -19,6 +19,7 @@ mod take_over;
 mod thread;
 pub(super) mod unwritten;
 mod users;
+mod watches;
 
 pub use role::{DataRole, follow_warnings};
 pub(super) use thread::supervise;

@@ -64,7 +64,8 @@ impl Constraints {
 
     fn allows_mailbox(&self, text: &str) -> bool {
         let Some(mail) = mailbox(text) else { return false };
-        // A constraint is either a whole email address, which must be equal, or a domain.
+        // A constraint is either a whole email address, which must be equal, or a domain, which is
+        // compared by `covers`.
         let matches = |constraint: &str, covers: fn(&str, &str) -> bool| match mailbox(constraint) {
             Some(whole) => whole == mail,
             None => covers(constraint, &mail.domain),
@@ -98,7 +99,7 @@ fn contains(constraint: &str, domain: &str) -> bool {
     let Some((labels, suffix)) = domain.split_at_checked(start) else { return false };
     let is_at_label_boundary =
         labels.is_empty() || labels.ends_with('.') || suffix.starts_with('.');
-    suffix.is_empty() || (is_at_label_boundary && suffix.eq_ignore_ascii_case(constraint))
+    constraint.is_empty() || (is_at_label_boundary && suffix.eq_ignore_ascii_case(constraint))
 }
 
 /// Whether an exclusion applies to `domain`. Unlike [`contains`], it also applies to a wildcard
@@ -113,6 +114,7 @@ fn overlaps(constraint: &str, domain: &str) -> bool {
     contains(constraint, domain) || (domain.starts_with('*') && are_siblings)
 }
 
+/// Whether `text` is empty, or consists of non-empty labels of printable ASCII.
 fn is_domain(text: &str) -> bool {
     let is_label = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_graphic());
     text.is_empty() || text.split('.').all(is_label)
@@ -167,8 +169,9 @@ fn mailbox(text: &str) -> Option<Mailbox> {
 fn is_network(bytes: &[u8]) -> bool {
     let mask = bytes.iter().skip(bytes.len() / 2);
     let mut rest = mask.skip_while(|byte| **byte == u8::MAX);
+    let is_ones_then_zeros = |byte: &u8| byte.leading_ones() + byte.trailing_zeros() == 8;
     matches!(bytes.len(), 8 | 32)
-        && rest.next().is_none_or(|byte| byte.leading_ones() + byte.trailing_zeros() == 8)
+        && rest.next().is_none_or(is_ones_then_zeros)
         && rest.all(|byte| *byte == 0)
 }
 

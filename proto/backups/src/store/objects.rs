@@ -2,6 +2,9 @@
 //!
 //! The requests use a dedicated tokio runtime. A caller therefore needs no runtime, and its own
 //! runtime is never busy with signing or TLS. Object names are relative to the location's prefix.
+//!
+//! The large objects are *pieces*, which are the parts of a backed-up file, and *segments* of the
+//! log. The small ones are JSON *documents*.
 
 use std::error::Error as _;
 use std::fs::DirBuilder;
@@ -44,6 +47,7 @@ static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     builder.enable_all().build()
 });
 
+/// The objects below one prefix of a bucket or of a local directory. Clones share the connection.
 #[derive(Clone)]
 pub(super) struct Objects {
     client: Arc<Client>,
@@ -62,11 +66,21 @@ struct Client {
     /// Set once an upload has failed without a checksum and succeeded with one.
     requires_checksums: AtomicBool,
     body_bytes_max: AtomicU64,
+    /// A counter that makes the names of lock objects unique.
     serial: AtomicU64,
+    /// This host's clocks, and an estimate of the object store's clock.
     clocks: Arc<Clocks>,
+    /// The credentials, which must be removed from error messages.
     secrets: Vec<String>,
     /// `None`: the store is in memory, and responds at once.
     runtime: Option<&'static Runtime>,
+}
+
+/// What a write does if the bucket refuses to overwrite an existing object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnRefusedOverwrite {
+    Fail,
+    AcceptSameContent,
 }
 
 /// A request that is under way. Dropping it cancels the request.
@@ -117,16 +131,41 @@ fn is_misconfigured(reason: &str) -> bool {
     signs.iter().any(|it| reason.contains(it))
 }
 
+/// The remedy to append to the message of a failed request, or an empty text if none is known.
+/// `is_about_credentials` means that the preceding request for credentials has failed.
+fn remedy_suffix(
+    error: &object_store::Error,
+    reason: &str,
+    is_about_credentials: bool,
+) -> &'static str {
+    match redact::status(error) {
+        Some(413) => "; a proxy limits the size of requests: raise its limit to 16 MiB",
+        _ if reason.contains("InvalidContentType") && !is_about_credentials => {
+            "; the endpoint has no TLS: write it with http://, and set AWS_ALLOW_HTTP=true"
+        }
+        _ if reason.contains("UnknownIssuer") || reason.contains("CaUsedAsEndEntity") => {
+            "; set SSL_CERT_FILE to a file with the server's CA, or with its own certificate if \
+             that has a subjectAltName"
+        }
+        _ if is_about_credentials => {
+            "; check the identity of this pod or machine, or set the variables with credentials"
+        }
+        _ => "",
+    }
+}
+
 /// Whether a stored object appears to have the content `new`. Two encryptions of the same data
 /// differ, even in the size of their headers, so encrypted objects count as equal if their sizes
 /// are close.
 fn appears_equal(stored: &[u8], new: &[u8]) -> bool {
-    const AGE: &[u8] = b"age-encryption.org/";
-    // A piece begins with the header of age. In a segment, a short header of its own comes first.
-    const AGE_OFFSETS: usize = 32;
+    // The header of the encryption format `age` begins with this text.
+    const AGE_MAGIC: &[u8] = b"age-encryption.org/";
+    // The text is at offset 0 in a piece, but follows a short header in a segment.
+    const SEARCHED_OFFSETS: usize = 32;
     const SIZE_TOLERANCE: usize = 512;
-    let is_encrypted =
-        |bytes: &[u8]| bytes.windows(AGE.len()).take(AGE_OFFSETS).any(|it| it == AGE);
+    let is_encrypted = |bytes: &[u8]| {
+        bytes.windows(AGE_MAGIC.len()).take(SEARCHED_OFFSETS).any(|it| it == AGE_MAGIC)
+    };
     stored == new
         || (is_encrypted(stored)
             && is_encrypted(new)
@@ -158,11 +197,16 @@ impl Client {
     /// Limits later bodies to the next power of 2 below a body that was refused as too large.
     fn lower_body_limit(&self, refused_bytes: u64) {
         let power_below = (refused_bytes.next_power_of_two() / 2).max(BODY_BYTES_MIN);
-        // Headers make a body slightly larger than the limit that it was built for. If the body
-        // exceeds `power_below` by less than an eighth, that limit has just failed, and is halved.
-        let has_just_failed = refused_bytes < power_below + power_below / 8;
-        let limit = if has_just_failed { power_below / 2 } else { power_below };
+        // Headers make a body slightly larger than the limit that it was built for. A body that is
+        // only slightly above `power_below` may have been built for that very limit, so the same
+        // limit would fail again.
+        let is_barely_above = refused_bytes < power_below + power_below / 8;
+        let limit = if is_barely_above { power_below / 2 } else { power_below };
         self.body_bytes_max.fetch_min(limit.max(BODY_BYTES_MIN), Relaxed);
+    }
+
+    async fn read(&self, path: &Path) -> object_store::Result<Bytes> {
+        self.store.get(path).await?.bytes().await
     }
 
     /// Uploads without a checksum, and repeats the upload with one if S3 responds with 400.
@@ -269,6 +313,8 @@ impl Objects {
     }
 
     /// Converts the library's error into an error without secrets, with a remedy if one is known.
+    /// `action` is the verb for the message. Only for `"read"` does an absent object give
+    /// [`ErrorKind::Missing`].
     fn request_error(&self, action: &str, name: &str, error: &object_store::Error) -> Error {
         let object = format!("{}/{name}", self.location);
         let object = object.trim_end_matches('/');
@@ -287,26 +333,13 @@ impl Objects {
             _ if redact::is_refusal(error) || is_misconfigured(&reason) => ErrorKind::Refused,
             _ => ErrorKind::Unavailable,
         };
-        let remedy = match redact::status(error) {
-            Some(413) => "; a proxy limits the size of requests: raise its limit to 16 MiB",
-            _ if reason.contains("InvalidContentType") && credentials_error.is_none() => {
-                "; the endpoint has no TLS: write it with http://, and set AWS_ALLOW_HTTP=true"
-            }
-            _ if reason.contains("UnknownIssuer") || reason.contains("CaUsedAsEndEntity") => {
-                "; set SSL_CERT_FILE to a file with the server's CA, or with its own certificate if \
-                that has a subjectAltName"
-            }
-            _ if credentials_error.is_some() => {
-                "; check the identity of this pod or machine, or set the variables with credentials"
-            }
-            _ => "",
-        };
-        let step = if credentials_error.is_some() {
+        let remedy = remedy_suffix(error, &reason, credentials_error.is_some());
+        let context = if credentials_error.is_some() {
             "the request for credentials has failed: "
         } else {
             ""
         };
-        Error::new(kind, format!("cannot {action} {object}: {step}{reason}{remedy}"))
+        Error::new(kind, format!("cannot {action} {object}: {context}{reason}{remedy}"))
     }
 
     fn listing_error(&self, directory: &str, error: &std::io::Error) -> Error {
@@ -367,18 +400,17 @@ impl Objects {
 
     /// The object appears whole or not at all.
     pub(super) fn put(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
-        self.write(name, parts, false)
+        self.write(name, parts, OnRefusedOverwrite::Fail)
     }
 
     /// Writes an object whose name determines its content. If the bucket refuses to overwrite the
     /// object but already has the same content, this succeeds: the response to an earlier attempt
     /// may have been lost.
     pub(super) fn put_immutable(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
-        self.write(name, parts, true)
+        self.write(name, parts, OnRefusedOverwrite::AcceptSameContent)
     }
 
-    /// If `may_exist` is true, this behaves as [`Self::put_immutable`] describes.
-    fn write(&self, name: &str, parts: Vec<Bytes>, may_exist: bool) -> Pending<()> {
+    fn write(&self, name: &str, parts: Vec<Bytes>, on_refused: OnRefusedOverwrite) -> Pending<()> {
         let this = self.clone();
         let name = name.to_owned();
         let root_check = self.check_root();
@@ -388,24 +420,21 @@ impl Objects {
             let payload = PutPayload::from_iter(parts);
             let bytes = payload.content_length() as u64;
             let Err(error) = this.client.put(&path, payload.clone()).await else { return Ok(()) };
-            match redact::status(&error) {
-                Some(413) => this.client.lower_body_limit(bytes),
-                // These are the statuses with which a bucket refuses an overwrite.
-                Some(403 | 409 | 412) if may_exist => {
-                    let stored = async { this.client.store.get(&path).await?.bytes().await };
-                    match stored.await {
-                        Ok(stored) if appears_equal(&stored, &Bytes::from(payload)) => {
-                            return Ok(());
-                        }
-                        Ok(_) => {
-                            let why = "the bucket does not allow replacing it: set a new prefix";
-                            return Err(Error::damaged(&name, why));
-                        }
-                        // The error of the write is reported instead.
-                        Err(_) => {}
-                    }
+            let status = redact::status(&error);
+            if status == Some(413) {
+                this.client.lower_body_limit(bytes);
+            }
+            let may_be_refused_overwrite = matches!(status, Some(403 | 409 | 412));
+            // If the stored object cannot be read, the error of the write is reported.
+            if may_be_refused_overwrite
+                && on_refused == OnRefusedOverwrite::AcceptSameContent
+                && let Ok(stored) = this.client.read(&path).await
+            {
+                if appears_equal(&stored, &Bytes::from(payload)) {
+                    return Ok(());
                 }
-                _ => {}
+                let why = "the bucket does not allow replacing it: set a new prefix";
+                return Err(Error::damaged(&name, why));
             }
             Err(this.request_error("write", &name, &error))
         })
@@ -447,15 +476,6 @@ impl Objects {
         self.put(name, vec![documents::encode(document).into()]).wait()
     }
 
-    /// The document that [`Self::replace`] has stored last.
-    pub(super) fn read_replaceable<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
-        match self.last_version(name)? {
-            Some((_, Listed { bytes: 0, .. })) => Ok(None),
-            Some((_, version)) => self.document(&version.name),
-            None => self.document(name),
-        }
-    }
-
     /// Overwrites a document, or deletes it if `document` is `None`. If the bucket refuses that,
     /// this and all later changes are stored as numbered versions. An empty version means that the
     /// document is deleted.
@@ -474,12 +494,22 @@ impl Objects {
             None => self.delete(&[name.to_owned()]),
         };
         match replaced {
-            // If the document exists, the bucket may refuse only to change it. If it refuses the
-            // version too, the first error is reported.
+            // A bucket that refuses to change an existing object may still accept a new one. If it
+            // refuses the version too, the first error is reported.
             Err(error) if error.kind == ErrorKind::Refused && self.size(name).is_ok() => {
                 put_version(1).wait().map_err(|_| error)
             }
             replaced => replaced,
+        }
+    }
+
+    /// The document that [`Self::replace`] has stored last.
+    pub(super) fn read_replaceable<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+        match self.last_version(name)? {
+            // An empty version records a deletion.
+            Some((_, Listed { bytes: 0, .. })) => Ok(None),
+            Some((_, version)) => self.document(&version.name),
+            None => self.document(name),
         }
     }
 
@@ -522,11 +552,12 @@ impl Objects {
         mut visit: impl FnMut(Listed) -> Result<()>,
     ) -> Result<()> {
         self.check_root()?;
-        if let Some(root) = self.location.directory() {
+        if let Some(prefix_directory) = self.location.directory() {
             // `walk` returns I/O errors, so the callback's error is wrapped in one, and recovered
             // by the downcast. Any other error comes from the file system.
             let visit = &mut |object| visit(object).map_err(std::io::Error::other);
-            return walk(&root, directory, after.unwrap_or_default(), visit).map_err(|error| {
+            let walked = walk(&prefix_directory, directory, after.unwrap_or_default(), visit);
+            return walked.map_err(|error| {
                 error.downcast().unwrap_or_else(|error| self.listing_error(directory, &error))
             });
         }
@@ -547,8 +578,9 @@ impl Objects {
 
     /// The names of the directories at the prefix.
     pub(super) fn directories(&self) -> Result<Vec<String>> {
-        if let Some(root) = self.location.directory() {
-            return subdirectories(&root).map_err(|error| self.listing_error("", &error));
+        if let Some(prefix_directory) = self.location.directory() {
+            return subdirectories(&prefix_directory)
+                .map_err(|error| self.listing_error("", &error));
         }
         let listed = self.client.store.list_with_delimiter(Some(&self.location.prefix));
         let listed = self.block_on(listed).map_err(|it| self.request_error("list", "", &it))?;

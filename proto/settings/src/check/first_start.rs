@@ -4,25 +4,19 @@
 //! Some of the checks also apply to the first start after a restore, because a restored member
 //! forms its cluster from the same settings.
 
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::mpsc::channel;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use metastore_messages::data_dir::{self, Name};
 
+use super::addresses::why_addresses_differ;
 use crate::effective::ValueSource;
 use crate::finding::{ConfigError, Finding};
 use crate::settings::{Settings, members};
 use crate::table::{DATA_DIR, Fields};
-use crate::value::{ClusterState, urls};
+use crate::value::ClusterState;
 
 const INITIAL_CLUSTER: &str = "METASTORE_INITIAL_CLUSTER";
 const FORCE: &str = "METASTORE_FORCE_NEW_CLUSTER";
-/// The minimum time allowed for DNS look-ups. It is long because an unresponsive name server costs
-/// 5 s for each search domain.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause before a name that does not resolve is looked up again.
-const LOOKUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the data directory contains.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,15 +31,17 @@ enum Contents {
 
 fn contents(settings: &Settings) -> Contents {
     let directory = &settings.member.data_dir;
-    match directory.join(Name::Identity).try_exists() {
-        Ok(false) if directory.join(Name::EtcdMember).is_dir() => Contents::Restored,
-        Ok(false) => Contents::Empty,
-        _ if directory.join(Name::State).join(Name::Restored).exists() => Contents::Restored,
-        _ => Contents::Member,
+    let lacks_identity = matches!(directory.join(Name::Identity).try_exists(), Ok(false));
+    if lacks_identity {
+        let has_etcd_data = directory.join(Name::EtcdMember).is_dir();
+        return if has_etcd_data { Contents::Restored } else { Contents::Empty };
     }
+    let is_marked_restored = directory.join(Name::State).join(Name::Restored).exists();
+    if is_marked_restored { Contents::Restored } else { Contents::Member }
 }
 
-/// The findings that stop a first start.
+/// The findings that stop a first start. They are kept in `Settings::suspects` until [`errors`]
+/// looks at the data directory.
 pub(crate) struct Obstacles {
     /// The findings that stop a member without data.
     pub(crate) all: Vec<Finding>,
@@ -53,18 +49,19 @@ pub(crate) struct Obstacles {
     pub(crate) of_restored: Vec<Finding>,
 }
 
-/// Collects the mistakes that would stop a first start, without looking at the disk. `of_discovery`
-/// contains the findings about etcd's discovery service, which core does not support.
+/// Collects the mistakes that would stop a first start, without looking at the disk.
+/// `discovery_findings` are about etcd's discovery service, which core does not support.
 pub(crate) fn findings(
     fields: &Fields,
     settings: &Settings,
-    of_discovery: Vec<Finding>,
+    discovery_findings: Vec<Finding>,
 ) -> Obstacles {
     let member = &settings.member;
     let is_advertised = fields.initial_advertise_peer_urls.is_given();
     let advertised = is_advertised.then_some(member.advertise_peer_urls.as_slice());
     let with_consequence = |finding: Finding| {
         let reason = format!("{}, which prevents the first start of a member", finding.reason);
+        // The finding names each setting as the operator wrote it.
         settings.respelled(Finding { reason, ..finding })
     };
 
@@ -74,12 +71,13 @@ pub(crate) fn findings(
         let list_error = with_consequence(*list_error);
         // A restored member takes its peers from this list. If an invalid list of several members
         // were ignored, the member would form a cluster of one.
-        if fields.initial_cluster.text().contains(',') {
+        let lists_several = fields.initial_cluster.text().contains(',');
+        if lists_several {
             of_restored.push(list_error.clone());
         }
         all.push(list_error);
     }
-    all.extend(of_discovery.into_iter().map(with_consequence));
+    all.extend(discovery_findings.into_iter().map(with_consequence));
     if let Some(finding) = follows_itself_finding(fields, settings) {
         all.push(with_consequence(finding));
     }
@@ -138,80 +136,14 @@ pub fn peer_address_mismatch(settings: &Settings, retry_timeout: Duration) -> Op
     Some(settings.finding(INITIAL_CLUSTER, reason, remedy))
 }
 
-/// Returns `None` if both lists resolve to the same addresses. If a name still does not resolve
-/// after `retry_timeout`, that failure is the reason.
-fn why_addresses_differ(
-    listed: &[String],
-    advertised: &[String],
-    retry_timeout: Duration,
-) -> Option<String> {
-    let began = Instant::now();
-    let deadline = began + retry_timeout.max(LOOKUP_TIMEOUT);
-    loop {
-        match resolve_to_same_addresses(listed, advertised, deadline) {
-            Ok(true) => return None,
-            Ok(false) => return Some("these are different addresses".to_owned()),
-            Err(why) if began.elapsed() + LOOKUP_RETRY_PAUSE >= retry_timeout => return Some(why),
-            Err(_unresolved) => std::thread::sleep(LOOKUP_RETRY_PAUSE),
-        }
-    }
-}
-
-/// Whether the lists have the same length, and each URL has a counterpart in the other list that is
-/// equal or resolves to a common address. Fails if a name does not resolve.
-fn resolve_to_same_addresses(
-    listed: &[String],
-    advertised: &[String],
-    until: Instant,
-) -> Result<bool, String> {
-    for (these, others) in [(listed, advertised), (advertised, listed)] {
-        for url in these {
-            if !has_counterpart(url, others, until)? {
-                return Ok(false);
-            }
-        }
-    }
-    Ok(listed.len() == advertised.len())
-}
-
-fn has_counterpart(url: &str, others: &[String], until: Instant) -> Result<bool, String> {
-    if others.iter().any(|other| other.eq_ignore_ascii_case(url)) {
-        return Ok(true);
-    }
-    // The loop continues after a match, so any candidate that does not resolve is an error.
-    let mut is_found = false;
-    for other in others.iter().filter(|other| have_same_scheme_and_port(url, other)) {
-        let addresses = resolve(url, until)?;
-        let other_addresses = resolve(other, until)?;
-        is_found |= addresses.iter().any(|address| other_addresses.contains(address));
-    }
-    Ok(is_found)
-}
-
-/// Whether two TCP URLs have the same scheme and the same port.
-fn have_same_scheme_and_port(one: &str, other: &str) -> bool {
-    one.starts_with("http")
-        && one.split(':').next() == other.split(':').next()
-        && one.rsplit(':').next() == other.rsplit(':').next()
-}
-
-/// Resolves the host of `url`, waiting no later than `until`. A look-up cannot be cancelled, so it
-/// runs on a thread that may outlive this call.
-fn resolve(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
-    let authority = urls::authority(url).to_owned();
-    let (sender, found) = channel();
-    let look_up = move || drop(sender.send(authority.to_socket_addrs().map(Iterator::collect)));
-    let unresolved = |why: &dyn std::fmt::Display| format!("{url} does not resolve ({why})");
-    let thread = std::thread::Builder::new().name("lookup".to_owned());
-    thread.spawn(look_up).map_err(|error| unresolved(&error))?;
-    match found.recv_timeout(until.saturating_duration_since(Instant::now())) {
-        Ok(found) => found.map_err(|error| unresolved(&error)),
-        Err(_late) => Err(unresolved(&"the name servers do not respond")),
-    }
+/// Whether METASTORE_FORCE_NEW_CLUSTER is on. Its value numbers the recovery, and `true` is 1.
+fn is_forced(settings: &Settings) -> bool {
+    settings.member.force_new_cluster > 0
 }
 
 /// Whether core must refuse to start with an empty data directory because
-/// METASTORE_FORCE_NEW_CLUSTER is set. This holds in two cases:
+/// METASTORE_FORCE_NEW_CLUSTER is set. The setting keeps a member's data and removes all other
+/// members, so an empty directory suggests a missing volume. Core refuses in two cases:
 ///
 /// * The member is a pod of a StatefulSet.
 /// * The settings name other members, and the setting was given as a `METASTORE_` variable in the
@@ -219,15 +151,14 @@ fn resolve(url: &str, until: Instant) -> Result<Vec<SocketAddr>, String> {
 ///
 /// In all other cases a member without data ignores the setting, as etcd does.
 pub fn force_requires_data(settings: &Settings) -> bool {
-    // `written` is set only for one of etcd's spellings.
     let is_process_variable = settings.effective.iter().any(|setting| {
+        let has_etcd_spelling = setting.written.is_some();
         setting.variable.name == FORCE
             && setting.source == ValueSource::Process
-            && setting.written.is_none()
+            && !has_etcd_spelling
     });
     let has_others = settings.expects_peers() || settings.member.discovery.is_some();
-    settings.member.force_new_cluster > 0
-        && (settings.pod.is_some() || (is_process_variable && has_others))
+    is_forced(settings) && (settings.pod.is_some() || (is_process_variable && has_others))
 }
 
 /// Returns an error if the data was restored from the directory of an etcd member, and the settings
@@ -275,13 +206,16 @@ fn is_too_few(listed: usize, members: usize) -> bool {
 /// directory at its start. There is no prediction for a pod without data, because the outcome
 /// depends on the other pods.
 pub fn predict_directory_error(settings: &Settings) -> Option<ConfigError> {
+    match contents(settings) {
+        Contents::Restored if !is_forced(settings) => omitted_peers(settings),
+        Contents::Empty if settings.pod.is_none() => empty_directory_error(settings),
+        Contents::Restored | Contents::Empty | Contents::Member => None,
+    }
+}
+
+/// The first reason for which a member outside a pod may not start with an empty data directory.
+fn empty_directory_error(settings: &Settings) -> Option<ConfigError> {
     let member = &settings.member;
-    if contents(settings) == Contents::Restored && member.force_new_cluster == 0 {
-        return omitted_peers(settings);
-    }
-    if contents(settings) != Contents::Empty || settings.pod.is_some() {
-        return None;
-    }
     let is_alone = !settings.expects_peers() && member.discovery.is_none();
     if member.data_dir.join(Name::Restoring).exists() {
         let remedy = "run `metastore-core restore` again";

@@ -2,6 +2,7 @@
 //! find warnings, and `first_start.rs`, `suspects.rs` and `stores.rs` keep core from starting with
 //! the wrong data.
 
+mod addresses;
 pub(super) mod advice;
 pub(super) mod first_start;
 pub(super) mod rules;

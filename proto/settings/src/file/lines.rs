@@ -173,7 +173,7 @@ impl Reader<'_> {
         let exact = name.and_then(Variable::find).map(|row| row.name);
         // Searching for a similar name is slow, and a file may have half a million lines, so the
         // search stops once further errors are only counted.
-        let intended = if exact.is_none() && self.findings.has_space() {
+        let intended = if exact.is_none() && self.findings.has_room_for_error() {
             name.and_then(intended_variable)
         } else {
             exact

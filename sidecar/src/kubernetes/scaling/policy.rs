@@ -45,10 +45,11 @@ pub(super) fn may_stop(
 ) -> bool {
     let (Some(reading), Some(stopping_since)) = (known.last, stopping_since) else { return false };
     let is_vote_needed = members.iter().any(|it| it.ordinal >= reading.replicas && it.is_connected);
-    let stays = ordinal < reading.replicas && reading.read_began_at >= stopping_since;
+    let is_scaled_away = ordinal >= reading.replicas;
+    let is_read_after_stop = reading.read_began_at >= stopping_since;
     // With no replicas, an older state is enough: an uninstall also deletes the Role, so no later
     // state could be read.
-    reading.replicas == 0 || (stays && !is_vote_needed)
+    reading.replicas == 0 || (is_read_after_stop && !is_scaled_away && !is_vote_needed)
 }
 
 /// Whether the stopping pod was created from another template than the StatefulSet now has.
@@ -79,12 +80,13 @@ pub(super) fn is_outdated(
 pub(super) fn lost_by_scaling(known: &Knowledge, core: &ScaleResponse) -> Option<String> {
     let replicas = known.current()?.replicas;
     let remaining = core.members.iter().filter(|member| member.ordinal < replicas).count();
-    let needed = core.members.iter().map(|member| member.ordinal + 1).max()?;
+    let former_replicas = core.members.iter().map(|member| member.ordinal + 1).max()?;
     let is_majority = 2 * remaining > core.members.len();
     (!core.has_leader && replicas > 0 && !is_majority).then(|| {
         format!(
-            "the StatefulSet has {replicas} of the cluster's {needed} pods, which is no majority; scale it to \
-             {needed} and then down again, or see docs/operations/recovery.md#when-most-volumes-are-lost"
+            "the StatefulSet has {replicas} of the cluster's {former_replicas} pods, which is no \
+             majority; scale it to {former_replicas} and then down again, or see \
+             docs/operations/recovery.md#when-most-volumes-are-lost"
         )
     })
 }

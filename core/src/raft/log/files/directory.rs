@@ -20,9 +20,9 @@ use crate::disk::volume::volume_bytes;
 
 /// Spare files may together take the space of this many full segments. Beyond that, retired
 /// segments are deleted.
-const SPARES_MAX: u64 = 16;
+const SPARE_SEGMENTS_MAX: u64 = 16;
 /// Each spare file counts as at least a quarter of a full segment. So at most four times
-/// [`SPARES_MAX`] small (compressed) files are kept.
+/// [`SPARE_SEGMENTS_MAX`] small (compressed) files are kept.
 const SMALL_SPARE_DIVISOR: u64 = 4;
 /// Spare files may take up to 1/32 of the volume.
 const SPARES_VOLUME_DIVISOR: u64 = 32;
@@ -49,13 +49,13 @@ impl LogDirectory {
         let mut numbers = Vec::new();
         let unreadable = |error| io_fault(path, "read", &error);
         for entry in std::fs::read_dir(path).map_err(unreadable)? {
-            let path = entry.map_err(unreadable)?.path();
-            let number = path.file_stem().and_then(OsStr::to_str).map(str::parse);
-            match (path.extension().and_then(OsStr::to_str), number) {
+            let file = entry.map_err(unreadable)?.path();
+            let number = file.file_stem().and_then(OsStr::to_str).map(str::parse);
+            match (file.extension().and_then(OsStr::to_str), number) {
                 (Some("log"), Some(Ok(number))) => numbers.push(number),
                 (Some("spare"), _) => {
-                    let bytes = path.metadata().map_or(segment_bytes, |it| it.len());
-                    directory.spares.lock().push(Spare { path, bytes });
+                    let bytes = file.metadata().map_or(segment_bytes, |it| it.len());
+                    directory.spares.lock().push(Spare { path: file, bytes });
                 }
                 _ => {}
             }
@@ -125,7 +125,7 @@ impl LogDirectory {
     fn may_keep_as_spare(&self, segment: &Segment) -> bool {
         let full_bytes = self.segment_bytes;
         let limit_bytes =
-            (volume_bytes(&self.path) / SPARES_VOLUME_DIVISOR).min(SPARES_MAX * full_bytes);
+            (volume_bytes(&self.path) / SPARES_VOLUME_DIVISOR).min(SPARE_SEGMENTS_MAX * full_bytes);
         let counted_bytes = |bytes: u64| bytes.clamp(full_bytes / SMALL_SPARE_DIVISOR, full_bytes);
         let spares_bytes: u64 = self.spares.lock().iter().map(|it| counted_bytes(it.bytes)).sum();
         // An entry of many megabytes makes a segment that takes too much space for a spare file.

@@ -3,6 +3,9 @@
 //! The standby, called the successor, first calls `Describe` to learn of obstacles. With `HandOver`
 //! it then submits a claim, which states what it has copied. If the claim is accepted, one log
 //! entry makes this cluster a standby of the successor. `domain/src/role.rs` contains the rules.
+//!
+//! The operator reads the obstacles and the warnings at the successor. Their texts therefore call
+//! the cluster that serves these RPCs "the source" or "it", and the successor "this cluster".
 
 use metastore_domain::alarm::AlarmKind;
 use metastore_domain::auth::Caller;
@@ -23,8 +26,8 @@ use super::worker::call::Call;
 use super::worker::state::Worker;
 use crate::source::{Named, identify, standing};
 
-/// Reports this cluster's role. If `check_for` is the cluster id of a successor, also reports what
-/// would prevent a hand-over to it, and what would go wrong afterwards.
+/// Reports this cluster's role. Unless `check_for` is 0, it is the cluster id of a successor, and
+/// the response also says what would prevent a hand-over, and what would go wrong afterwards.
 pub(super) async fn describe(
     call: Call,
     request: pb::DescribeRequest,
@@ -33,6 +36,7 @@ pub(super) async fn describe(
         0 => (Vec::new(), Vec::new()),
         successor => tokio::join!(obstacles(&call.worker), warnings(&call.worker, successor)),
     };
+    // The description must reflect every acknowledged change of the role.
     call.linearize().await?;
     Ok(EncodedResponse::of(&pb::Description { warnings, ..description(&call.worker, obstacles) }))
 }
@@ -55,30 +59,34 @@ pub(super) async fn hand_over(
     }
     let description = description(worker, obstacles);
     let has_handed_over = standing(&description, claim.successor) == Standing::HandedOver;
-    let mut response = pb::HandOverResponse { description: Some(description), ..<_>::default() };
+    let mut response =
+        pb::HandOverResponse { description: Some(description), ..Default::default() };
     if has_handed_over {
         confirm_renewals_ended(worker).await?;
         response.revision = replica.status.visible_revision();
         response.compacted = replica.status.compacted();
-        (response.lease_ids, response.lease_ttls) =
-            replica.leases.granted_ttls().into_iter().unzip();
+        let (ids, ttls) = replica.leases.granted_ttls().into_iter().unzip();
+        response.lease_ids = ids;
+        response.lease_ttls = ttls;
     }
     Ok(EncodedResponse::of(&response))
 }
 
+/// Extracts the claim. `hand_overs` and `source_hand_overs` count how often the successor and this
+/// cluster have handed over before.
 fn parse_claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Claim, Status> {
     let pb::Successor { cluster_id, hand_overs } = request.successor.unwrap_or_default();
     if cluster_id == 0 || cluster_id == own_cluster_id {
         return Err(Status::invalid_argument("metastore: the successor must be another cluster"));
     }
-    let users =
+    let auth_version =
         AuthVersion { is_enabled: request.is_auth_enabled, revision: request.auth_revision };
     let &pb::HandOverRequest { source_hand_overs, revision, .. } = request;
     Ok(Claim {
         successor: Successor { cluster_id, hand_overs },
         source_hand_overs,
         revision,
-        users,
+        users: auth_version,
     })
 }
 
@@ -104,11 +112,12 @@ async fn confirm_renewals_ended(worker: &Worker) -> Result<(), Status> {
     }
 }
 
+/// Describes this cluster's role and its newest hand-over. The caller adds any warnings.
 fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
     let settings = worker.context.settings();
-    let status = &worker.context.replica.status;
-    let standby = status.standby();
-    let hand_over = status.state().hand_over;
+    let member_status = &worker.context.replica.status;
+    let standby = member_status.standby();
+    let hand_over = member_status.state().hand_over;
     let successor = |Successor { cluster_id, hand_overs }| pb::Successor { cluster_id, hand_overs };
     pb::Description {
         standby_of: standby.map_or(0, |standby| standby.source_cluster_id),
@@ -116,26 +125,24 @@ fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
         hand_overs: HandOver::count_of(hand_over),
         obstacles,
         warnings: Vec::new(),
-        source_bump: status
-            .state()
-            .take_over
-            .and_then(|take_over| take_over.source_bump)
-            .unwrap_or(0),
+        // If this data comes from etcd, this is the revision to which etcdutl had bumped that etcd.
+        source_bump: member_status.state().take_over.and_then(|it| it.source_bump).unwrap_or(0),
+        // A deposed leader may still renew leases for this long.
         renewal_ms: u64::try_from(settings.raft.election_timeout.as_millis()).unwrap_or(u64::MAX),
     }
 }
 
 /// The reasons why this cluster cannot hand over now.
 async fn obstacles(worker: &Worker) -> Vec<String> {
-    let status = &worker.context.replica.status;
+    let member_status = &worker.context.replica.status;
     let mut obstacles = Vec::new();
     if let Err(unready) = worker.check_level(LEVEL_HAND_OVER).await {
         obstacles.push(unready.obstacle("source", "upgrade the source first"));
     }
-    if status.has_alarm(AlarmKind::Corrupt) {
+    if member_status.has_alarm(AlarmKind::Corrupt) {
         obstacles.push("the source has the alarm CORRUPT; repair it first".to_owned());
     }
-    if status.state().take_over_is(Phase::Settling) {
+    if member_status.state().take_over_is(Phase::Settling) {
         let text = "the source has not finished its own take-over; run the command again";
         obstacles.push(text.to_owned());
     }
@@ -166,6 +173,7 @@ async fn reason_not_to_follow(
     successor: u64,
 ) -> Option<String> {
     let context = &worker.context;
+    // `identify` asks which cluster is at the URLs of this member's METASTORE_FOLLOW.
     match identify(settings, context.identity.cluster_id).await {
         Named::Standby(id) if id == successor => {
             let is_full = context.replica.status.has_alarm(AlarmKind::NoSpace);

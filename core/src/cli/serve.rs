@@ -18,14 +18,15 @@ use crate::cli::{copying, log};
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn execute() -> ExitCode {
+    // This may re-execute the program with a setting that speeds up glibc's `memcpy`. It comes
+    // first, because the new process must inherit the original umask.
     copying::make_fast();
-    // This must follow `make_fast`, which re-executes the program: the new process must inherit the
-    // original umask.
     file_modes::restrict_umask();
     #[cfg(target_env = "gnu")]
     crate::cli::allocator::tune();
 
-    let Review { mut settings, mut errors, warnings } = environment::review(None);
+    let file_replacement = None;
+    let Review { mut settings, mut errors, warnings } = environment::review(file_replacement);
     log::init(&settings);
     errors.extend(metastore_settings::data_dir_errors(&settings));
     // A start that is refused anyway does not retry a name that fails to resolve.
@@ -50,6 +51,7 @@ pub(crate) fn execute() -> ExitCode {
         }
         Ok(_) => refuse_settings(&settings, &errors),
         Err(secret_errors) => {
+            // `respelled` names each setting as the operator wrote it.
             errors.extend(secret_errors.into_iter().map(|error| settings.respelled(error)));
             refuse_settings(&settings, &errors)
         }
@@ -70,6 +72,15 @@ fn refuse_settings(settings: &Settings, errors: &[ConfigError]) -> ExitCode {
     ExitCode::from(EX_USAGE)
 }
 
+/// Reports all errors at once, so that they can be fixed together.
+#[expect(clippy::print_stderr, reason = "plain lines for a person")]
+fn refuse_with_plain_lines(errors: &[ConfigError]) -> ExitCode {
+    for error in errors {
+        eprintln!("metastore-core: {error}");
+    }
+    ExitCode::from(EX_USAGE)
+}
+
 /// Makes a panic in any thread abort the process, because the other threads could not serve without
 /// the thread that panicked.
 fn abort_on_panic() {
@@ -81,6 +92,7 @@ fn abort_on_panic() {
             std::thread::sleep(2 * log::outputs::FLUSH_TIMEOUT);
             std::process::abort();
         }));
+        // Lines that are still held back for the first line of the log would otherwise be lost.
         log::start::release();
         log::outputs::flush();
         report(panic);
@@ -90,6 +102,8 @@ fn abort_on_panic() {
 
 fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
     abort_on_panic();
+    // The first line of the log identifies the store and its revision, which is known only after
+    // the replay. Other lines are held back until `announce` has written that line.
     log::start::hold(settings);
     let replayed = |revision| log::start::announce(Some(revision));
     let hooks = Hooks {
@@ -105,11 +119,10 @@ fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
     let code = match ended {
         Ok(()) => 0,
         Err(fault) => {
-            // The fault may have the name of a foreign file, with control characters.
-            tracing::error!(
-                "core stops: {}",
-                metastore_settings::harmless(&settings.reworded(&fault.to_string()))
-            );
+            // The message names settings as the operator wrote them. Its control characters are
+            // escaped, because it may contain the name of a file that core did not create.
+            let message = settings.reworded(&fault.to_string());
+            tracing::error!("core stops: {}", metastore_settings::harmless(&message));
             flush_log();
             fault.kind.exit_code()
         }
@@ -117,7 +130,8 @@ fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
     exit_at_once(code)
 }
 
-/// Releases the lines that are held back for the first line of the log, and waits for the outputs.
+/// Writes the first line of the log without a revision, unless it has been written, and the lines
+/// that were held back for it. Then waits until the outputs have written everything.
 fn flush_log() {
     log::start::announce(None);
     log::outputs::flush();
@@ -131,16 +145,8 @@ fn exit_at_once(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Reports all errors at once, so that they can be fixed together.
-#[expect(clippy::print_stderr, reason = "plain lines for a person")]
-fn refuse_with_plain_lines(errors: &[ConfigError]) -> ExitCode {
-    for error in errors {
-        eprintln!("metastore-core: {error}");
-    }
-    ExitCode::from(EX_USAGE)
-}
-
-/// Reads the settings again while core runs. `lines` replace the settings file.
-fn read_again(lines: Option<Variables>) -> Reading {
-    environment::review(lines).into_result()
+/// Reads the settings again while core runs. If `variables` are given, they are used instead of
+/// the settings file.
+fn read_again(variables: Option<Variables>) -> Reading {
+    environment::review(variables).into_result()
 }

@@ -24,7 +24,7 @@ use prost::encoding::encode_varint;
 use super::sharing::PieceWriter;
 use super::unnamed;
 
-/// The maximum size of a record's three varints.
+/// The maximum size of a record's three varints, its *head*: two 64-bit numbers and a 32-bit one.
 pub const HEAD_BYTES_MAX: usize = 10 + 10 + 5;
 /// An estimate of their usual size, for the capacity of a buffer.
 const HEAD_BYTES_ESTIMATE: usize = 4;
@@ -85,6 +85,7 @@ impl Sorter {
         let mut file = &*file;
         // A failed spill may have left a partial run, which is overwritten.
         file.seek(SeekFrom::Start(start))?;
+        // `PieceWriter` writes to the disk in pieces, so that syncs of the log are not delayed.
         let mut writer = BufWriter::with_capacity(IO_BYTES, PieceWriter(file));
         self.write_run(&mut writer)?;
         writer.flush()?;
@@ -160,11 +161,11 @@ impl Read for Run {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Memory(bytes) => bytes.reader().read(buffer),
-            Self::File(file, left) => {
-                let len = (left.end - left.start).min(buffer.len() as u64);
+            Self::File(file, unread) => {
+                let len = (unread.end - unread.start).min(buffer.len() as u64);
                 let (wanted, _rest) = buffer.split_at_mut(len as usize);
-                file.read_exact_at(wanted, left.start)?;
-                left.start += len;
+                file.read_exact_at(wanted, unread.start)?;
+                unread.start += len;
                 Ok(len as usize)
             }
         }
@@ -172,18 +173,18 @@ impl Read for Run {
 }
 
 impl Sorted {
-    pub fn runs(&self) -> usize {
+    pub fn run_count(&self) -> usize {
         self.0.len()
     }
 
     /// Starts a merge. The runs share `buffer_bytes` of read buffers, so more runs lead to shorter
     /// reads rather than to more memory.
     pub fn merge(&self, buffer_bytes: usize) -> io::Result<Merge> {
-        let capacity = (buffer_bytes / self.runs()).clamp(HEAD_BYTES_MAX, IO_BYTES);
+        let capacity = (buffer_bytes / self.run_count()).clamp(HEAD_BYTES_MAX, IO_BYTES);
         // The limit of each reader is the length of its current body, and there is none yet.
         let body = |run: &Run| BufReader::with_capacity(capacity, run.clone()).take(0);
         let mut merge = Merge { bodies: self.0.iter().map(body).collect(), ..Merge::default() };
-        for run_index in 0..self.runs() {
+        for run_index in 0..self.run_count() {
             merge.read_head(run_index, 0)?;
         }
         Ok(merge)

@@ -31,7 +31,7 @@ pub use port::{Port, Side};
 pub use port::{install, port};
 pub use reasons::reason;
 pub use reload::Reloader;
-pub use server_name::{Hellos, unmasked};
+pub use server_name::{HelloFilter, unmasked};
 pub use x509::{Certificate, Refusal, Role, Trust};
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! `host:2379`.
 //!
 //! Core ignores the name, and so does etcd, but rustls aborts such a handshake and has no setting
-//! to allow it. [`Hellos`] therefore *masks* the extension: it changes the extension's type to a
-//! type that rustls skips. Both sides must still hash the same handshake bytes, so the cipher
+//! to allow it. [`HelloFilter`] therefore *masks* the extension: it changes the extension's type to
+//! one that rustls skips. Both sides must still hash the same handshake bytes, so the cipher
 //! suites of such a connection restore the type when they hash the hello. All other connections use
 //! the unchanged hello and cipher suites.
 
@@ -25,6 +25,11 @@ const CLIENT_HELLO: u8 = 1;
 /// The header of a record consists of its type, two bytes of version, and two bytes of length.
 const HEADER_BYTES: usize = 5;
 const RECORD_BYTES_MAX: u16 = 1 << 14;
+/// The header of a handshake message consists of its type, and three bytes of length.
+const MESSAGE_HEADER_BYTES: usize = 4;
+/// A hello begins with two bytes of version, and 32 random bytes.
+const VERSION_AND_RANDOM_BYTES: usize = 34;
+/// The extension type of the server name.
 const SERVER_NAME: [u8; 2] = [0, 0];
 /// An extension type from the range for private use.
 const MASKED: [u8; 2] = [0xff, 0x5a];
@@ -42,7 +47,7 @@ fn extension(messages: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
     let (hello, _) = split_length_prefixed(messages.strip_prefix(&[CLIENT_HELLO])?, 3)?;
     // Skip the version and the random bytes, and then the session id, the cipher suites and the
     // compression methods.
-    let mut rest = hello.get(34..)?;
+    let mut rest = hello.get(VERSION_AND_RANDOM_BYTES..)?;
     for width in [1, 2, 1] {
         let (_skipped, after) = split_length_prefixed(rest, width)?;
         rest = after;
@@ -52,8 +57,7 @@ fn extension(messages: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
     loop {
         let (content, after) = split_length_prefixed(rest.get(2..)?, 2)?;
         if rest.starts_with(&wanted) {
-            // The message's type and length take the 4 bytes before `hello`.
-            return Some((4 + hello.len() - rest.len(), content));
+            return Some((MESSAGE_HEADER_BYTES + hello.len() - rest.len(), content));
         }
         rest = after;
     }
@@ -77,27 +81,28 @@ fn mask_invalid_name(hello: &mut [u8]) -> bool {
 pub fn unmasked(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut sent = Cow::Borrowed(messages);
     if let Some((at, _)) = extension(messages, MASKED)
-        && let Some(kind) = sent.to_mut().get_mut(at..at + 2)
+        && let Some(extension_type) = sent.to_mut().get_mut(at..at + 2)
     {
-        kind.copy_from_slice(&SERVER_NAME);
+        extension_type.copy_from_slice(&SERVER_NAME);
     }
     sent
 }
 
-/// A filter on the first bytes from a caller. It buffers the first TLS record, and masks its hello
+/// A filter on the first bytes from a client. It buffers the first TLS record, and masks its hello
 /// if necessary. If it has masked that hello, it also filters the next handshake record, which is a
 /// second hello after a HelloRetryRequest.
 #[derive(Debug, Default)]
-pub struct Hellos {
+pub struct HelloFilter {
     record: Vec<u8>,
     /// The record is whole, and is being passed on.
     is_passing_on: bool,
     /// No further record has to be filtered after this one.
     is_last_record: bool,
+    /// The first hello was masked.
     pub has_masked: bool,
 }
 
-impl Hellos {
+impl HelloFilter {
     /// Whether all further bytes can bypass this filter.
     pub fn is_done(&self) -> bool {
         self.is_last_record && !self.is_passing_on
@@ -147,17 +152,18 @@ impl Hellos {
     /// That is necessary after a first hello that was masked, and after a ChangeCipherSpec, which
     /// may precede the second hello.
     fn finish_record(&mut self) {
-        // A record after the first one is filtered only if the first one was masked.
-        let is_first = !self.has_masked;
+        // The filter sees further records only if it has masked the first one.
+        let is_first_record = !self.has_masked;
         let filters_next = match self.record.as_mut_slice() {
             [HANDSHAKE, _, _, _, _, hello @ ..] => {
                 let is_masked = mask_invalid_name(hello);
-                is_masked && is_first
+                self.has_masked |= is_masked;
+                is_masked && is_first_record
             }
-            [CHANGE_CIPHER_SPEC, _, _, 0, 1, _] => !is_first,
+            // A valid ChangeCipherSpec has the length 1.
+            [CHANGE_CIPHER_SPEC, _, _, 0, 1, _] => !is_first_record,
             _ => false,
         };
-        self.has_masked |= filters_next;
         self.is_passing_on = true;
         self.is_last_record = !filters_next;
     }
@@ -165,21 +171,21 @@ impl Hellos {
 
 /// The cipher suites for a connection with a masked hello. rustls requires them to be static.
 pub(super) static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
-    let common = |usual: &CipherSuiteCommon| CipherSuiteCommon {
+    let with_unmasking_hash = |usual: &CipherSuiteCommon| CipherSuiteCommon {
         hash_provider: Box::leak(Box::new(Unmasking(usual.hash_provider))),
         ..*usual
     };
-    let changed = |suite| match suite {
+    let unmasking_suite = |suite| match suite {
         SupportedCipherSuite::Tls12(usual) => {
-            let own = Tls12CipherSuite { common: common(&usual.common), ..*usual };
-            SupportedCipherSuite::Tls12(Box::leak(Box::new(own)))
+            let suite = Tls12CipherSuite { common: with_unmasking_hash(&usual.common), ..*usual };
+            SupportedCipherSuite::Tls12(Box::leak(Box::new(suite)))
         }
         SupportedCipherSuite::Tls13(usual) => {
-            let own = Tls13CipherSuite { common: common(&usual.common), ..*usual };
-            SupportedCipherSuite::Tls13(Box::leak(Box::new(own)))
+            let suite = Tls13CipherSuite { common: with_unmasking_hash(&usual.common), ..*usual };
+            SupportedCipherSuite::Tls13(Box::leak(Box::new(suite)))
         }
     };
-    aws_lc_rs::default_provider().cipher_suites.into_iter().map(changed).collect()
+    aws_lc_rs::default_provider().cipher_suites.into_iter().map(unmasking_suite).collect()
 });
 
 /// Wraps a hash function so that it hashes a masked hello as the client has sent it. This relies on

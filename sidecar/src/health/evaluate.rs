@@ -269,7 +269,7 @@ impl LivenessChecks<'_> {
     /// The liveness check `serializable_read`, named as in etcd. It fails only when core's local
     /// reads have failed for the whole window.
     fn local_read(&self) -> Check {
-        let streak = self.observation.trend.unread.as_ref();
+        let streak = self.observation.trend.failed_reads.as_ref();
         let (status, reading) =
             self.lasting(streak, |seconds| format!("local reads have failed for {seconds}s"));
         Check::new("serializable_read", Part::Store, &[Probe::Live], status).reading(reading)

@@ -42,7 +42,7 @@ pub struct Trend {
     /// Whether core can read its own store.
     pub local_read: Debounced,
     /// Consecutive responses in which core's read of its own store had failed.
-    pub unread: Option<Streak>,
+    pub failed_reads: Option<Streak>,
     /// Consecutive responses in which core had entries to apply but made no progress, and reported
     /// no slow operation that would explain the delay.
     pub unapplied: Option<Streak>,
@@ -74,8 +74,8 @@ impl Trend {
 
         self.leader.record(has_leader, thresholds);
         self.local_read.record(can_read, thresholds);
-        self.unread = match can_read {
-            Some(false) => Some(Streak::start_or_extend(self.unread, at, at)),
+        self.failed_reads = match can_read {
+            Some(false) => Some(Streak::start_or_extend(self.failed_reads, at, at)),
             Some(true) | None => None,
         };
         self.unapplied = match before {
@@ -147,6 +147,8 @@ impl Streak {
     }
 }
 
+/// Whether core had entries to apply in both responses, applied none between them, and reports no
+/// operation that would explain the delay.
 fn is_stalled(before: &ObserveResponse, response: &ObserveResponse) -> bool {
     let applied = |of: &ObserveResponse| of.consensus.as_ref().map(|it| it.applied_index);
     let has_work = lag(before) > 0 && lag(response) > 0;

@@ -38,7 +38,7 @@ impl Bench {
     }
 
     fn wants(&self, content: &str) {
-        self.want.send_replace(Some(of_core(content)));
+        self.want.send_replace(Some(variables_for_core(content)));
     }
 
     async fn next_findings(&mut self) -> Vec<String> {
@@ -53,8 +53,8 @@ fn core_gets_its_variables_of_the_file_and_no_others() {
                    METASTORE_LOG_LEVEL='debug'\nMETASTORE_MAX_TXN_OPS=\n";
     let expected =
         [setting("METASTORE_LOG_LEVEL", "debug"), setting("METASTORE_RATE_LIMITS", "Put=5")];
-    assert_eq!(*of_core(content), expected);
-    assert_eq!(*of_core(""), []);
+    assert_eq!(*variables_for_core(content), expected);
+    assert_eq!(*variables_for_core(""), []);
 }
 
 #[tokio::test(start_paused = true)]

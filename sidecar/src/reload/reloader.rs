@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::metrics::families::{VALID, opts};
-use crate::reload::core_settings::{ForCore, of_core};
+use crate::reload::core_settings::{ForCore, variables_for_core};
 use crate::tunable::Tunable;
 use crate::validate::report::concerns_the_sidecar;
 
@@ -169,7 +169,7 @@ impl<H: Hangup> Reloader<H> {
     /// Publishes core's variables from the file, if the file could be read.
     fn publish_for_core(&self, file: Option<&Content>) {
         if let Some(Content::Text(content)) = file {
-            self.core_settings_sender.send_replace(Some(of_core(content)));
+            self.core_settings_sender.send_replace(Some(variables_for_core(content)));
         }
     }
 

@@ -114,7 +114,8 @@ pub struct Standby {
     /// Why the standby has stopped following the source, so that it needs a new copy; `null` if it
     /// has not stopped.
     pub stopped: Option<String>,
-    /// The tasks that fail at this member. The warnings contain the reasons.
+    /// The standby's background tasks that fail at this member.
+    /// The warnings contain the reasons.
     pub failing: Vec<String>,
     /// The result of the last comparison of HashKV with the source; `null` before the first.
     pub hashes_agree: Option<bool>,
@@ -223,9 +224,9 @@ pub struct Requests {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRate {
     pub per_minute: u64,
-    /// `half_within_ms` is the median latency, and `most_within_ms` is the 99th percentile. Each is
-    /// `null` if there were no requests, or if it exceeds 8 s.
+    /// The median latency; `null` if there were no requests, or if it exceeds 8 s.
     pub half_within_ms: Option<u64>,
+    /// The 99th percentile of the latency; `null` in the same cases.
     pub most_within_ms: Option<u64>,
 }
 
@@ -291,7 +292,7 @@ pub struct Heard {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Core {
     pub version: String,
-    /// In words, with the progress of a replay or the fault.
+    /// Core's phase in words, with the progress of a replay, or with core's fault.
     pub phase: String,
     /// Whether core runs in a pod without data, and waits for other pods. Releases up to 0.3.0 omit
     /// this field.
@@ -341,7 +342,7 @@ pub struct Compaction {
     /// The end of the newest successful run, RFC 3339.
     pub last_success: Option<String>,
     /// When the next run is due; `null` while compaction is off. A time in the past means that the
-    /// run is being skipped until the reason for that has ended.
+    /// run is overdue, and is skipped for as long as something prevents it.
     pub next_due: Option<String>,
     /// Negative for a time in the past.
     pub next_due_in_ms: Option<i64>,

@@ -227,7 +227,7 @@ async fn serve_one_request<T>(
     }
 }
 
-/// Adds the address of the client, which the guard needs.
+/// Adds the address of the client, by which `guard.rs` limits the rate of requests.
 fn with_client<B>(mut request: Request<B>, client: SocketAddr) -> Request<B> {
     request.extensions_mut().insert(ConnectInfo(client));
     request

@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use libfuzzer_sys::fuzz_target;
-use metastore_core::tls::{Hellos, unmasked};
+use metastore_core::tls::{HelloFilter, unmasked};
 use tokio::io::{AsyncRead, ReadBuf};
 
 const HEADER: usize = 5;
@@ -60,7 +60,7 @@ impl AsyncRead for Client<'_> {
 
 fn run(input: &[u8], size: usize) -> (Vec<u8>, bool) {
     let mut client = Client { rest: input, size, is_pending: false };
-    let mut hellos = Hellos::default();
+    let mut hellos = HelloFilter::default();
     let mut output = Vec::new();
     let mut bytes = vec![0; size];
     while !hellos.is_done() {

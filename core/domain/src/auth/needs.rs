@@ -1,5 +1,6 @@
-//! The rights that a request needs. No `match` here has a wildcard arm, and no pattern leaves
-//! fields out: a new command, operation or option does not compile until it names its rights.
+//! The rights that a request needs. No `match` here has a wildcard arm, and a pattern leaves fields
+//! out only if the command needs the role root anyway. A new command, operation or option therefore
+//! does not compile until it names its rights.
 
 use crate::KeyRange;
 use crate::command::{Access, Command, DeleteRange, Operation, Put, Txn};

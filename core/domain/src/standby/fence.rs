@@ -5,9 +5,11 @@
 //! that never starts. etcd is now *fenced*: it has lost its quorum for good, and the standby may
 //! accept writes. Until then, the attempt can be undone.
 //!
-//! Only the state of the source and the phase of the attempt are durable. A new leader that finds
-//! an attempt under way derives the next step from the source alone. Every step may be repeated.
+//! The standby's log records that an attempt is under way, but an [`Attempt`] is kept only in the
+//! leader's memory. A new leader that finds an attempt under way therefore derives the next step
+//! from the state of the source alone. Every step may be repeated.
 
+use super::source_state::SourceState;
 use crate::role::Cause;
 
 /// What a leader remembers of the attempt that it carries out.
@@ -18,13 +20,13 @@ pub struct Attempt {
     /// Whether the alarm may still be raised. Only the leader that began the attempt raises it, and
     /// only once, because an operator who clears the alarm wants the source back.
     may_raise: bool,
-    /// This leader began the attempt, and has not changed the source's members yet.
-    is_intact: bool,
+    /// Whether the source's members may have been changed, by this leader or an earlier one.
+    may_have_fenced: bool,
     last_copy: Option<SourceCopy>,
     /// The reason why the attempt is being undone.
     undoing: Option<Cause>,
     /// The source has answered a request to clear the alarm.
-    has_cleared: bool,
+    is_clearing_answered: bool,
 }
 
 /// A copy of the source's leases, and of its revisions up to `revision`.
@@ -45,6 +47,7 @@ enum Copied {
     AfterStepDown,
 }
 
+/// What the leader has observed before it chooses a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// `None`: no member responds.
@@ -64,6 +67,7 @@ pub enum FenceStep {
     Copy {
         revision: i64,
     },
+    /// Removes a member from the source.
     Remove {
         member: u64,
     },
@@ -81,17 +85,25 @@ pub enum FenceStep {
     Serve {
         revision: i64,
     },
+    /// Clears the standby's alarm, as a part of an undo.
     ClearAlarm,
-    Undo(Cause),
+    /// Ends the attempt without a take-over. This is the last step, and does not change the source.
+    GiveUp(Cause),
     Wait(Waiting),
+}
+
+impl FenceStep {
+    const fn raises_alarm_or_changes_members(self) -> bool {
+        matches!(self, Self::RaiseAlarm | Self::Remove { .. } | Self::AddVoter)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Waiting {
     ForResponse,
     ForLeader,
-    /// The fenced member has yet to apply its last entries.
-    ForLastEntries,
+    /// The fenced member has yet to apply its last entries, or to step down as the leader.
+    ForFencedMember,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -106,7 +118,7 @@ pub enum Outcome {
 impl Attempt {
     /// The state of the leader that has begun the attempt.
     pub const fn begun(standby_id: u64) -> Self {
-        Self { may_raise: true, is_intact: true, ..Self::resumed(standby_id) }
+        Self { may_raise: true, may_have_fenced: false, ..Self::resumed(standby_id) }
     }
 
     /// The state of a leader that finds an attempt already under way.
@@ -114,16 +126,16 @@ impl Attempt {
         Self {
             standby_id,
             may_raise: false,
-            is_intact: false,
+            may_have_fenced: true,
             last_copy: None,
             undoing: None,
-            has_cleared: false,
+            is_clearing_answered: false,
         }
     }
 
     /// Whether the source's members may have been changed.
     pub const fn may_have_fenced(&self) -> bool {
-        !self.is_intact
+        self.may_have_fenced
     }
 
     /// Chooses the next step. If there is a reason to undo the attempt, it is remembered, and later
@@ -131,10 +143,10 @@ impl Attempt {
     pub fn next(&mut self, facts: &Facts) -> FenceStep {
         let Some(source) = &facts.source else { return FenceStep::Wait(Waiting::ForResponse) };
         match source.fenced_by() {
-            Some(by) if by != self.standby_id => return FenceStep::Undo(Cause::OtherTakeOver),
-            Some(_) if facts.is_stopped => return FenceStep::Undo(Cause::Stopped),
-            // A fenced source can never serve again, so the attempt finishes even if an undo has
-            // begun.
+            Some(by) if by != self.standby_id => return FenceStep::GiveUp(Cause::OtherTakeOver),
+            Some(_) if facts.is_stopped => return FenceStep::GiveUp(Cause::Stopped),
+            // A fenced source can never serve again, so a standby that still follows it finishes
+            // the attempt, even if an undo has begun.
             Some(_) => return self.step_after_fence(source),
             None if !source.knows_leader() => return FenceStep::Wait(Waiting::ForLeader),
             None => {}
@@ -152,19 +164,22 @@ impl Attempt {
         // Only the leader's report proves that the alarm is missing. A follower's may be outdated.
         let lacks_alarm =
             source.leader == source.reporter && !source.alarms.contains(&self.standby_id);
-        let causes = [
-            (facts.is_stopped, Cause::Stopped),
-            (source.other_standby(self.standby_id).is_some(), Cause::OtherTakeOver),
-            // If two standbys race, the one that began to copy before the other's alarm appeared
-            // continues.
-            (
-                source.has_other_alarm(self.standby_id) && self.last_copy.is_none(),
-                Cause::OtherAlarm,
-            ),
-            (lacks_alarm && !self.may_raise, Cause::NoAlarm),
-            (facts.is_overdue, Cause::TimedOut),
-        ];
-        causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
+        // If two standbys race, the one that began to copy before the other's alarm appeared
+        // continues.
+        let has_lost_race = source.has_other_alarm(self.standby_id) && self.last_copy.is_none();
+        if facts.is_stopped {
+            Some(Cause::Stopped)
+        } else if source.other_standby(self.standby_id).is_some() {
+            Some(Cause::OtherTakeOver)
+        } else if has_lost_race {
+            Some(Cause::OtherAlarm)
+        } else if lacks_alarm && !self.may_raise {
+            Some(Cause::NoAlarm)
+        } else if facts.is_overdue {
+            Some(Cause::TimedOut)
+        } else {
+            None
+        }
     }
 
     /// How the source was copied, or `None` unless the last copy was made at `revision`.
@@ -188,7 +203,7 @@ impl Attempt {
 
     fn step_after_fence(&self, source: &SourceState) -> FenceStep {
         if !source.is_applied {
-            return FenceStep::Wait(Waiting::ForLastEntries);
+            return FenceStep::Wait(Waiting::ForFencedMember);
         }
         let revision = source.revision;
         // A copy made under the alarm is trusted only if the alarm is still raised. Otherwise a
@@ -199,7 +214,7 @@ impl Attempt {
             Some(Copied::AfterStepDown) => FenceStep::Serve { revision },
             Some(Copied::Verified) if has_alarm => FenceStep::Serve { revision },
             Some(Copied::UnderAlarm) if has_alarm => FenceStep::Verify { revision },
-            _ if source.knows_leader() => FenceStep::Wait(Waiting::ForLastEntries),
+            _ if source.knows_leader() => FenceStep::Wait(Waiting::ForFencedMember),
             _ => FenceStep::CopyRest { revision },
         }
     }
@@ -209,26 +224,29 @@ impl Attempt {
             source.members.iter().find(|voter| voter.added_by == Some(self.standby_id))
         {
             FenceStep::Remove { member: voter.id }
-        } else if !self.has_cleared || source.alarms.contains(&self.standby_id) {
+        } else if !self.is_clearing_answered || source.alarms.contains(&self.standby_id) {
             // The alarm is cleared even if none is reported: a call to raise it may have timed out.
             FenceStep::ClearAlarm
         } else {
-            FenceStep::Undo(cause)
+            FenceStep::GiveUp(cause)
         }
     }
 
     /// Records the outcome of a step. If the source refuses the alarm or a change of its members
-    /// while its members are known to be unchanged (`is_intact`), the attempt is undone.
+    /// while its members are known to be unchanged, the attempt is undone.
     pub fn record(&mut self, step: FenceStep, outcome: Outcome) {
+        if step.raises_alarm_or_changes_members()
+            && outcome == Outcome::Refused
+            && !self.may_have_fenced
+        {
+            self.undoing = self.undoing.or(Some(Cause::Refused));
+            return;
+        }
         let is_done = outcome == Outcome::Done;
         match step {
-            FenceStep::RaiseAlarm | FenceStep::Remove { .. } | FenceStep::AddVoter
-                if outcome == Outcome::Refused && self.is_intact =>
-            {
-                self.undoing = self.undoing.or(Some(Cause::Refused));
-            }
+            // These three steps count even if their outcome is unknown: they may take effect.
             FenceStep::RaiseAlarm => self.may_raise = false,
-            FenceStep::Remove { .. } | FenceStep::AddVoter => self.is_intact = false,
+            FenceStep::Remove { .. } | FenceStep::AddVoter => self.may_have_fenced = true,
             FenceStep::Copy { revision } => {
                 self.last_copy =
                     is_done.then_some(SourceCopy { revision, how: Copied::UnderAlarm });
@@ -240,101 +258,8 @@ impl Attempt {
                 self.last_copy =
                     is_done.then_some(SourceCopy { revision, how: Copied::AfterStepDown });
             }
-            FenceStep::ClearAlarm => self.has_cleared |= outcome != Outcome::Unknown,
-            FenceStep::Serve { .. } | FenceStep::Undo(_) | FenceStep::Wait(_) => {}
+            FenceStep::ClearAlarm => self.is_clearing_answered |= outcome != Outcome::Unknown,
+            FenceStep::Serve { .. } | FenceStep::GiveUp(_) | FenceStep::Wait(_) => {}
         }
-    }
-}
-
-/// What one member of the source reports: the state that the member `reporter` has applied.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct SourceState {
-    pub reporter: u64,
-    /// This is 0 if the reporter knows no leader.
-    pub leader: u64,
-    pub members: Vec<SourceMember>,
-    /// The member ids in the source's CORRUPT alarms. A standby uses its own cluster id there.
-    pub alarms: Vec<u64>,
-    pub revision: i64,
-    /// The reporter has applied every entry that it knows to be committed.
-    pub is_applied: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct SourceMember {
-    pub id: u64,
-    pub is_learner: bool,
-    /// It has responded to the standby just now.
-    pub responds: bool,
-    /// The cluster id of the standby that has added this member as the voter that never starts.
-    pub added_by: Option<u64>,
-}
-
-/// Why a take-over must not begin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
-    NoLeader,
-    /// The voter with this id does not respond. If it is dead, removing another voter could cost
-    /// the source its quorum too early.
-    Silent(u64),
-    OtherAlarm,
-    /// The cluster id of the other standby.
-    OtherTakeOver(u64),
-}
-
-impl SourceState {
-    /// The cluster id of the standby that has fenced the source, if any. The source is fenced if
-    /// its only voters are the reporter and the voter that this standby has added. No entry can
-    /// then be committed, so the result never changes again.
-    pub fn fenced_by(&self) -> Option<u64> {
-        let voters = || self.members.iter().filter(|member| !member.is_learner);
-        let mut others = voters().filter(|voter| voter.id != self.reporter);
-        let is_reporter_voter = voters().any(|voter| voter.id == self.reporter);
-        match (others.next(), others.next()) {
-            (Some(only_other), None) if is_reporter_voter => only_other.added_by,
-            _ => None,
-        }
-    }
-
-    const fn knows_leader(&self) -> bool {
-        self.leader != 0
-    }
-
-    fn other_standby(&self, standby_id: u64) -> Option<u64> {
-        self.members.iter().filter_map(|member| member.added_by).find(|by| *by != standby_id)
-    }
-
-    fn has_other_alarm(&self, standby_id: u64) -> bool {
-        self.alarms.iter().any(|id| *id != standby_id)
-    }
-
-    /// The members that a take-over removes, in order: all but the reporter, silent voters first.
-    pub fn removals(&self) -> Vec<u64> {
-        let mut others: Vec<_> =
-            self.members.iter().filter(|member| member.id != self.reporter).collect();
-        let is_silent_voter = |member: &SourceMember| !member.responds && !member.is_learner;
-        others.sort_by_key(|member| !is_silent_voter(member));
-        others.into_iter().map(|member| member.id).collect()
-    }
-
-    /// Returns the obstacles for the standby with the cluster id `standby_id`.
-    pub fn obstacles(&self, standby_id: u64) -> Vec<Obstacle> {
-        if let Some(other) = self.other_standby(standby_id) {
-            return vec![Obstacle::OtherTakeOver(other)];
-        }
-        if self.fenced_by() == Some(standby_id) {
-            return Vec::new();
-        }
-        let voters =
-            self.members.iter().filter(|member| !member.is_learner && member.added_by.is_none());
-        let silent = voters.filter(|voter| !voter.responds);
-        let mut found: Vec<_> = silent.map(|voter| Obstacle::Silent(voter.id)).collect();
-        if found.is_empty() && self.leader != self.reporter {
-            found.push(Obstacle::NoLeader);
-        }
-        if self.has_other_alarm(standby_id) {
-            found.push(Obstacle::OtherAlarm);
-        }
-        found
     }
 }

@@ -133,7 +133,7 @@ impl World {
             }
             FenceStep::Verify { .. } => etcd.responds(at) && standby.data.1 == etcd.data.1,
             FenceStep::Serve { revision } if revision != standby.data.0 => false,
-            FenceStep::Serve { .. } | FenceStep::Undo(_) => standby.ended.insert(step) == &step,
+            FenceStep::Serve { .. } | FenceStep::GiveUp(_) => standby.ended.insert(step) == &step,
             _ => false,
         };
         if !etcd.voters.contains(&etcd.leader) {
@@ -278,7 +278,7 @@ fn an_undisturbed_take_over_reads_no_snapshot_and_keeps_the_leader() {
 fn after_any_three_accidents_one_side_accepts_writes_and_has_all_data() {
     for members in [1, 3] {
         let ends = walk(World::new(members, 1, 3));
-        let undone = [Cause::NoAlarm, Cause::Refused, Cause::TimedOut].map(FenceStep::Undo);
+        let undone = [Cause::NoAlarm, Cause::Refused, Cause::TimedOut].map(FenceStep::GiveUp);
         let served = [1, 2, 3].map(|revision| FenceStep::Serve { revision });
         assert_eq!(ends, undone.into_iter().chain(served).collect());
     }
@@ -287,7 +287,7 @@ fn after_any_three_accidents_one_side_accepts_writes_and_has_all_data() {
 #[test]
 fn of_two_standbys_at_most_one_takes_over() {
     let ends = walk(World::new(3, 2, 1));
-    let undone = [Cause::OtherAlarm, Cause::OtherTakeOver].map(FenceStep::Undo);
+    let undone = [Cause::OtherAlarm, Cause::OtherTakeOver].map(FenceStep::GiveUp);
     assert!(
         undone.iter().chain(&[FenceStep::Serve { revision: 1 }]).all(|it| ends.contains(it)),
         "{ends:?}"

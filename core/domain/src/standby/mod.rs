@@ -8,9 +8,9 @@
 //! measures how far the standby is behind, and `forwarded.rs` records which revisions its own
 //! clients have caused.
 //!
-//! `fence.rs` decides each step of a take-over from etcd. A source that is metastore is asked to
-//! hand over instead (`asking.rs`). The tests of both visit every state, with crashes and an
-//! operator who interferes.
+//! `fence.rs` decides each step of a take-over from etcd, from what etcd reports
+//! (`source_state.rs`). A source that is metastore is asked to hand over instead (`asking.rs`). The
+//! tests of both ways visit every state, with crashes and an operator who interferes.
 
 mod asking;
 #[cfg(test)]
@@ -24,11 +24,13 @@ pub mod forwarded;
 mod lag;
 pub(crate) mod leases;
 pub(crate) mod revision;
+mod source_state;
 
 pub use asking::{Asking, AskingFacts, AskingStep};
 pub use catch_up::{Assembler, Gap, Part};
 pub use condense::Condenser;
-pub use fence::{Attempt, Facts, FenceStep, Obstacle, Outcome, SourceMember, SourceState, Waiting};
+pub use fence::{Attempt, Facts, FenceStep, Outcome, Waiting};
 pub use forwarded::Forwarded;
 pub use lag::Lag;
 pub use leases::UNKNOWN_TTL;
+pub use source_state::{Obstacle, SourceMember, SourceState};

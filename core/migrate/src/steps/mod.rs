@@ -6,7 +6,8 @@
 //! `etcd_data.rs` (restores a snapshot for etcd), `switch.rs` and `kubeadm.rs`.
 //!
 //! `drop_in.rs`, `purge.rs` and `parts.rs` contain commands that need no record. `checks.rs`
-//! contains the checks that these commands share with the rehearsal.
+//! contains the checks that these commands share with the rehearsal. `member_list.rs` compares a
+//! list of members with the running cluster.
 
 mod checks;
 pub(crate) mod drop_in;
@@ -14,6 +15,7 @@ mod etcd_data;
 mod gather;
 mod health;
 pub(crate) mod kubeadm;
+mod member_list;
 mod members;
 pub(crate) mod parts;
 mod perform;

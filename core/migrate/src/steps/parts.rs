@@ -1,5 +1,6 @@
-//! The parts of a migration as separate commands, for scripts. Unlike the regular steps, they do
-//! not record their progress, and do not check that they are run in the right order.
+//! The commands for scripts, each of which performs one part of a migration, such as `check-etcd`
+//! or `restore` (docs/reference/metastore-migrate.md#commands-for-scripts). Unlike the steps of
+//! `move-in` and `undo`, they do not record their progress, and do not check their order.
 //!
 //! The *route* says where core, metastore's server, runs: in its own systemd units
 //! (`Route::OwnUnits`), or in `etcd.service` through a drop-in (`Route::EtcdUnit`).
@@ -14,21 +15,30 @@ use metastore_messages::data_dir::Name;
 use super::checks::{
     require_existing_state, require_no_errors, require_no_export, require_no_store, require_store,
 };
-use super::{etcd_data, health, members, settings};
-use crate::cluster::{Client, look_at_members};
+use super::member_list::{actual_members, require_current_list, require_same_count};
+use super::{etcd_data, members, settings};
 use crate::failure::{OnPath, Result, fail};
 use crate::host::files::{self, OLD_MEMBER};
 use crate::host::systemd::{self, CORE, ETCD, Unit};
 use crate::host::{Host, SETTINGS_FILE, Service, programs};
 use crate::output::say;
-use crate::rules::{Details, Member, Route, Seen, Server, quorum};
+use crate::rules::{Details, Member, Route, Server};
 
 /// The file in which [`check_restore`] saves the member list, so that [`restore`] can verify that
 /// it is given the same list.
 const CHECKED_MEMBERS: &str = "/var/lib/metastore.members";
+/// Data that is no longer used is set aside in `left.*/old`, below the data directory. A restored
+/// snapshot is moved to this directory if etcd had no data to set aside.
+const SET_ASIDE_SNAPSHOT: &str = "left.snapshot/old";
 
-fn own_units() -> Host {
-    Host::new(Route::OwnUnits, None)
+/// The host with the given route. These commands do not support kubeadm, so they need no image.
+fn systemd_host(route: Route) -> Host {
+    let image = None;
+    Host::new(route, image)
+}
+
+fn require_core_installed() -> Result<()> {
+    programs::find("metastore-core").map(drop)
 }
 
 /// Prints the data directory of etcd or of metastore.
@@ -38,12 +48,12 @@ pub(crate) fn data_dir(unit: &str) -> Result<()> {
         "metastore" => Server::Metastore,
         _ => fail!("the unit is etcd or metastore, not {unit}"),
     };
-    programs::find("metastore-core")?;
-    say(&own_units().service(server)?.data.to_string_lossy());
+    require_core_installed()?;
+    say(&systemd_host(Route::OwnUnits).service(server)?.data.to_string_lossy());
     Ok(())
 }
 
-fn require_valid(etcd: &Service) -> Result<()> {
+fn require_valid_settings(etcd: &Service) -> Result<()> {
     require_no_errors(etcd.validate()?.errors_of_settings(), "the settings of etcd.service")
 }
 
@@ -59,79 +69,14 @@ fn checked_etcd_service(host: &Host) -> Result<&Service> {
         (Route::OwnUnits, true) => {
             fail!("{ETCD} runs metastore-core; these steps are for a unit that runs etcd")
         }
-        _ => require_valid(etcd).map(|()| etcd),
+        _ => require_valid_settings(etcd).map(|()| etcd),
     }
-}
-
-/// Asks the server that runs on this host for the members of its cluster.
-///
-/// Returns `None` if no answer can be expected: the unit is stopped, its member refuses
-/// connections, or too few of the configured members run to form a quorum. Any other failure is an
-/// error.
-fn actual_members(host: &Host) -> Result<Option<Vec<Member>>> {
-    let Some(server) = host.running_server()? else { return Ok(None) };
-    let service = host.service(server)?;
-    match Client::connect(service).and_then(|client| client.members()) {
-        Ok(view) => Ok(Some(view.members)),
-        Err(_failure) if cannot_respond(host, server, service) => Ok(None),
-        Err(failure) => fail!(
-            "cannot list the members: {}.\nTo continue without this check, first stop {server} on \
-             all of its members, including this one",
-            failure.reason
-        ),
-    }
-}
-
-/// Whether too few of the configured members may be running to form a quorum, or this host's member
-/// does not serve.
-fn cannot_respond(host: &Host, server: Server, service: &Service) -> bool {
-    let all = members::configured(service);
-    let others = members::without(&all, &service.settings.member.name);
-    let may_be_running =
-        |seen: &Seen| *seen == Seen::Runs(server) || matches!(seen, Seen::Unknown(_));
-    let probed = look_at_members(&others, &host.services());
-    let others_up = probed.iter().filter(|other| may_be_running(&other.seen)).count();
-    // This host's member runs, and counts too.
-    let lacks_quorum = others_up + 1 < quorum(all.len());
-    lacks_quorum || !health::serves(host, server)
-}
-
-/// Fails unless both lists have the same length, because a list that omits members would create a
-/// second cluster. `place` says, for the error, where `listed` comes from.
-fn require_as_many(actual: &[Member], listed: &[Member], place: &str) -> Result<()> {
-    if actual.len() != listed.len() {
-        let all = members::listed(actual);
-        let listed = listed.len();
-        fail!(
-            "the cluster has {} members, but {place} names {listed}; list these:\n{all}",
-            actual.len()
-        );
-    }
-    Ok(())
-}
-
-/// Fails unless the service's settings list the members that the cluster has now. An equal number
-/// is not enough: if a listed member has been replaced, core would wait for it.
-fn require_current_list(host: &Host, service: &Service, place: &str) -> Result<()> {
-    let Some(actual) = actual_members(host)? else { return Ok(()) };
-    let listed = members::configured(service);
-    require_as_many(&actual, &listed, place)?;
-    let is_listed = |member: &Member| {
-        listed.iter().any(|other| other.name == member.name || other.peer_urls == member.peer_urls)
-    };
-    if actual.len() > 1 && !actual.iter().all(is_listed) {
-        fail!(
-            "{place} names other members than the cluster has; list these:\n{}",
-            members::listed(&actual)
-        );
-    }
-    Ok(())
 }
 
 /// Checks that etcd's settings and data can be converted. With `alone`, etcd must also be the only
 /// member of its cluster.
 pub(crate) fn check_etcd(route: Route, alone: bool) -> Result<()> {
-    let host = Host::new(route, None);
+    let host = systemd_host(route);
     let etcd = checked_etcd_service(&host)?;
     let is_running = systemd::property(ETCD, "MainPID")? != "0";
     etcd_data::require_convertible(etcd, is_running)?;
@@ -153,6 +98,8 @@ pub(crate) fn check_etcd(route: Route, alone: bool) -> Result<()> {
             fail!("these steps require a single member that responds; follow those for a cluster");
         }
     } else if route == Route::EtcdUnit {
+        // On this route, core uses etcd's list. In its own units it uses its own list, which
+        // `check_metastore` checks.
         require_current_list(&host, etcd, "etcd's --initial-cluster")?;
     }
     Ok(())
@@ -160,7 +107,7 @@ pub(crate) fn check_etcd(route: Route, alone: bool) -> Result<()> {
 
 /// Checks that metastore's own units are ready to receive etcd's data.
 pub(crate) fn check_metastore() -> Result<()> {
-    let host = own_units();
+    let host = systemd_host(Route::OwnUnits);
     let metastore = host.service(Server::Metastore)?;
     let validation = metastore.validate()?;
     // Errors in the data of an interrupted restore are ignored, because the next restore replaces
@@ -176,25 +123,29 @@ pub(crate) fn check_metastore() -> Result<()> {
     require_current_list(&host, metastore, "METASTORE_INITIAL_CLUSTER")
 }
 
+/// Adds etcd's settings to metastore's settings file, without asking the cluster.
 pub(crate) fn copy_settings() -> Result<()> {
-    let host = own_units();
+    let host = systemd_host(Route::OwnUnits);
     let metastore = host.service(Server::Metastore)?;
     require_no_store(metastore)?;
     let etcd = host.service(Server::Etcd)?;
-    require_valid(etcd)?;
+    require_valid_settings(etcd)?;
     settings::copy(etcd, metastore, BTreeMap::new())
 }
 
+/// Stops etcd, and prevents it from starting again.
 pub(crate) fn retire_etcd() -> Result<()> {
+    // This fails unless the unit and its program are installed.
     Unit::read(ETCD)?;
-    own_units().stop(Server::Etcd)
+    systemd_host(Route::OwnUnits).stop(Server::Etcd)
 }
 
 /// Fails if the cluster has more members than etcd's settings list. After an undo, the members that
 /// were added since the migration could keep a quorum of their own beside the old etcd.
 pub(crate) fn check_undo() -> Result<()> {
-    programs::find("metastore-core")?;
-    let host = Host::detect(None);
+    require_core_installed()?;
+    let record = None;
+    let host = Host::detect(record);
     let configured = members::configured(host.service(Server::Etcd)?);
     match actual_members(&host)? {
         Some(actual) if actual.len() > configured.len() => fail!(
@@ -206,12 +157,13 @@ pub(crate) fn check_undo() -> Result<()> {
     }
 }
 
-/// Checks that a snapshot can be restored for etcd with the members `all`. Returns the name of the
+/// Checks that a snapshot can be restored for etcd with `new_members`. Returns the name of the
 /// program that restores it.
-fn plan_restore(host: &Host, all: &[Member]) -> Result<&'static str> {
+fn checked_restore_tool(host: &Host, new_members: &[Member]) -> Result<&'static str> {
     let etcd = checked_etcd_service(host)?;
+    // The details of a migration are read only to find the image of a kubeadm node's etcd.
     let tool = etcd_data::tool(host, &Details::default())?;
-    if let Some(obstacle) = etcd_data::obstacles(etcd, all).first() {
+    if let Some(obstacle) = etcd_data::obstacles(etcd, new_members).first() {
         fail!("{obstacle}");
     }
     Ok(tool)
@@ -219,12 +171,12 @@ fn plan_restore(host: &Host, all: &[Member]) -> Result<&'static str> {
 
 /// Checks that [`restore`] can succeed with the members in `list`, and saves the list.
 pub(crate) fn check_restore(route: Route, list: &str) -> Result<()> {
-    let host = Host::new(route, None);
-    let all = members::parse(list)?;
+    let host = systemd_host(route);
+    let new_members = members::parse(list)?;
     require_store(host.service(Server::Metastore)?)?;
-    plan_restore(&host, &all)?;
+    checked_restore_tool(&host, &new_members)?;
     if let Some(actual) = actual_members(&host)? {
-        require_as_many(&actual, &all, "your list")?;
+        require_same_count(&actual, &new_members, "your list")?;
     }
     require_no_export()?;
     files::write(Path::new(CHECKED_MEMBERS), &format!("{list}\n"), 0o644)
@@ -233,22 +185,53 @@ pub(crate) fn check_restore(route: Route, list: &str) -> Result<()> {
 /// Replaces etcd's data with the snapshot `file`, which was exported from metastore. `list`
 /// contains the members of the new etcd cluster.
 pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
-    let host = Host::new(route, None);
-    let all = members::parse(list)?;
+    let host = systemd_host(route);
+    let new_members = members::parse(list)?;
     let metastore = host.service(Server::Metastore)?;
-    let source = if route == Route::OwnUnits { CORE } else { ETCD };
     if route == Route::OwnUnits && systemd::is_enabled(CORE)? {
         fail!("{CORE} would start after a reboot; disable it");
     }
-    let tool = plan_restore(&host, &all)?;
+    let tool = checked_restore_tool(&host, &new_members)?;
+    // On this route both servers use one data directory, so the restore replaces metastore's store.
     if route == Route::EtcdUnit {
         require_store(metastore)?;
     }
-    // If no list was saved, there is nothing to compare.
+    require_checked_list(list)?;
+    require_final_snapshot(route, file, metastore)?;
+
+    let etcd = host.service(Server::Etcd)?;
+    etcd_data::restore(tool, file, etcd, &new_members)?;
+    // etcd may be running, because Debian starts an empty etcd when its package is installed.
+    systemd::systemctl(&["stop", ETCD])?;
+    let previous_data = etcd_data::install(etcd)?;
+    // The snapshot is moved next to etcd's previous data. If it stayed in place, a repeated restore
+    // would overwrite newer data.
+    let destination = previous_data.unwrap_or_else(|| etcd.data.join(SET_ASIDE_SNAPSHOT));
+    move_into(&destination, file)?;
+    files::remove(Path::new(CHECKED_MEMBERS)).map(drop)
+}
+
+/// Moves `file` into `directory`, and tells the operator. An earlier file of that name is kept.
+fn move_into(directory: &Path, file: &Path) -> Result<()> {
+    fs::create_dir_all(directory).on("create", directory)?;
+    let mut command = programs::command("mv", &["--backup=numbered", "-t"])?;
+    programs::run(command.arg(directory).arg(file))?;
+    say(&format!("{} is now in {}.", file.display(), directory.display()));
+    Ok(())
+}
+
+/// Fails if [`check_restore`] has saved a list other than `list`.
+fn require_checked_list(list: &str) -> Result<()> {
+    // If no list was saved, `list` takes its place.
     let checked = fs::read_to_string(CHECKED_MEMBERS).unwrap_or_else(|_missing| list.to_owned());
     if checked.trim_end() != list {
         fail!("the list differs from the one that was checked: {}", checked.trim_end());
     }
+    Ok(())
+}
+
+/// Fails unless the snapshot `file` exists, and core is stopped and has not run since the export.
+fn require_final_snapshot(route: Route, file: &Path, metastore: &Service) -> Result<()> {
     if !file.is_file() {
         fail!(
             "{} is missing; export the leader, and copy the file to this host. If the leader has \
@@ -256,23 +239,11 @@ pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
             file.display()
         );
     }
-    if systemd::is_running(source)? {
-        fail!("{source} is running; stop it, and export the leader again");
+    let core_unit = if route == Route::OwnUnits { CORE } else { ETCD };
+    if systemd::is_running(core_unit)? {
+        fail!("{core_unit} is running; stop it, and export the leader again");
     }
-    require_newer_than_log(file, metastore)?;
-
-    let etcd = host.service(Server::Etcd)?;
-    etcd_data::restore(tool, file, etcd, &all)?;
-    // etcd may be running, because Debian starts an empty etcd when its package is installed.
-    systemd::systemctl(&["stop", ETCD])?;
-    let previous_data = etcd_data::install(etcd)?;
-    let aside = previous_data.unwrap_or_else(|| etcd.data.join("left.snapshot/old"));
-    // Move the snapshot next to etcd's previous data. If it stayed in place, a repeated restore
-    // would overwrite newer data.
-    fs::create_dir_all(&aside).on("create", &aside)?;
-    programs::run(programs::command("mv", &["--backup=numbered", "-t"])?.arg(&aside).arg(file))?;
-    say(&format!("{} is now in {}.", file.display(), aside.display()));
-    files::remove(Path::new(CHECKED_MEMBERS)).map(drop)
+    require_newer_than_log(file, metastore)
 }
 
 /// Fails if metastore has written its Raft log after `file` was written, because the snapshot may
@@ -291,13 +262,13 @@ fn require_newer_than_log(file: &Path, metastore: &Service) -> Result<()> {
 /// Moves the contents of a metastore data directory into a new subdirectory `left.*/old`. The entry
 /// `kept`, `lost+found` and earlier `left.*` directories stay in place.
 pub(crate) fn set_aside(directory: &Path, kept: Option<&OsStr>) -> Result<()> {
-    let marks = [Name::Identity.as_str(), Name::Restoring.as_str(), OLD_MEMBER];
-    let contains_store = marks.iter().any(|name| directory.join(name).exists());
+    let signs_of_store = [Name::Identity.as_str(), Name::Restoring.as_str(), OLD_MEMBER];
+    let contains_store = signs_of_store.iter().any(|name| directory.join(name).exists());
     if !contains_store && !files::is_setting_aside(directory) {
         fail!("{} contains no store of metastore", directory.display());
     }
-    let is_chosen = |name: &OsStr| {
+    let is_moved = |name: &OsStr| {
         name != "lost+found" && !name.to_string_lossy().starts_with("left.") && Some(name) != kept
     };
-    files::set_aside(directory, is_chosen).map(drop)
+    files::set_aside(directory, is_moved).map(drop)
 }

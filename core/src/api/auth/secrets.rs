@@ -1,5 +1,6 @@
-//! Loads the JWT keys and the passwords that the settings refer to. They are read before anything
-//! is started, so that a bad file is reported as an error in the settings.
+//! Loads the JWT keys and the passwords that the settings refer to, and checks the TLS files with
+//! which a standby connects to its source. All of them are read before anything is started, so that
+//! a bad file is reported as an error in the settings.
 
 use std::sync::Arc;
 
@@ -9,6 +10,23 @@ use metastore_settings::{
 
 use super::authenticator::Authenticator;
 use crate::tls::Outgoing;
+
+/// A setting that contains a password. With the suffix `_FILE`, its variable names a file instead.
+struct PasswordSetting {
+    variable: &'static str,
+    /// What to do if the password contains an invisible character.
+    remedy: &'static str,
+}
+
+const ROOT_PASSWORD: PasswordSetting = PasswordSetting {
+    variable: "METASTORE_ROOT_PASSWORD",
+    remedy: "unless that is intended, remove the character, and if root already exists, run \
+        `metastore-core root-password`",
+};
+const FOLLOW_PASSWORD: PasswordSetting = PasswordSetting {
+    variable: "METASTORE_FOLLOW_PASSWORD",
+    remedy: "unless that is intended, remove the character",
+};
 
 #[derive(Debug)]
 pub struct Secrets {
@@ -21,53 +39,57 @@ impl Secrets {
     /// Reads all secrets. If any cannot be read, returns all errors together.
     pub fn load(settings: &Settings) -> Result<Self, Vec<ConfigError>> {
         let mut warnings = Vec::new();
-        // Reads one password, if it is set, and adds a warning if it contains an invisible
-        // character. `further_remedy` is appended to the advice in that warning.
-        let mut read_password = |password: Option<&Password>,
-                                 variable: &str,
-                                 further_remedy: &str| {
-            let Some(password) = password else { return Ok(None) };
-            let suffix = if matches!(password, Password::File(_)) { "_FILE" } else { "" };
-            let finding =
-                |why, remedy| settings.finding(&format!("{variable}{suffix}"), why, remedy);
-            let remove = format!("unless that is intended, remove the character{further_remedy}");
-            let text = password_text(password)
-                .map_err(|why| finding(why, "name a file that has only the password"))?;
-            if let Some(why) = invisible_in_password(&text) {
-                warnings.push(finding(why, &remove));
-            }
-            Ok::<_, ConfigError>(Some(text))
-        };
-
-        let reset = ", and if root already exists, run `metastore-core root-password`";
-        let root =
-            read_password(settings.auth.root_password.as_ref(), "METASTORE_ROOT_PASSWORD", reset);
-        let follow = &settings.follow;
-        let mut errors = Vec::new();
-        // A standby follows another cluster, its source. Its password and TLS files are only
-        // checked here, because each connection to the source reads them again.
-        if !follow.urls.is_empty() {
-            let password = follow.login.as_ref().map(|login| &login.password);
-            if let Err(error) = read_password(password, "METASTORE_FOLLOW_PASSWORD", "") {
-                errors.push(error);
-            }
-            if let Err(error) = Outgoing::load(&follow.tls, &settings.tls) {
-                errors.push(*error);
-            }
-        }
-        match (Authenticator::new(&settings.auth), root) {
+        let root_password = settings.auth.root_password.as_ref();
+        let root_password = ROOT_PASSWORD.read(root_password, settings, &mut warnings);
+        let mut errors = source_credential_errors(settings, &mut warnings);
+        match (Authenticator::new(&settings.auth), root_password) {
             (Ok(authenticator), Ok(root_password)) if errors.is_empty() => {
                 Ok(Self { authenticator: Arc::new(authenticator), root_password, warnings })
             }
-            (authenticator, root) => {
-                if let Err(error) = authenticator {
-                    errors.push(error);
-                }
-                if let Err(error) = root {
-                    errors.push(error);
-                }
+            (authenticator, root_password) => {
+                errors.extend(authenticator.err());
+                errors.extend(root_password.err());
                 Err(errors)
             }
         }
+    }
+}
+
+/// Checks the password and the TLS files with which a standby connects to its source, the cluster
+/// that it follows. They are not kept, because each connection reads them again.
+fn source_credential_errors(settings: &Settings, warnings: &mut Vec<Warning>) -> Vec<ConfigError> {
+    let follow = &settings.follow;
+    let mut errors = Vec::new();
+    if follow.urls.is_empty() {
+        return errors;
+    }
+    let password = follow.login.as_ref().map(|login| &login.password);
+    if let Err(error) = FOLLOW_PASSWORD.read(password, settings, warnings) {
+        errors.push(error);
+    }
+    if let Err(error) = Outgoing::load(&follow.tls, &settings.tls) {
+        errors.push(*error);
+    }
+    errors
+}
+
+impl PasswordSetting {
+    /// Reads the password, if it is set, and adds a warning if it contains an invisible character.
+    fn read(
+        &self,
+        password: Option<&Password>,
+        settings: &Settings,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<Option<Secret>, ConfigError> {
+        let Some(password) = password else { return Ok(None) };
+        let suffix = if matches!(password, Password::File(_)) { "_FILE" } else { "" };
+        let variable = format!("{}{suffix}", self.variable);
+        let text = password_text(password).map_err(|why| {
+            settings.finding(&variable, why, "name a file that has only the password")
+        })?;
+        if let Some(why) = invisible_in_password(&text) {
+            warnings.push(settings.finding(&variable, why, self.remedy));
+        }
+        Ok(Some(text))
     }
 }

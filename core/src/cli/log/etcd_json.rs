@@ -31,6 +31,7 @@ where
             Level::INFO => "info",
             Level::DEBUG | Level::TRACE => "debug",
         };
+        // The string of `ts` is opened here, and closed by the last write.
         write!(line, r#"{{"level":"{level}","ts":""#)?;
         SystemTime.format_time(&mut line)?;
         let file = metadata.file().and_then(|path| path.rsplit("src/").next()).unwrap_or_default();

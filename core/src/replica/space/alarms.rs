@@ -16,10 +16,12 @@ pub(crate) fn command_for_disk_level(
 ) -> Option<Command> {
     let kind = AlarmKind::NoSpace;
     let cause = AlarmCause::Disk;
-    match (level, clear_command_for_disk(member, alarms)) {
-        (Level::Low, None) => Some(Command::RaiseAlarm { member, kind, cause }),
-        (Level::Ample, clear_if_raised) => clear_if_raised,
-        (Level::Low, Some(_)) | (Level::Between, _) => None,
+    let clear_command = clear_command_for_disk(member, alarms);
+    let is_raised = clear_command.is_some();
+    match level {
+        Level::Low if !is_raised => Some(Command::RaiseAlarm { member, kind, cause }),
+        Level::Ample => clear_command,
+        Level::Low | Level::Between => None,
     }
 }
 
@@ -46,14 +48,14 @@ impl AlarmLog {
         if self.logged == raised {
             return;
         }
-        let name_of = |id: u64| membership.members.get(&id).map_or("", |it| it.name.as_str());
+        let member_name = |id: u64| membership.members.get(&id).map_or("", |it| it.name.as_str());
         for alarm in raised.iter().filter(|alarm| !self.logged.contains(alarm)) {
             let member = format!("{:x}", alarm.member);
             tracing::warn!(
-                name = name_of(alarm.member),
+                name = member_name(alarm.member),
                 member,
                 "the alarm {} is raised: {}",
-                name(alarm),
+                alarm_name(alarm),
                 advice(alarm)
             );
         }
@@ -64,17 +66,17 @@ impl AlarmLog {
                 _ => "another alarm is still raised",
             };
             tracing::warn!(
-                name = name_of(alarm.member),
+                name = member_name(alarm.member),
                 member,
                 "the alarm {} is cleared: {now}",
-                name(alarm)
+                alarm_name(alarm)
             );
         }
         self.logged = raised.to_vec();
     }
 }
 
-fn name(alarm: &Alarm) -> &'static str {
+fn alarm_name(alarm: &Alarm) -> &'static str {
     match (alarm.kind, alarm.cause) {
         (AlarmKind::Corrupt, _) => "CORRUPT",
         (AlarmKind::NoSpace, AlarmCause::Disk) => "NOSPACE for the disk",

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
-use metastore_messages::failpoints::Limit;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
 
+use super::flushes::Flushes;
 use super::reclaim::{self, Reclamation};
 use crate::api::{Context, Freed};
 use crate::clock;
-use crate::replica::{Input, Level, MemberStatus};
+use crate::replica::{Input, Level};
 use crate::server::threads::spawn;
 use crate::store::Store;
 
@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Core warns if no sidecar has called for this long, because core does not compact by itself.
 const NO_SIDECAR_MS: i64 = 10 * 60 * 1000;
 
-/// Wakes and stops the thread.
+/// The handle with which other threads wake and stop the thread `upkeep`.
 #[derive(Debug, Default)]
 pub(crate) struct Upkeep {
     requests: Mutex<Requests>,
@@ -102,8 +102,10 @@ struct Rounds {
 impl Rounds {
     fn round(&mut self) -> Result<(), Fault> {
         self.probe_store_and_disk()?;
+        // The engine's cache and memtables follow the amount of data.
         self.store.engine().tune();
         self.warn_if_no_sidecar();
+        // Compacted history and the unflushed part of the log will give their space back.
         let reclaimable = self.reclamation.history_disk_bytes() + self.flushes.replay_bytes();
         self.context.replica.status.space.note_reclaimable(reclaimable);
         self.reclamation.follow_compaction();
@@ -119,7 +121,7 @@ impl Rounds {
         }
 
         let durable = self.store.durable()?;
-        self.flushes.durable = durable.applied;
+        self.flushes.set_durable(durable.applied);
         self.report_durable(durable.applied);
         // Without space for a flush, there is no space to rewrite files either.
         if is_reclaim_due && has_flushed {
@@ -135,7 +137,8 @@ impl Rounds {
         // short.
         let repair_needs_log = status.state().holds_log && status.space.level() == Level::Ample;
         // The report is repeated if the last truncation kept entries that backups still needed.
-        let is_report_due = index > self.reported_durable || status.stored_log.is_holding();
+        let backups_held_entries = status.stored_log.is_holding();
+        let is_report_due = index > self.reported_durable || backups_held_entries;
         if repair_needs_log || !is_report_due {
             return;
         }
@@ -167,6 +170,7 @@ impl Rounds {
         let read = context.replica.reader.get(b"\0");
         context.replica.status.set_local_read(read.is_ok(), clock::monotonic_ms());
         read?;
+        // The default quota is raised if the volume has grown.
         context.replica.quota.follow_volume();
         context.replica.quota.check_disk();
         Ok(())
@@ -181,98 +185,5 @@ impl Rounds {
                  start the sidecar, or compact with etcdctl"
             );
         }
-    }
-}
-
-/// The store is flushed when a restart would have to replay more entries than this. A restart
-/// applies about 100,000 entries a second.
-const REPLAY_MAX: u64 = 50_000;
-/// The store is flushed when a restart would have to read more bytes of the log than this. The
-/// limit is needed because entries that change nothing do not fill RocksDB's memtables.
-const REPLAY_BYTES_MAX: u64 = 256 << 20;
-/// The limit in place of [`REPLAY_BYTES_MAX`] while free space is low: the log frees its space
-/// only after a flush.
-const LOW_DISK_REPLAY_BYTES_MAX: u64 = 2 << 20;
-
-/// Decides when rows are flushed to files.
-///
-/// The store flushes by itself when its memory is full. But a restart applies again all entries
-/// whose rows were not flushed, and small entries fill the memory slowly. So core flushes earlier.
-pub(super) struct Flushes {
-    status: Arc<MemberStatus>,
-    /// The index of the last entry whose rows are flushed. A restart replays the entries after it.
-    pub durable: u64,
-    /// A sample of the applied index. When this index has become durable, `sampled_bytes` becomes
-    /// `flushed_bytes`, and a new sample is taken.
-    sampled_index: u64,
-    /// The bytes of all entries that were applied up to `sampled_index`.
-    sampled_bytes: u64,
-    /// A lower bound for the bytes of the entries whose rows are flushed.
-    flushed_bytes: u64,
-    /// The number of live keys in the last round.
-    keys: i64,
-    /// The decrease in the number of keys, summed over the rounds since a flush was last due.
-    deleted_keys: u64,
-    /// Whether the disk was low in the last round.
-    was_low: bool,
-}
-
-impl Flushes {
-    pub(crate) fn new(status: Arc<MemberStatus>, durable: u64) -> Self {
-        let keys = status.keys();
-        Self {
-            status,
-            durable,
-            sampled_index: 0,
-            sampled_bytes: 0,
-            flushed_bytes: 0,
-            keys,
-            deleted_keys: 0,
-            was_low: false,
-        }
-    }
-
-    /// Updates the counters, and returns whether the store should be flushed now. It must be called
-    /// once in each round.
-    fn plan_round(&mut self) -> bool {
-        let is_replay_long = self.check_replay_length();
-        if is_replay_long {
-            self.deleted_keys = 0;
-        }
-        let has_become_low = self.check_became_low();
-        has_become_low || is_replay_long
-    }
-
-    /// Bytes of the entries that the log must keep until the next flush.
-    fn replay_bytes(&self) -> u64 {
-        self.status.applied_bytes() - self.flushed_bytes
-    }
-
-    /// Updates the counters, and returns whether a replay would be long: more than 50,000 entries
-    /// or 256 MiB are not flushed, or the number of keys fell by more than 50,000.
-    fn check_replay_length(&mut self) -> bool {
-        let previous_keys = std::mem::replace(&mut self.keys, self.status.keys());
-        self.deleted_keys += previous_keys.saturating_sub(self.keys).max(0).cast_unsigned();
-        let applied = self.status.applied_index();
-        let bytes = self.status.applied_bytes();
-        if self.durable >= self.sampled_index {
-            self.flushed_bytes = self.sampled_bytes;
-            self.sampled_index = applied;
-            self.sampled_bytes = bytes;
-        }
-        let entries_max = Limit::UnflushedEntries.or(REPLAY_MAX as usize) as u64;
-        // `check_became_low` runs later, so this uses the disk's level of the previous round.
-        let bytes_max = if self.was_low { LOW_DISK_REPLAY_BYTES_MAX } else { REPLAY_BYTES_MAX };
-        applied.saturating_sub(self.durable) > entries_max
-            || self.deleted_keys > REPLAY_MAX
-            || self.replay_bytes() > bytes_max
-    }
-
-    /// Records whether disk space is low, and returns whether it has become low since the last
-    /// round. The store is then flushed while some space is left.
-    fn check_became_low(&mut self) -> bool {
-        let is_low = self.status.space.level() == Level::Low;
-        let was_low = std::mem::replace(&mut self.was_low, is_low);
-        is_low && !was_low
     }
 }

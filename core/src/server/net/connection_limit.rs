@@ -23,10 +23,13 @@ use crate::api::Context;
 use crate::api::facts::resident_bytes;
 use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_bytes};
 
-/// The bounds of the number of probes. That many connections may wait for their request, and as
-/// many may be served. The client URLs and the metrics URLs are counted separately.
+/// The bounds of `probes_max`. Up to `probes_max` probes may wait for their request, and the same
+/// number may be served. The client URLs and the metrics URLs are counted separately.
 const PROBES_MIN: usize = 4;
 const PROBES_MAX: usize = 32;
+/// Probes need this many sets of file descriptors: the client URLs and the metrics URLs each have
+/// probes that wait for a request, that are served, and that were evicted.
+const PROBE_FILE_SETS: usize = 6;
 /// A connection beyond the limit is closed unless it begins a request within this time.
 const PROBE_BEGINS_WITHIN: Duration = Duration::from_secs(1);
 /// How often a probe that waits for admission checks whether evicted connections have closed.
@@ -42,7 +45,8 @@ const CLOSED_FOR_MEMORY: &str = "its connection was closed because core is near 
 const CLOSED_FOR_PROBE: &str =
     "its connection was beyond the limit, and was closed for a newer one";
 
-/// Connections, the oldest first. Some may have ended.
+/// Connections, the oldest first. Some may have ended. A connection is closed, or *evicted*,
+/// through its [`ConnectionMemory`].
 type Connections = Mutex<VecDeque<Weak<ConnectionMemory>>>;
 
 pub(super) struct ConnectionLimit {
@@ -51,8 +55,10 @@ pub(super) struct ConnectionLimit {
     files_max: usize,
     memory_limit: Option<u64>,
     overcommitted: Connections,
-    has_overcommitted: Notify,
-    /// The connections beyond the limit that are not admitted as probes yet.
+    /// Wakes [`Self::evict_near_memory_limit`] when a connection is added to `overcommitted`.
+    overcommit_added: Notify,
+    /// The connections beyond the limit that are not admitted as probes yet. If the set is full, a
+    /// new connection displaces the oldest one.
     before_request: Stage,
     /// The admitted probes, including evicted ones that have not closed yet.
     probes: Connections,
@@ -63,9 +69,7 @@ impl ConnectionLimit {
     /// `files_max` is the number of connections that the limit of open files allows.
     pub(super) fn new(context: &Arc<Context>, files_max: usize, memory_limit: Option<u64>) -> Self {
         let connections_max = files_max.min(context.admission.memory.connections_max());
-        // Probes need six sets of file descriptors: the client URLs and the metrics URLs each have
-        // probes that wait for a request, that are served, and that were evicted.
-        let files_per_set = (files_max - connections_max) / 6;
+        let files_per_set = (files_max - connections_max) / PROBE_FILE_SETS;
         let probes_max = files_per_set.clamp(PROBES_MIN, PROBES_MAX);
         Self {
             context: Arc::clone(context),
@@ -73,7 +77,7 @@ impl ConnectionLimit {
             files_max,
             memory_limit,
             overcommitted: Mutex::default(),
-            has_overcommitted: Notify::new(),
+            overcommit_added: Notify::new(),
             before_request: Stage::new(probes_max),
             probes: Mutex::default(),
             probes_max,
@@ -126,8 +130,8 @@ impl ConnectionLimit {
             return false;
         }
         probes.push_back(Arc::downgrade(connection));
-        let all_but_newest = probes.iter().rev().skip(self.probes_max);
-        for probe in all_but_newest.filter_map(Weak::upgrade) {
+        let excess_probes = probes.iter().rev().skip(self.probes_max);
+        for probe in excess_probes.filter_map(Weak::upgrade) {
             probe.evict(CLOSED_FOR_PROBE);
         }
         true
@@ -138,7 +142,7 @@ impl ConnectionLimit {
     pub(super) async fn evict_near_memory_limit(self: Arc<Self>) {
         loop {
             match self.overcommit() {
-                Overcommit::None => self.has_overcommitted.notified().await,
+                Overcommit::None => self.overcommit_added.notified().await,
                 Overcommit::Fits | Overcommit::Full => {}
                 Overcommit::Excess(count) => self.evict_newest_overcommitted(count),
             }
@@ -165,23 +169,28 @@ impl ConnectionLimit {
         let share = share.take(connection_bytes(has_tls))?;
         match self.overcommit() {
             Overcommit::None => {}
-            Overcommit::Fits => {
-                let mut overcommitted = self.overcommitted.lock();
-                // Remove the ended connections before the queue would have to grow.
-                if overcommitted.len() == overcommitted.capacity() {
-                    overcommitted.retain(|weak| weak.strong_count() > 0);
-                }
-                overcommitted.push_back(Arc::downgrade(connection));
-                self.has_overcommitted.notify_one();
-            }
+            Overcommit::Fits => self.add_overcommitted(connection),
             Overcommit::Full | Overcommit::Excess(_) => return None,
         }
         Some(share)
     }
 
+    fn add_overcommitted(&self, connection: &Arc<ConnectionMemory>) {
+        let mut overcommitted = self.overcommitted.lock();
+        // Remove the ended connections before the queue would have to grow.
+        if overcommitted.len() == overcommitted.capacity() {
+            overcommitted.retain(|weak| weak.strong_count() > 0);
+        }
+        overcommitted.push_back(Arc::downgrade(connection));
+        self.overcommit_added.notify_one();
+    }
+
+    /// Whether connections are overcommitted, and if so, whether the free memory allows another one
+    /// (`Fits`), allows no more (`Full`), or requires that some are closed (`Excess`).
     fn overcommit(&self) -> Overcommit {
         let Some(limit) = self.memory_limit else { return Overcommit::None };
-        self.context.admission.memory.overcommit(|| limit.saturating_sub(resident_bytes()) as usize)
+        let free_bytes = || limit.saturating_sub(resident_bytes()) as usize;
+        self.context.admission.memory.overcommit(free_bytes)
     }
 
     fn note_refusal(&self, reason: &'static str) {

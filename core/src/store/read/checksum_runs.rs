@@ -98,7 +98,7 @@ impl<'d> Runs<'d> {
 
     fn merge_runs(self, mut visit: impl FnMut(RowChecksum)) -> io::Result<()> {
         let sorted = self.sorter.finish()?;
-        let mut merge = sorted.merge(sorted.runs() * BUFFER_BYTES)?;
+        let mut merge = sorted.merge(sorted.run_count() * BUFFER_BYTES)?;
         // Runs that were written before the bound was lowered may contain positions beyond it.
         while let Some(at) = merge.next_key()?.filter(|at| *at < self.upper_bound) {
             let mut bytes = [0; BODY_BYTES_MAX];

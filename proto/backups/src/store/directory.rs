@@ -86,18 +86,19 @@ pub(super) fn walk(
         if !is_ours(&file_name) {
             continue;
         }
-        let name = format!("{name}/{file_name}");
+        let object_name = format!("{name}/{file_name}");
         let Some(metadata) = existing_metadata(&path)? else { continue };
-        // At these levels, the name of a directory is a number, or the name of a document whose
-        // versions it contains, such as `versions/proof.json`.
+        // Below a cluster's directory, the name of a directory is a number, or the name of a
+        // document whose versions it contains, such as `versions/proof.json`.
         let is_our_directory =
             file_name.bytes().all(|it| it.is_ascii_hexdigit()) || file_name.ends_with(".json");
-        if metadata.is_file() && name.as_str() > after {
+        let depth = object_name.split('/').count();
+        if metadata.is_file() && object_name.as_str() > after {
             let modified_ms =
                 metadata.mtime().saturating_mul(1000) + metadata.mtime_nsec() / 1_000_000;
-            visit(Listed { name, bytes: metadata.len(), modified_ms })?;
-        } else if metadata.is_dir() && is_our_directory && name.split('/').count() < DEPTH_MAX {
-            walk(root, &name, after, visit)?;
+            visit(Listed { name: object_name, bytes: metadata.len(), modified_ms })?;
+        } else if metadata.is_dir() && is_our_directory && depth < DEPTH_MAX {
+            walk(root, &object_name, after, visit)?;
         }
     }
     Ok(())

@@ -3,7 +3,8 @@
 //!
 //! Names in capitals are marker files in the data directory. An *incarnation* is a random number
 //! that identifies a data directory. A *forced recovery* makes this member the only member of its
-//! cluster. A *standby* is a live copy of another cluster, its *source*.
+//! cluster. A *standby* is a live copy of another cluster, its *source*. *Siblings* are the other
+//! pods of the StatefulSet, and the *listed* members are those that the settings name.
 
 use std::fmt;
 
@@ -16,14 +17,20 @@ pub enum StartStep {
     AskForQuorum,
     /// Deletes `REJOIN`, so that the damaged data stays in use.
     KeepDamaged,
-    /// Moves the data into `set-aside/`, for the reason in `REJOIN` if that file exists.
+    /// Moves the data into `set-aside/`, because it is of no more use to the cluster. The value is
+    /// the reason that the file `REJOIN` records, if that file exists.
     SetAside(Option<Rejoin>),
+    /// Deletes `state/` and `log/`, whose creation was interrupted.
     DiscardUnfinished,
+    /// Deletes `CREATING`, because the data is complete.
     FinishCreation,
+    /// Converts data that has an older storage format.
     Migrate,
     /// Creates the file that keeps etcd from starting on this directory.
     Guard,
+    /// Opens the peer port, if there are other members.
     Listen,
+    /// Deletes `restoring/`, which an interrupted restore has left.
     DiscardRestore,
     /// Writes the number of the requested forced recovery to `FORCED`, so that the request is not
     /// used again. This also happens if there was no data to recover.
@@ -45,6 +52,7 @@ pub enum StartStep {
     /// Joins through the pods with these ordinals. If the list is empty, joins through the listed
     /// members that have data.
     Join(Vec<u32>),
+    /// Restores the data that METASTORE_RESTORE_FROM names.
     Restore,
     /// Makes the first copy of a standby.
     Copy,
@@ -64,9 +72,11 @@ pub enum StartStep {
     Install,
     /// Performs a forced recovery.
     Force,
+    /// Deletes the markers of damaged, different or duplicate data.
     ClearMarkers,
     /// Pauses, and discards the other members' responses so that they are asked again.
     Wait(Wait),
+    /// Exits without changing any data.
     Refuse(Refusal),
     /// A final step: creates the cluster of these incarnations. If the list is empty, this member
     /// is the only one.
@@ -78,6 +88,7 @@ pub enum StartStep {
 /// Why a starting member waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wait {
+    /// The members cannot agree to bootstrap a cluster yet, for this reason.
     Bootstrap(Reason),
     /// The directory contains data of etcd, and another member may still be restoring its copy.
     BesideEtcd,
@@ -91,11 +102,11 @@ pub enum Wait {
     Silent(Vec<u32>),
     /// The StatefulSet's number of replicas is not known, for this reason.
     Replicas(String),
-    /// Pods with lower ordinals bootstrap.
+    /// This pod waits until the pods with lower ordinals have created the cluster.
     Cluster,
-    /// Pod 0 restores.
+    /// This pod waits until pod 0 has restored the data.
     Restore,
-    /// Pod 0, or the first listed member, copies the source.
+    /// This member waits until pod 0, or the first listed member, has copied the source.
     Copy,
 }
 
@@ -104,6 +115,7 @@ pub enum Wait {
 pub enum Refusal {
     /// The identity of the data is missing, damaged or of an unknown format.
     Unusable,
+    /// The directory contains a restore that has not finished.
     UnfinishedRestore,
     /// A forced recovery is requested, but the directory is empty.
     ForceWithoutData,
@@ -120,7 +132,7 @@ pub enum Refusal {
 }
 
 impl StartStep {
-    /// Whether it fills the directory with a restore.
+    /// Whether the step restores existing data into the data directory.
     pub fn restores(&self) -> bool {
         matches!(self, Self::Restore | Self::Copy | Self::Promote)
     }

@@ -39,7 +39,7 @@ const NAME_COPIES: usize = 8;
 /// Converts an error to the form in which these services send it. As in etcd, an error of the store
 /// keeps its text, but gets the code Unknown. Errors after which a client should try again keep
 /// their code.
-pub(super) fn uncoded(error: Status) -> Status {
+pub(super) fn to_lock_error(error: Status) -> Status {
     use Code::{Cancelled, DeadlineExceeded, Internal, ResourceExhausted, Unavailable};
     match error.code() {
         Unavailable | DeadlineExceeded | Cancelled | Internal | ResourceExhausted => error,
@@ -48,8 +48,8 @@ pub(super) fn uncoded(error: Status) -> Status {
 }
 
 /// Executes a command. NOSPACE is given the code Unknown here, like other errors of the store. It
-/// normally shares the code ResourceExhausted with rate limits, so [`uncoded`] would leave it
-/// unchanged.
+/// normally shares the code ResourceExhausted with rate limits, so [`to_lock_error`] would leave
+/// it unchanged.
 pub(super) async fn write(call: &Call, command: Command) -> Result<Written, Status> {
     forward::write(call, command).await.map_err(|error| match error {
         RequestError::Rejected(Rejection::NoSpace) => Status::unknown(error.to_string()),
@@ -81,6 +81,7 @@ pub(super) struct Decided {
     pub revision: i64,
 }
 
+/// Like [`write()`], for a transaction of which only the outcome is needed.
 pub(super) async fn propose(call: &Call, txn: Txn) -> Result<Decided, Status> {
     let written = write(call, Command::Txn(txn)).await?;
     let revision = written.revision();
@@ -113,9 +114,13 @@ pub(super) fn store(context: &Context) -> (&Reader, &Arc<ReadPools>) {
 
 /// Reads the key of `place`. Returns its newest version, and the revision of the read. The version
 /// is `None` if the key was deleted, even if it has been created again since.
-pub(super) fn read(context: &Context, place: &Place) -> Result<(Option<Version>, i64), Status> {
-    let found =
-        context.admission.read_pools.misses.track(|| context.replica.reader.get(&place.key));
+pub(super) fn read_place(
+    context: &Context,
+    place: &Place,
+) -> Result<(Option<Version>, i64), Status> {
+    // `track` records a cache miss if the read has waited for the disk.
+    let cache_misses = &context.admission.read_pools.misses;
+    let found = cache_misses.track(|| context.replica.reader.get(&place.key));
     let (version, revision) = found.map_err(|fault| status::fault(&fault))?;
     Ok((version.filter(|version| version.fields().create == place.create), revision))
 }
@@ -131,6 +136,7 @@ pub(super) async fn interruption(call: Arc<Call>) -> Status {
             None => std::future::pending().await,
         }
     };
+    // Like a watcher, the call waits for events, so it is sent away under the same conditions.
     tokio::select! {
         () = deadline_passed => status::DEADLINE_EXCEEDED.into(),
         error = call.worker.context.dismissal_of_watcher(call.needs_leader()) => error,

@@ -2,7 +2,7 @@
 //!
 //! The keys under the name of a lock or an election form a queue, in the order of their creation.
 //! The first key holds the lock, or leads. A `Place` is a key with its create revision. As in etcd,
-//! most errors are sent with the code Unknown, which `uncoded` sets.
+//! most errors are sent with the code Unknown, which `to_lock_error` sets.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use metastore_domain::lease::locks::{Place, commands};
 use metastore_messages::{v3electionpb, v3lockpb};
 use tonic::Status;
 
-use super::calls::{self, uncoded};
+use super::calls::{self, to_lock_error};
 use super::observer::{self, Observer};
 use super::waiter::{self, Granted, Request};
 use crate::api::status;
@@ -29,7 +29,7 @@ pub async fn lock(call: Call, request: v3lockpb::LockRequest) -> Result<EncodedR
     let request = Request { name, lease, value: None, gone: status::SESSION_EXPIRED };
     let call = Arc::new(call);
     let Granted { place, granted_at, .. } =
-        waiter::acquire(&call, request).await.map_err(uncoded)?;
+        waiter::acquire(&call, request).await.map_err(to_lock_error)?;
     let header = Some(header::at(&call.worker.context, granted_at));
     Ok(EncodedResponse::of(&v3lockpb::LockResponse { header, key: place.key }))
 }
@@ -40,11 +40,11 @@ pub async fn unlock(
     request: v3lockpb::UnlockRequest,
 ) -> Result<EncodedResponse, Status> {
     if request.key.is_empty() {
-        return Err(uncoded(status::EMPTY_KEY.into()));
+        return Err(to_lock_error(status::EMPTY_KEY.into()));
     }
-    calls::check_size(&call, request.key.len()).map_err(uncoded)?;
+    calls::check_size(&call, request.key.len()).map_err(to_lock_error)?;
     let command = Command::DeleteRange(commands::delete(request.key));
-    let revision = calls::write(&call, command).await.map_err(uncoded)?.revision();
+    let revision = calls::write(&call, command).await.map_err(to_lock_error)?.revision();
     let header = Some(header::at(&call.worker.context, revision));
     Ok(EncodedResponse::of(&v3lockpb::UnlockResponse { header }))
 }
@@ -57,7 +57,7 @@ pub async fn campaign(
     let call = Arc::new(call);
     let name = detached(&request.name);
     let acquiring = waiter::acquire(&call, candidate(request));
-    let Granted { place, lease, entered_at, .. } = acquiring.await.map_err(uncoded)?;
+    let Granted { place, lease, entered_at, .. } = acquiring.await.map_err(to_lock_error)?;
     Ok(EncodedResponse::of(&v3electionpb::CampaignResponse {
         header: Some(header::at(&call.worker.context, entered_at)),
         leader: Some(v3electionpb::LeaderKey { name, key: place.key, rev: place.create, lease }),
@@ -87,7 +87,7 @@ pub async fn proclaim(
         let decided = calls::propose(&call, txn).await?;
         if decided.has_succeeded { Ok(decided.revision) } else { Err(status::NOT_ELECTED.into()) }
     };
-    let revision = proclaiming.await.map_err(uncoded)?;
+    let revision = proclaiming.await.map_err(to_lock_error)?;
     let header = Some(header::at(&call.worker.context, revision));
     Ok(EncodedResponse::of(&v3electionpb::ProclaimResponse { header }))
 }
@@ -97,8 +97,8 @@ pub async fn resign(
     call: Call,
     request: v3electionpb::ResignRequest,
 ) -> Result<EncodedResponse, Status> {
-    let (place, _lease) = named_place(&call, request.leader, 0).map_err(uncoded)?;
-    let decided = calls::propose(&call, commands::resign(&place)).await.map_err(uncoded)?;
+    let (place, _lease) = named_place(&call, request.leader, 0).map_err(to_lock_error)?;
+    let decided = calls::propose(&call, commands::resign(&place)).await.map_err(to_lock_error)?;
     let header = Some(header::at(&call.worker.context, decided.revision));
     Ok(EncodedResponse::of(&v3electionpb::ResignResponse { header }))
 }
@@ -124,7 +124,7 @@ pub async fn leader(
     call: Call,
     request: v3electionpb::LeaderRequest,
 ) -> Result<EncodedResponse, Status> {
-    let found = observer::leader(&call, &request.name).await.map_err(uncoded)?;
+    let found = observer::leader(&call, &request.name).await.map_err(to_lock_error)?;
     Ok(found.ok_or(status::NONE_ELECTED)?)
 }
 
@@ -134,15 +134,15 @@ pub async fn observe(
     call: Call,
     request: v3electionpb::LeaderRequest,
 ) -> Result<ResponseStream, Status> {
-    let mut observer = Observer::start(call, &request.name).await.map_err(uncoded)?;
+    let mut observer = Observer::start(call, &request.name).await.map_err(to_lock_error)?;
     // Free the request before the wait. Its name keeps the whole request buffer in memory, and the
     // call is not charged for that.
     drop(request);
-    let first = observer.next().await.map_err(uncoded)?;
+    let first = observer.next().await.map_err(to_lock_error)?;
     // The state becomes `None` after an error, which ends the stream.
     let later = stream::unfold(Some(observer), |observer| async {
         let mut observer = observer?;
-        let next = observer.next().await.map_err(uncoded);
+        let next = observer.next().await.map_err(to_lock_error);
         let goes_on = next.is_ok();
         Some((next, goes_on.then_some(observer)))
     });

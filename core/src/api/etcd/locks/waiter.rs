@@ -3,11 +3,11 @@
 //! The keys under a name form a *queue*, in the order of their creation. A call puts its key, and
 //! waits until that key is the first. A *place* is a key with its create revision. The call follows
 //! the queue through a *mirror*, which is this member's in-memory copy of it. If the call gives up,
-//! its key is deleted where that is safe, so that it does not block the keys behind it.
+//! its key is deleted where that is safe, so that it does not block the keys behind it
+//! (`queued.rs`).
 
 use std::cmp::Ordering;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use metastore_domain::auth::{Need, Needs};
@@ -17,17 +17,16 @@ use metastore_domain::lease::locks::{Mirror, Place, commands};
 use metastore_domain::view::Detail;
 use metastore_domain::{Command, KeyRange};
 use metastore_messages::etcdserverpb as pb;
-use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::calls;
+use super::queued::Queued;
 use crate::api::error::RequestError;
 use crate::api::forward::{self, Written};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::worker::call::Call;
 use crate::api::worker::queues::Registration;
-use crate::api::worker::state::Worker;
 use crate::replica::{Kept, Slices, Taken, Unavailable};
 
 /// A call that wants to be the first of a queue.
@@ -64,26 +63,29 @@ impl Needs for Rights<'_> {
 }
 
 /// Puts the call's key, and waits until it is the first. If the call is cancelled, passes its
-/// deadline or loses its rights, the key is deleted where that is safe (see [`delete`]). The key
+/// deadline or loses its rights, the key is deleted where that is safe (see [`Queued`]). The key
 /// stays if the client is told to ask another member.
 pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Granted, Status> {
     let gone = request.gone;
     // Boxed, so that it does not make every waiting call larger.
     let Entered { mut queued, lease, entered_at } = Box::pin(enter(call, request)).await?;
+    // The caller's authentication token must not expire while the call waits.
     let _token = call.hold_token();
-    let ended = tokio::select! {
+    let outcome = tokio::select! {
         biased;
-        ended = wait(call, &mut queued, entered_at) => ended,
+        outcome = wait(call, &mut queued, entered_at) => outcome,
         error = calls::interruption(Arc::clone(call)) => Err(error),
     };
-    let keeps_key = match &ended {
-        Ok(_) => true,
-        Err(error) => error.code() == Code::Unavailable,
+    let needs_clean_up = match &outcome {
+        // The lock was granted, or the key is already gone.
+        Ok(_) => false,
+        // After Unavailable, the client asks another member, and resumes waiting with the same key.
+        Err(error) => error.code() != Code::Unavailable,
     };
-    if keeps_key {
+    if !needs_clean_up {
         queued.keep_key();
     }
-    let granted_at = ended?.ok_or(gone)?;
+    let granted_at = outcome?.ok_or(gone)?;
     Ok(Granted { place: queued.place.clone(), lease, entered_at, granted_at })
 }
 
@@ -104,26 +106,19 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     call.authorize_write(&Need::Range(Access::Read, &range)).await?;
     let lease = calls::lease_or_new(call, lease).await?;
     let key = commands::key(&name, lease);
-    let mut registration = calls::join(call, &range, Some(key.clone()), 0)?;
-    let context = &call.worker.context;
-    // Load the mirror before the key is put, so that the mirror knows whether the lock was free.
-    registration.ask(calls::store(context), Some(&call.record), |_| ()).await?;
-    // An earlier call with the same lease has the same key. If that key is being deleted, wait for
-    // the deletion, or this call would lose its place through it.
-    while registration.is_being_deleted() {
-        if context.queues.is_stopping() {
-            return Err(status::STOPPED.into());
-        }
-        tokio::select! {
-            () = registration.woken() => {}
-            error = calls::interruption(Arc::clone(call)) => return Err(error),
-        }
-    }
+    let more_bytes = 0;
+    let mut registration = calls::join(call, &range, Some(key.clone()), more_bytes)?;
+    // The mirror is loaded before the key is put, so that it knows whether the lock was free. Any
+    // question loads it, so an empty one is asked.
+    let store = calls::store(&call.worker.context);
+    registration.ask(store, Some(&call.record), |_mirror| ()).await?;
+    wait_for_earlier_clean_up(call, &mut registration).await?;
 
     // The put has its own task, so that the key is cleaned up if the call is cancelled meanwhile.
     let putting = tokio::spawn(put(Arc::clone(call), registration, key, value.clone(), lease));
     let PutOutcome { mut queued, found, revision } = call.outcome_of(putting).await?;
-    // This is set here and not in `put`, so that it stays false for a cancelled call.
+    // This is set here and not in `put`, so that it stays false if the call is cancelled during
+    // the put. The clean-up of such a call never deletes the first key of the queue.
     queued.has_made_key = found == Found::Nothing;
     // A candidate whose key already exists with another value keeps its place, and updates the
     // value.
@@ -133,12 +128,31 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
             Ok(decided) if decided.has_succeeded => {}
             Ok(_failed) => return Err(gone.into()),
             Err(error) => {
+                // The key stays, because it was in the queue before this call.
                 queued.keep_key();
                 return Err(error);
             }
         }
     }
     Ok(Entered { queued, lease, entered_at: revision })
+}
+
+/// Waits while an earlier call with the same lease, and therefore the same key, is deleting that
+/// key. This call would otherwise lose its place through the deletion.
+async fn wait_for_earlier_clean_up(
+    call: &Arc<Call>,
+    registration: &mut Registration,
+) -> Result<(), Status> {
+    while registration.is_being_deleted() {
+        if call.worker.context.queues.is_stopping() {
+            return Err(status::STOPPED.into());
+        }
+        tokio::select! {
+            () = registration.woken() => {}
+            error = calls::interruption(Arc::clone(call)) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// What the store contained under the call's key before the call.
@@ -177,7 +191,7 @@ async fn put(
     lease: i64,
 ) -> Result<PutOutcome, Status> {
     // This guard keeps an existing key readable, even if a compaction follows.
-    let kept = call.worker.context.replica.reader.keep();
+    let read_guard = call.worker.context.replica.reader.keep();
     let value = value.unwrap_or_default();
     let txn = commands::enter(&key, value.clone(), lease);
     let written = calls::write(&call, Command::Txn(txn)).await?;
@@ -185,9 +199,9 @@ async fn put(
     let existing = match written {
         Written::Here(Response::Txn(response), _) if response.succeeded => None,
         Written::Here(Response::Txn(response), _) => {
-            Some(existing_here(&call, response, &kept, &value)?)
+            Some(existing_here(&call, response, &read_guard, &value)?)
         }
-        other => existing_at_source(other.decode()?, &value)?,
+        forwarded => existing_at_source(forwarded.decode()?, &value)?,
     };
     let (create, found) = match existing {
         Some(existing) => (existing.create_revision, existing.found),
@@ -201,13 +215,13 @@ async fn put(
 fn existing_here(
     call: &Call,
     mut response: TxnResponse,
-    kept: &Kept,
+    read_guard: &Kept,
     value: &[u8],
 ) -> Result<ExistingKey, Status> {
     let Some(OperationResponse::Range(range)) = response.results.pop().map(|it| it.response) else {
         return Err(status::unexpected());
     };
-    let mut rows = call.worker.context.replica.reader.list_at(range, kept);
+    let mut rows = call.worker.context.replica.reader.list_at(range, read_guard);
     let mut existing = None;
     let read = rows.read(Detail::Whole, &mut |row| {
         let fields = row.fields();
@@ -238,10 +252,12 @@ fn existing_at_source(
 }
 
 /// Where the mirror shows a call's place in the queue.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Position {
-    /// The place has been the first since this revision.
-    First { since: i64 },
+    /// The lock was free, so the call's own transaction has already acquired it.
+    FirstOnEntry,
+    /// The place has become the first after the call entered the queue.
+    FirstAfterWait,
     /// An older key is ahead of it.
     Behind,
     /// The mirror lacks the place: the event of the put has not arrived yet, or the key is gone.
@@ -249,11 +265,12 @@ enum Position {
 }
 
 impl Position {
-    fn of(place: &Place, mirror: &Mirror) -> Self {
-        let Some((first, since)) = mirror.first() else { return Self::Absent };
+    fn of(place: &Place, entered_at: i64, mirror: &Mirror) -> Self {
+        let Some((first, first_since)) = mirror.first() else { return Self::Absent };
         match first.cmp(place) {
             Ordering::Less => Self::Behind,
-            Ordering::Equal => Self::First { since },
+            Ordering::Equal if first_since <= entered_at => Self::FirstOnEntry,
+            Ordering::Equal => Self::FirstAfterWait,
             Ordering::Greater => Self::Absent,
         }
     }
@@ -267,156 +284,64 @@ impl Position {
 /// read.
 async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Option<i64>, Status> {
     let context = &call.worker.context;
-    let (registration, place) = queued.registration().ok_or_else(status::unexpected)?;
+    let (registration, place) = queued.registration_and_place().ok_or_else(status::unexpected)?;
     loop {
         let store = calls::store(context);
-        let locate = |mirror: &Mirror| Position::of(place, mirror);
+        let locate = |mirror: &Mirror| Position::of(place, entered_at, mirror);
         let position = registration.ask(store, Some(&call.record), locate).await?;
-        let is_first = matches!(position, Position::First { .. });
-        // If the lock was free, the call's own transaction has already acquired it.
-        let was_free = matches!(position, Position::First { since } if since <= entered_at);
-        if context.queues.is_stopping() && !was_free {
+        if context.queues.is_stopping() && position != Position::FirstOnEntry {
             return Err(status::STOPPED.into());
         }
-        if is_first && !was_free {
-            // Catch up before granting the lock: this member may be far behind, and the lease may
-            // have ended long ago.
-            let _waiting = WaitTimer(&call.record);
-            tokio::select! {
-                caught_up = Box::pin(forward::catch_up(&call.worker)) => match caught_up {
-                    // The call keeps waiting while there is no quorum.
-                    Err(RequestError::Unavailable(Unavailable::TimedOut)) => continue,
-                    other => other?,
-                },
-                () = registration.woken() => continue,
-            }
+        // This member may be far behind, and the lease may have ended long ago, so the member
+        // catches up before it grants the lock.
+        if position == Position::FirstAfterWait && !try_catch_up(call, registration).await? {
+            continue;
         }
+
+        // The call is also woken if rights change or its key is deleted, so it checks both.
         let rights = Rights { queue: &registration.range, key: &place.key };
         Box::pin(call.authorize(&rights)).await?;
-        let (Some(_version), revision) = calls::read(context, place)? else { return Ok(None) };
-        if is_first {
-            // This fails if another call with the same lease is already deleting the key.
-            let is_granted = registration.grant(place);
-            if is_granted {
-                return Ok(Some(if was_free { entered_at } else { revision }));
+        let (version, revision) = calls::read_place(context, place)?;
+        if version.is_none() {
+            return Ok(None);
+        }
+
+        // `grant` fails if another call with the same lease is already deleting the key.
+        match position {
+            Position::FirstOnEntry if registration.grant(place) => return Ok(Some(entered_at)),
+            Position::FirstAfterWait if registration.grant(place) => return Ok(Some(revision)),
+            Position::Behind => {
+                let _waiting = LockWait(&call.record);
+                registration.woken().await;
+            }
+            // No older key is ahead, so this time does not count as a wait for the lock.
+            Position::FirstOnEntry | Position::FirstAfterWait | Position::Absent => {
+                registration.woken().await;
             }
         }
-        // The time counts as a wait for the lock only if an older key is ahead. Otherwise the call
-        // merely waits for the event of its own put to reach the mirror.
-        let is_behind = matches!(position, Position::Behind);
-        let _waiting = is_behind.then(|| WaitTimer(&call.record));
-        registration.woken().await;
     }
 }
 
-/// When dropped, records the elapsed time as time spent waiting for admission. A long wait for a
-/// lock then does not cause the call to be reported as slow.
-struct WaitTimer<'r>(&'r CallRecord);
+/// Waits until this member has applied every acknowledged write. Returns `false` if the call was
+/// woken first, or if the wait has timed out: the call keeps waiting while there is no quorum.
+async fn try_catch_up(call: &Call, registration: &mut Registration) -> Result<bool, Status> {
+    let _waiting = LockWait(&call.record);
+    tokio::select! {
+        caught_up = Box::pin(forward::catch_up(&call.worker)) => match caught_up {
+            Ok(()) => Ok(true),
+            Err(RequestError::Unavailable(Unavailable::TimedOut)) => Ok(false),
+            Err(error) => Err(error.into()),
+        },
+        () = registration.woken() => Ok(false),
+    }
+}
 
-impl Drop for WaitTimer<'_> {
+/// Marks a wait for the lock. When it is dropped, the call's time so far is recorded as the stage
+/// before the call's admission. A long wait then does not cause the call to be reported as slow.
+struct LockWait<'r>(&'r CallRecord);
+
+impl Drop for LockWait<'_> {
     fn drop(&mut self) {
         self.0.pass(Stage::Admitted);
     }
-}
-
-/// A clean-up gives up after this time. The key then stays until its lease ends.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
-const RETRY_AFTER: Duration = Duration::from_millis(50);
-
-/// A call's place in a queue. Dropping it deletes the key, unless [`Self::keep_key`] was called.
-pub(super) struct Queued {
-    worker: Arc<Worker>,
-    /// `None` after [`Self::keep_key`].
-    registration: Option<Registration>,
-    pub place: Place,
-    /// This call has created the key, and had not been cancelled when the put completed.
-    pub has_made_key: bool,
-}
-
-impl Queued {
-    pub(super) fn new(worker: &Arc<Worker>, registration: Registration, place: Place) -> Self {
-        Self {
-            worker: Arc::clone(worker),
-            registration: Some(registration),
-            place,
-            has_made_key: false,
-        }
-    }
-
-    pub(super) fn registration(&mut self) -> Option<(&mut Registration, &Place)> {
-        self.registration.as_mut().map(|registration| (registration, &self.place))
-    }
-
-    pub(super) fn keep_key(&mut self) {
-        self.registration = None;
-    }
-}
-
-impl Drop for Queued {
-    fn drop(&mut self) {
-        let Some(mut registration) = self.registration.take() else { return };
-        // A stopping member closes its connections, and their clients resume waiting at another
-        // member, so the key stays.
-        if self.worker.context.queues.is_stopping() {
-            return;
-        }
-        // The key also stays if another call was granted the lock with it.
-        let may_delete = registration.leave(&self.place);
-        if !may_delete {
-            return;
-        }
-        let worker = Arc::clone(&self.worker);
-        let place = self.place.clone();
-        let deleting = delete(worker, registration, place, self.has_made_key);
-        tokio::spawn(async move {
-            if !matches!(timeout(GIVE_UP_AFTER, deleting).await, Ok(Ok(()))) {
-                tracing::debug!("the key of a cancelled waiter stays until its lease ends");
-            }
-        });
-    }
-}
-
-/// Deletes the key of a waiter that has given up. The member does this with its own rights.
-///
-/// The client may meanwhile have called again at another member, with the same lease and therefore
-/// the same key. If that call were granted the lock and the key were then deleted, the lock could
-/// have two holders. A key is therefore normally deleted only while an older key exists
-/// (`withdraw`).
-///
-/// The first key of a queue is deleted (`resign`) only by the call that created it, within one
-/// election timeout, and under the same leader. A standby never deletes the first key, because its
-/// source cluster may execute a forwarded request at any later time.
-async fn delete(
-    worker: Arc<Worker>,
-    mut registration: Registration,
-    place: Place,
-    has_made_key: bool,
-) -> Result<(), Status> {
-    let context = &worker.context;
-    let status = &context.replica.status;
-    let leader_changes = status.state().leader_changes;
-    let _permit = context.queues.cleanups.acquire().await;
-    let resign_deadline = Instant::now() + context.settings().raft.election_timeout;
-    // The outcome of each transaction is ignored. The next iteration reads whether the key is gone.
-    while !context.queues.is_stopping() {
-        let (Some(_), _revision) = calls::read(context, &place)? else { break };
-        let store = calls::store(context);
-        let ahead = registration.ask(store, None, |mirror| mirror.queue().ahead_of(&place)).await?;
-        let has_same_leader =
-            status.leader() != 0 && status.state().leader_changes == leader_changes;
-        let may_resign = has_made_key && has_same_leader && !status.is_standby();
-        let (txn, deadline) = if !ahead.is_empty() {
-            (commands::withdraw(&place, &ahead), None)
-        } else if may_resign && Instant::now() < resign_deadline {
-            (commands::resign(&place), Some(resign_deadline))
-        } else {
-            break;
-        };
-        let writing = forward::write_as_member(&worker, deadline, Command::Txn(txn));
-        // Boxed, so that the clean-ups that wait for a permit stay small.
-        if Box::pin(writing).await.is_err() {
-            sleep(RETRY_AFTER).await;
-        }
-    }
-    Ok(())
 }

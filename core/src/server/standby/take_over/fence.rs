@@ -145,7 +145,7 @@ impl Fence<'_, '_> {
                 source.set_alarm(own_cluster_id, AlarmAction::Deactivate).await?;
                 "cleared this standby's alarm at the source".to_owned()
             }
-            FenceStep::Undo(cause) => return Ok(self.notes.undo(cause).await?),
+            FenceStep::GiveUp(cause) => return Ok(self.notes.undo(cause).await?),
             FenceStep::Wait(reason) => return Err(waiting_failure(reason, attempt)),
         };
         self.notes.progress(&progress_note);
@@ -191,7 +191,7 @@ fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> StepFailure {
         }
         Waiting::ForResponse => "waiting for the source to respond; start it",
         Waiting::ForLeader => "waiting for the source to have a leader; start all of its members",
-        Waiting::ForLastEntries => "waiting for the source's last member to step down",
+        Waiting::ForFencedMember => "waiting for the source's last member to step down",
     };
     StepFailure { outcome: Outcome::Unknown, why: why.to_owned() }
 }

@@ -16,7 +16,9 @@ pub(super) const PAGE_SIZES: [u64; 7] = [1024, 2048, 4096, 8192, 16_384, 32_768,
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Meta {
     pub page_size: u64,
+    /// The page of the root bucket.
     pub root: u64,
+    /// The number of pages that have been allocated.
     pub pages: u64,
     pub transaction: u64,
 }
@@ -25,6 +27,7 @@ impl Meta {
     pub(super) fn decode(page: &[u8; META_LEN]) -> Result<Self, &'static str> {
         let (_header, meta) = page.split_at(PAGE_HEADER_LEN);
         let (mut fields, mut checksum) = meta.split_at(META_SUMMED_LEN);
+        // The checksum is computed first, because each `get` consumes a part of `fields`.
         let has_valid_checksum = meta_checksum(fields) == checksum.get_u64_le();
         match fields.get_u32_le() {
             MAGIC => {}
@@ -108,7 +111,8 @@ fn decode_element(
     if start.checked_add(distance_to_key) != Some(*next_offset) {
         return Err("an element does not point at its key");
     }
-    if !(1..=KEY_LEN_MAX).contains(&key_len) || flags & !ELEMENT_BUCKET != 0 {
+    let has_unknown_flag = flags & !ELEMENT_BUCKET != 0;
+    if !(1..=KEY_LEN_MAX).contains(&key_len) || has_unknown_flag {
         return Err("an element has an impossible key or flag");
     }
     let key = take_bytes(page, next_offset, key_len)?;

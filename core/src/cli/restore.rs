@@ -10,7 +10,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use metastore_backups::{Until, parse_time, shown_time, without_private_keys};
 use metastore_core::disk::faults::with_scarce_resource;
-use metastore_core::restore::backup::{self, BackupSource, Command, Verified};
+use metastore_core::restore::backup::{self, BackupSource, Command, VerificationReport};
 use metastore_core::restore::{self, Request, RestoreSource, Restored, Stage};
 use metastore_core::source::Access;
 use metastore_core::store::etcd::read::REVISION_MAX;
@@ -263,12 +263,13 @@ impl Verify {
             let identity_file = identity_file(self.identity)?;
             let source = BackupSource { location, identity_file };
             let scratch = self.scratch.unwrap_or_else(std::env::temp_dir);
-            let Verified { proofs, warnings } = backup::verify(&source, &scratch, &|progress| {
-                if let Stage::Waiting(why) = progress.stage {
-                    print_error("verify", &why);
-                }
-            })?;
-            let lines: Vec<_> = proofs.iter().map(ToString::to_string).collect();
+            let VerificationReport { clusters, warnings } =
+                backup::verify(&source, &scratch, &|progress| {
+                    if let Stage::Waiting(why) = progress.stage {
+                        print_error("verify", &why);
+                    }
+                })?;
+            let lines: Vec<_> = clusters.iter().map(ToString::to_string).collect();
             Ok(Done { summary: lines.join("\n"), warnings })
         })
     }

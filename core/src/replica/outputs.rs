@@ -99,7 +99,7 @@ pub struct EventBatch {
     /// The keys that the change has touched, if `is_spilled` is set. Otherwise it is empty.
     pub footprint: Footprint,
     /// Protects these events from later compactions. It is created before any later entry is
-    /// applied, so no such compaction can precede it.
+    /// applied, so it exists before a later entry can compact them.
     pub hold: Hold,
 }
 

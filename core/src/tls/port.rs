@@ -96,6 +96,7 @@ impl Port {
     ) -> Result<Connection, (io::Error, Option<Socket>)> {
         let credentials = self.credentials.load_full();
         let refused = |why: String| (io::Error::other(why), None);
+        // A server name that rustls would refuse is *masked*, that is, hidden (`server_name.rs`).
         let config = if hello.io.has_masked_hello() {
             credentials.unmasking_server.clone()
         } else {
@@ -127,6 +128,7 @@ impl Port {
     ) -> Result<Connection, ConnectError> {
         let name = outgoing::server_name(self.server_name.as_deref().unwrap_or(host));
         let name = name.map_err(ConnectError::Local)?;
+        // The socket leaves the runtime of this thread, so that the port's thread can use it.
         socket.detach().map_err(|error| ConnectError::Local(error.to_string()))?;
         let port = Arc::clone(self);
         let handshake = async move {
@@ -136,16 +138,17 @@ impl Port {
             // The caller's thread serves the connection.
             connection.detach().map(|()| connection)
         };
-        let ended = self
+        let outcome = self
             .runtime
             .spawn(handshake)
             .await
             .map_err(|error| ConnectError::Local(error.to_string()))?;
-        ended.map_err(|error| ConnectError::Handshake(reason(&error)))
+        outcome.map_err(|error| ConnectError::Handshake(reason(&error)))
     }
 
     /// Wraps `stream` in a connection. If `handshake_credentials` verified the other side's
-    /// certificates, registers the certificates so that each reload verifies them again.
+    /// certificates, registers the certificates so that each reload verifies them again. `role` is
+    /// the role of the other side.
     fn register_connection(
         &self,
         stream: TlsStream<Socket>,
@@ -215,10 +218,11 @@ impl Port {
             // the handshake.
             let verify = |at| trust.verify(leaf, rest, role, at);
             if let Err(refusal) = verify(UnixTime::now()).or_else(|_| verify(first.at)) {
+                let common_name = Certificate::parse(leaf).map(|it| it.names.common_name);
                 tracing::warn!(
                     port = self.side.name(),
                     address = %first.address,
-                    common_name = ?Certificate::parse(leaf).map(|it| it.names.common_name).unwrap_or_default(),
+                    common_name = ?common_name.unwrap_or_default(),
                     connections = with_chain.len(),
                     reason = refusal.sentence,
                     "core ends connections whose certificate is no longer trusted"

@@ -83,8 +83,8 @@ impl Reporter {
     }
 
     /// Records the result of `step` in the state, and returns its value if it succeeded. Every
-    /// failure is counted. Every failed backup is logged; for the other steps, only the first of
-    /// consecutive failures is. The next success is logged too.
+    /// failure is counted. Every failed backup is logged; for the other steps, a failure is logged
+    /// only if the step was not already failing. The next success is logged too.
     pub(super) fn record<T>(&self, step: BackupStep, result: Result<T>) -> Option<T> {
         let was_failing = self.state.borrow().failures.contains_key(&step);
         match &result {

@@ -23,13 +23,16 @@ use super::policy::OwnMember;
 use crate::admin::client::{CoreError, SocketCore, within};
 
 /// The timeout of a read of the log. Core serves it between two iterations of its consensus loop.
-const READ_DEADLINE: Duration = Duration::from_secs(10);
-/// How often a linearizable read polls an earlier release of core until it has caught up.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// An earlier release of core cannot linearize a read. The read is then repeated at most this many
+/// times, until core has caught up.
 const APPLY_ATTEMPTS: usize = 10;
+/// The pause between those attempts.
 const APPLY_PAUSE: Duration = Duration::from_millis(50);
-const KEEP_DEADLINE: Duration = Duration::from_secs(2);
+/// The timeout of a request to keep the log.
+const KEEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a checkpoint. It is long, because core hashes all its data before it responds.
-const CHECKPOINT_DEADLINE: Duration = Duration::from_secs(4 * 3600);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 /// The interval at which the caller's callback runs during the wait for a checkpoint.
 const WAIT_SLICE: Duration = Duration::from_secs(2);
 /// One entry may be as large as the largest request.
@@ -96,6 +99,7 @@ impl SocketMember {
         let runtime = runtime.map_err(|error| {
             Error::new(ErrorKind::Local, format!("cannot start a thread: {error}"))
         })?;
+        // The channel must be created inside the runtime that will drive it.
         let core = runtime.block_on(async { SocketCore::new(socket) });
         let client = BackupsClient::new(core.channel()).max_decoding_message_size(RESPONSE_MAX);
         Ok(Self { core, client, runtime })
@@ -108,7 +112,7 @@ impl SocketMember {
     pub fn keep_log(&self, request: KeepLogRequest) -> Result<KeepLogResponse> {
         let mut client = self.client.clone();
         self.runtime
-            .block_on(within(KEEP_DEADLINE, client.keep_log(request)))
+            .block_on(within(KEEP_TIMEOUT, client.keep_log(request)))
             .map_err(unavailable_error)
     }
 }
@@ -121,7 +125,7 @@ impl Member for SocketMember {
             let held = stream.message().await?.ok_or_else(|| Status::aborted("no checkpoint"))?;
             Ok::<_, Status>((held, stream))
         });
-        for _ in 0..CHECKPOINT_DEADLINE.as_secs() / WAIT_SLICE.as_secs() {
+        for _ in 0..CHECKPOINT_TIMEOUT.as_secs() / WAIT_SLICE.as_secs() {
             match self.runtime.block_on(async { timeout(WAIT_SLICE, &mut call).await }) {
                 Ok(response) => {
                     let (held, stream) =
@@ -131,7 +135,7 @@ impl Member for SocketMember {
                 Err(_slice_elapsed) => meanwhile()?,
             }
         }
-        Err(unavailable_error(CoreError::Silent(CHECKPOINT_DEADLINE)))
+        Err(unavailable_error(CoreError::Silent(CHECKPOINT_TIMEOUT)))
     }
 }
 
@@ -141,7 +145,7 @@ impl Log for SocketMember {
         let read = || {
             let mut client = self.client.clone();
             let call = client.read_log(ReadLogRequest { from_index, linearizable });
-            self.runtime.block_on(within(READ_DEADLINE, call)).map_err(unavailable_error)
+            self.runtime.block_on(within(READ_TIMEOUT, call)).map_err(unavailable_error)
         };
         let response = read()?;
         if !linearizable || response.is_linearized.is_some() {

@@ -79,7 +79,7 @@ async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity
         }
     };
     let read = read_environment;
-    let start = Start { settings, warnings, listener, verbosity, hangup, read };
+    let start = Start { settings, warnings, listener, verbosity, hangup, read_environment: read };
     match tasks::run(start).await {
         Ok(()) => {
             info!("the sidecar has stopped");

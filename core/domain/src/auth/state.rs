@@ -38,6 +38,7 @@ impl Auth {
             let is_outdated = |token: &Token| self.tables.is_outdated(&token.caller());
             let ended = match rows.as_slice() {
                 // The change affects a single user, so only that user's tokens need to be checked.
+                // The row `Switch` contains the counters of changes.
                 [Row::User(user, _), Row::Switch(_)] => {
                     self.tokens.removals_of_user(user, is_outdated)
                 }

@@ -42,8 +42,8 @@ pub enum Decision {
 
 pub fn decide(facts: &Facts) -> Decision {
     let Facts { elapsed, limit, leaderless_for, ref others, .. } = *facts;
-    let is_irrelevant = limit.is_zero() || !facts.is_voter || others.is_empty();
-    if is_irrelevant || facts.is_scaled_away || leaderless_for >= LEADERLESS_MAX {
+    let never_waits = limit.is_zero() || !facts.is_voter || others.is_empty();
+    if never_waits || facts.is_scaled_away || leaderless_for >= LEADERLESS_MAX {
         return Decision::Stop;
     }
     match facts.is_outdated {
@@ -78,8 +78,9 @@ pub fn decide(facts: &Facts) -> Decision {
     }
 }
 
-/// Whether `voter` counts towards the quorum. Its report must be fresh, and must have been made
-/// after the hook began, because its node may have died just before the rollout.
+/// Whether `voter` counts towards the quorum. Its report must be younger than [`FRESH`], and must
+/// have been made after the hook began, because its node may have died just before the
+/// rollout.
 fn is_available(voter: &Voter, elapsed: Duration) -> bool {
     if voter.age >= FRESH {
         return false;
@@ -87,8 +88,9 @@ fn is_available(voter: &Voter, elapsed: Duration) -> bool {
     let Some(reported_at) = elapsed.checked_sub(voter.age) else { return false };
     match voter.availability {
         Availability::Available => true,
-        // If two pods wait, the lower ordinal stays. A report made at least `FRESH` after this hook
-        // began shows that the other pod no longer relies on an old report from this member.
+        // If two pods wait, the one with the lower ordinal stays, so the other may count on it. But
+        // the lower pod may still trust a report in which this member was available. That report
+        // has expired once `FRESH` has passed since this hook began.
         Availability::Waiting => voter.has_lower_ordinal && reported_at >= FRESH,
         Availability::Unavailable => false,
     }

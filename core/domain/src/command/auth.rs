@@ -52,6 +52,19 @@ pub enum AuthChange {
     },
 }
 
+impl AuthChange {
+    /// Whether the change may invalidate tokens that were issued before it.
+    pub fn may_end_tokens(&self) -> bool {
+        matches!(
+            self,
+            Self::Disable
+                | Self::ResetRoot { .. }
+                | Self::DeleteUser { .. }
+                | Self::SetPassword { .. }
+        )
+    }
+}
+
 /// A change of the simple (non-JWT) tokens. Only members propose it, never clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenChange {
@@ -63,7 +76,7 @@ pub enum TokenChange {
     Tick { elapsed_ms: i64, keep_ms: i64 },
 }
 
-/// The owner of ended tokens. It is a reserved name, so it has no rights.
+/// The user to whom [`TokenChange::end`] assigns a token. The name is reserved, and has no rights.
 pub const ENDED_USER: &str = "\0ended";
 
 impl TokenChange {

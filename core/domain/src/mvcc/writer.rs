@@ -1,4 +1,4 @@
-//! Collects the writes of one transaction as mutations of rows, totals and events for watchers.
+//! Turns the writes of one transaction into row mutations and events, and updates the totals.
 //!
 //! Each write has a position, which is etcd's pair of main and sub revision. A very large change is
 //! *spilled*: parts of it are written to the store early, so that it need not fit into memory.
@@ -110,21 +110,23 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         Revision::new(self.main, self.sub)
     }
 
-    /// Writes a new version of `key`. `old` is the version that was live until now.
+    /// Writes a new version of `key`. `old` is the version that was live until now. `make_version`
+    /// gets the position of the write.
     pub fn set(
         &mut self,
         key: Bytes,
         old: Option<Version>,
-        encode: impl FnOnce(Revision) -> Version,
+        make_version: impl FnOnce(Revision) -> Version,
     ) -> Result<(), Fault> {
         let at = self.next_position();
-        let version = encode(at);
+        let version = make_version(at);
         self.update_lease_attachment(&key, old.as_ref(), Some(&version));
-        self.advance_and_log(at, &key, false, old.clone());
+        let is_delete = false;
+        self.advance_and_log(at, &key, is_delete, old.clone());
         if old.is_none() {
             self.record(Mutation::LogBirth { at, key: key.clone(), born: true });
         }
-        // A large value is stored in a row of its own.
+        // A value of `apart_bytes` or more is stored in a row of its own.
         let (stored, large_value) = version.stored(self.overlay.apart_bytes());
         self.totals.add_live(&key, &stored);
         if let Some(value) = large_value {
@@ -152,7 +154,9 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     pub(super) fn log_delete(&mut self, key: Bytes, old: Version) {
         let at = self.next_position();
         self.update_lease_attachment(&key, Some(&old), None);
-        self.advance_and_log(at, &key, true, Some(old.clone()));
+        let is_delete = true;
+        self.advance_and_log(at, &key, is_delete, Some(old.clone()));
+        // The log of births records both the creation and the deletion of each key.
         self.record(Mutation::LogBirth { at, key: key.clone(), born: false });
         self.add_event(at, key, None, Some(old));
     }

@@ -23,17 +23,17 @@ const RETRY: Duration = Duration::from_secs(10);
 /// Compacts at the configured interval while this member is the leader, and never returns. A
 /// compaction that becomes due on a follower runs as soon as that member leads.
 pub async fn compact_without_sidecar(worker: Arc<Worker>) {
-    let current = || worker.context.settings().sidecar.compaction.clone();
+    let current_settings = || worker.context.settings().sidecar.compaction.clone();
     let first_pause = |it: &CompactionSettings| FIRST_RUN.min(it.check_interval);
     let status = &worker.context.replica.status;
-    let mut settings = current();
-    let mut since = Instant::now();
+    let mut settings = current_settings();
+    let mut pause_began = Instant::now();
     let mut pause = first_pause(&settings);
     loop {
         sleep(POLL).await;
-        if settings != current() {
-            settings = current();
-            since = Instant::now();
+        if settings != current_settings() {
+            settings = current_settings();
+            pause_began = Instant::now();
             pause = first_pause(&settings);
         }
         let is_enabled =
@@ -44,13 +44,13 @@ pub async fn compact_without_sidecar(worker: Arc<Worker>) {
         // If a delete was recently refused for lack of disk space, compact at once, and keep less
         // history.
         let is_urgent = status.space.has_refused_lately(clock::monotonic_ms());
-        let is_due = is_urgent || since.elapsed() >= pause;
+        let is_due = is_urgent || pause_began.elapsed() >= pause;
         if !(is_responsible && leads && is_due) {
             continue;
         }
         let urgent = is_urgent.then(|| policy::urgent(&settings));
         if compact(&worker, urgent.as_ref().unwrap_or(&settings)).await {
-            since = Instant::now();
+            pause_began = Instant::now();
             pause = settings.check_interval;
         } else {
             sleep(RETRY).await;

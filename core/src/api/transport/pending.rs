@@ -1,4 +1,5 @@
-//! Limits for peer connections that have not finished the handshake.
+//! Limits for peer connections that have not finished the handshake in which a member introduces
+//! itself. This is not the handshake of TLS.
 //!
 //! Any program that reaches the peer port can connect to it. Until its handshake, a connection is
 //! *pending*, and may send only 32 KiB. At most 64 connections are pending; one more closes the
@@ -129,7 +130,8 @@ impl Caller {
 
 impl Drop for Handshaken {
     fn drop(&mut self) {
-        self.0.pending.add(&self.0);
+        let Self(caller) = &*self;
+        caller.pending.add(caller);
     }
 }
 

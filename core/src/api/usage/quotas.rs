@@ -9,7 +9,7 @@ use prometheus::{IntCounterVec, Opts};
 
 use super::metrics::{self, Gauge};
 use crate::clock;
-use crate::replica::{Listed, MemberStatus, QuotaDefinition};
+use crate::replica::{ListedQuota, MemberStatus, QuotaDefinition};
 
 const LABELS: [&str; 2] = ["prefix", "trial"];
 const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
@@ -43,19 +43,19 @@ const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
 /// Replaces the quotas with those in `settings`. The quota of a new prefix is not enforced until
 /// the thread `usage` has measured the prefix.
 pub(crate) fn apply(settings: &QuotaSettings, status: &MemberStatus) {
-    let quota = |PrefixQuota { name, prefix, bytes, keys }| QuotaDefinition {
+    let to_definition = |PrefixQuota { name, prefix, bytes, keys }| QuotaDefinition {
         prefix: prefix.into(),
         name,
         limit: Limit { keys, bytes },
     };
-    let lists = [&settings.enforced, &settings.trial];
-    let [enforced, trial] = lists.map(|list| list.iter().cloned().map(quota).collect());
-    status.quotas.change(enforced, trial);
+    let enforced = settings.enforced.iter().cloned().map(to_definition).collect();
+    let trial = settings.trial.iter().cloned().map(to_definition).collect();
+    status.quotas.replace(enforced, trial);
 }
 
 pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
     let lists = status.quotas.lists();
-    let quotas = lists.all().map(|Listed { quota, is_trial }| {
+    let quotas = lists.all().map(|ListedQuota { quota, is_trial }| {
         let used = quota.usage.used();
         pb::PrefixQuota {
             prefix: quota.name.clone(),

@@ -152,7 +152,7 @@ impl Call {
     }
 
     /// Makes later checks fail if the call's JWT has expired. A stream calls this for each request.
-    pub fn check_expiry(&self) {
+    pub fn forget_caller_if_jwt_expired(&self) {
         let mut credentials = self.credentials.lock();
         if credentials.expires_s.is_some_and(|at| crate::clock::unix_ms() / 1000 >= at) {
             credentials.caller = None;

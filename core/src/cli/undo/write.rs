@@ -52,7 +52,8 @@ pub(super) fn write(
             return Err(unfinished_fault(&failure, report));
         }
         // If core does not list every put that it has written, those puts cannot be checked.
-        report.is_unconfirmed |= are_puts && response.written > response.puts.len() as u64;
+        let has_unlisted_puts = are_puts && response.written > response.puts.len() as u64;
+        report.is_unconfirmed |= has_unlisted_puts;
         puts.add(response.puts).map_err(|fault| unfinished_fault(&fault.message(), report))?;
     }
 }

@@ -14,4 +14,4 @@ pub use metastore_backups::Until;
 pub use source::{
     BackupSource, Command, command_line, download, fault, highest_revision, is_object, is_timeline,
 };
-pub use verify::{Proof, Verified, verify};
+pub use verify::{VerificationReport, VerifiedCluster, verify};

@@ -1,28 +1,31 @@
 //! Verifies backups by restoring the newest backup of each cluster, with the log after it, into a
 //! temporary directory. An `Archive` contains the backups of one cluster.
+//!
+//! The outcome is recorded in the object store, as a *proof* or as a record of damage. Nothing is
+//! recorded if the operator's location names one *timeline* (one history of the cluster): the
+//! records describe the newest backup, and that timeline may not contain it.
 
 use std::path::Path;
 
-use metastore_backups::{Archive, Damage, Identities, Retry, Until};
+use metastore_backups::{Archive, Damage, Identities, Proof, Retry, Until};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::file_modes;
 use metastore_messages::words::counted;
 
 use super::fetch::{Fetch, Fetched, Goal, is_damage};
-use super::source::{BackupSource, fault, retrying};
+use super::source::{self, BackupSource, retrying};
 use crate::disk::directories::remove_if_exists;
 use crate::restore::progress::Progress;
 use crate::restore::scratch::Temporary;
 
-/// The result of a successful verification. It is also recorded in the object store, unless only
-/// one timeline was verified.
+/// A cluster whose newest backup and log were restored successfully.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proof {
+pub struct VerifiedCluster {
     pub fetched: Fetched,
     pub verified_ms: i64,
 }
 
-impl std::fmt::Display for Proof {
+impl std::fmt::Display for VerifiedCluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Fetched { cluster_id, backup, index, revision, unix_ms, .. } = self.fetched;
         let entries = index - backup.index;
@@ -39,77 +42,90 @@ impl std::fmt::Display for Proof {
 }
 
 #[derive(Debug, Default)]
-pub struct Verified {
+pub struct VerificationReport {
     /// The cluster with the newest backup comes first.
-    pub proofs: Vec<Proof>,
+    pub clusters: Vec<VerifiedCluster>,
     pub warnings: Vec<String>,
 }
 
 /// Restores the newest state of each cluster in a directory below `scratch`, and removes that
 /// directory. If one cluster fails, the other clusters are still verified.
 pub fn verify(
-    source: &BackupSource,
+    backups: &BackupSource,
     scratch: &Path,
     progress: &dyn Fn(Progress),
-) -> Result<Verified, Fault> {
-    let (repository, identities) = source.open()?;
+) -> Result<VerificationReport, Fault> {
+    let (repository, identities) = backups.open()?;
     if repository.location().directory().is_some_and(|path| path.is_file()) {
         return Err(Fault::setting(format!(
             "{} is a file, and verify takes only backups; to check a snapshot, restore it into an \
              empty directory",
-            source.location
+            backups.location
         )));
     }
-    repository.check_root().map_err(fault)?;
+    repository.check_root().map_err(source::fault)?;
     retrying(&repository, progress, |retry| {
-        let archives = retry.run(|| repository.used_archives()).map_err(fault)?;
+        let archives = retry.run(|| repository.used_archives()).map_err(source::fault)?;
         let temporary = Temporary::new(scratch, "metastore-verify-")?;
         verify_all(&archives, &identities, retry, &temporary)
     })
 }
 
+/// Verifies each archive. Fails if any archive fails, except for some that cannot be decrypted.
 fn verify_all(
     archives: &[Archive],
     identities: &Identities,
     retry: &Retry<'_>,
     scratch: &Temporary,
-) -> Result<Verified, Fault> {
-    let mut verified = Verified::default();
-    let mut faults = Vec::new();
-    let mut encrypted = Vec::new();
-    let mut proven = Vec::new();
+) -> Result<VerificationReport, Fault> {
+    let mut report = VerificationReport::default();
+    let mut verified_archives = Vec::new();
+    let mut undecryptable = Vec::new();
+    let mut failures = Vec::new();
     for archive in archives {
         match verify_one(archive, identities, retry, &scratch.path.join("state")) {
-            Ok(proof) => {
-                proven.push(archive);
-                verified.warnings.extend(proof.fetched.warnings.clone());
-                verified.proofs.push(proof);
+            Ok(cluster) => {
+                verified_archives.push(archive);
+                report.warnings.extend(cluster.fetched.warnings.clone());
+                report.clusters.push(cluster);
             }
+            // With only one archive, there are no other outcomes to report with the fault.
             Err(fault) if archives.len() == 1 => return Err(fault),
-            Err(fault) if fault.kind == FaultKind::Encrypted => encrypted.push((archive, fault)),
-            Err(fault) => {
-                faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
+            Err(fault) if fault.kind == FaultKind::Encrypted => {
+                undecryptable.push((archive, fault))
             }
+            Err(fault) => failures.push((archive, fault)),
         }
     }
 
     // An archive that cannot be decrypted causes only a warning if it began before a verified
     // archive ended: an older or a concurrent cluster may use another key. An archive that began
     // later may belong to the successor of the verified clusters, so it is a failure.
-    for (archive, fault) in encrypted {
-        if began_before_any_ended(archive, &proven, retry)? {
-            verified.warnings.push(format!("{} is not verified: {fault}", archive.location()));
+    for (archive, fault) in undecryptable {
+        if began_before_any_ended(archive, &verified_archives, retry)? {
+            report.warnings.push(format!("{} is not verified: {fault}", archive.location()));
         } else {
-            faults.push((fault.kind, format!("{}: {}", archive.location(), fault.cause())));
+            failures.push((archive, fault));
         }
     }
 
-    let Some(&(kind, _)) = faults.first() else { return Ok(verified) };
-    let passed =
-        verified.proofs.iter().map(|it| format!("cluster {:x} is verified", it.fetched.cluster_id));
-    let details =
-        faults.into_iter().map(|(_, detail)| detail).chain(verified.warnings).chain(passed);
-    Err(Fault::new(kind, details.collect::<Vec<_>>().join("; ")))
+    match failures.first() {
+        None => Ok(report),
+        Some((_, first)) => Err(Fault::new(first.kind, describe_outcomes(&failures, report))),
+    }
+}
+
+/// Lists the failures, then the warnings, and then the clusters that were verified.
+fn describe_outcomes(failures: &[(&Archive, Fault)], report: VerificationReport) -> String {
+    let mut outcomes = Vec::new();
+    for (archive, fault) in failures {
+        outcomes.push(format!("{}: {}", archive.location(), fault.cause()));
+    }
+    outcomes.extend(report.warnings);
+    for cluster in report.clusters {
+        outcomes.push(format!("cluster {:x} is verified", cluster.fetched.cluster_id));
+    }
+    outcomes.join("; ")
 }
 
 /// Whether the backups in `archive` began no later than those in one of the `others` ended.
@@ -118,11 +134,11 @@ fn began_before_any_ended(
     others: &[&Archive],
     retry: &Retry<'_>,
 ) -> Result<bool, Fault> {
-    let catalog = retry.run(|| archive.catalog()).map_err(fault)?;
+    let catalog = retry.run(|| archive.catalog()).map_err(source::fault)?;
     let began_ms = catalog.spans().iter().map(|span| span.first_ms).min().unwrap_or_default();
     let mut has_any_ended_later = false;
     for other in others {
-        let catalog = retry.run(|| other.catalog()).map_err(fault)?;
+        let catalog = retry.run(|| other.catalog()).map_err(source::fault)?;
         has_any_ended_later |= catalog.spans().iter().any(|span| span.last_ms >= began_ms);
     }
     Ok(has_any_ended_later)
@@ -135,41 +151,66 @@ fn verify_one(
     identities: &Identities,
     retry: &Retry<'_>,
     state: &Path,
-) -> Result<Proof, Fault> {
-    // The restored files contain all keys. A previous call may have opened the umask below.
+) -> Result<VerifiedCluster, Fault> {
+    // The restored files contain all keys, so other users must not read them. The umask may have
+    // been relaxed for the records of the previous archive.
     file_modes::restrict_umask();
-    let fetch =
-        Fetch { archive, identities, retry, writes_lock: true, state, progress: &|_progress| {} };
-    let fetched = fetch.run(Until::Newest, Goal::Verification, None);
+    let fetched = restore_newest(archive, identities, retry, state);
     // The directory is removed even after a failed fetch, whose error is then reported first.
     let removed = remove_if_exists(state);
+    relax_umask_for_records(archive);
+
+    let records_outcome = !archive.is_one_timeline();
+    let fetched = match fetched {
+        Ok(fetched) => fetched,
+        Err(fault) if records_outcome => return Err(record_damage(archive, fault)),
+        Err(fault) => return Err(fault),
+    };
+    removed?;
+    let verified_ms = if records_outcome {
+        record_proof(archive, &fetched, retry)?
+    } else {
+        archive.clocks().now().earliest_ms()
+    };
+    Ok(VerifiedCluster { fetched, verified_ms })
+}
+
+/// Restores the newest state of `archive` into the directory `state`, with a lock in the object
+/// store and without reporting progress.
+fn restore_newest(
+    archive: &Archive,
+    identities: &Identities,
+    retry: &Retry<'_>,
+    state: &Path,
+) -> Result<Fetched, Fault> {
+    let fetch =
+        Fetch { archive, identities, retry, writes_lock: true, state, progress: &|_progress| {} };
+    let observer = None;
+    fetch.run(Until::Newest, Goal::Verification, observer)
+}
+
+/// If `archive` is in a local directory that is private to another user, lets that user read the
+/// files that are created from now on. The sidecar must be able to read the records.
+fn relax_umask_for_records(archive: &Archive) {
     let local_directory = archive.location().directory();
     if local_directory.is_some_and(|it| file_modes::is_private_to_another_user(&it)) {
-        // The sidecar must be able to read the proof, or the record of damage.
         file_modes::open_umask();
     }
-    if archive.is_one_timeline() {
-        // Nothing is recorded. The records in the object store describe the newest backup, and the
-        // named timeline may not contain that backup.
-        let verified_ms = archive.clocks().now().earliest_ms();
-        let fetched = fetched?;
-        removed?;
-        return Ok(Proof { fetched, verified_ms });
-    }
+}
 
-    let fetched = fetched.map_err(|failure| record_damage(archive, failure))?;
-    removed?;
-    // The time of the proof comes from the clock of the object store.
+/// Stores the proof that `fetched` was restored, and clears any record of damage. Returns the time
+/// of the proof, which comes from the clock of the object store.
+fn record_proof(archive: &Archive, fetched: &Fetched, retry: &Retry<'_>) -> Result<i64, Fault> {
     archive.read_clock();
     let verified_ms = archive.clocks().now().earliest_ms();
-    let Fetched { backup, index, revision, .. } = fetched;
-    let proof = metastore_backups::Proof { verified_ms, backup, index, revision };
+    let Fetched { backup, index, revision, .. } = *fetched;
+    let proof = Proof { verified_ms, backup, index, revision };
     let stored = retry.run(|| archive.put_proof(&proof));
     stored.and_then(|()| archive.clear_damage()).map_err(|mut error| {
         error.message.insert_str(0, "the backup restores, but the proof cannot be stored: ");
-        fault(error)
+        source::fault(error)
     })?;
-    Ok(Proof { fetched, verified_ms })
+    Ok(verified_ms)
 }
 
 /// If `fault` is about damage, records the damage in the object store, and returns the fault with a
@@ -179,11 +220,12 @@ fn record_damage(archive: &Archive, fault: Fault) -> Fault {
         return fault;
     }
     let damage = Damage { found_ms: metastore_backups::now_ms(), has_full_backup: false };
-    let next = match archive.put_damage(&damage) {
-        Ok(()) => {
-            "if this cluster still runs, its sidecar now makes a full backup, as does".to_owned()
-        }
-        Err(error) => format!("the sidecars cannot be told ({error}), so run"),
+    let command = "`metastore-sidecar backup --full`";
+    let remedy = match archive.put_damage(&damage) {
+        Ok(()) => format!(
+            "if this cluster still runs, its sidecar now makes a full backup, as does {command}"
+        ),
+        Err(error) => format!("the sidecars cannot be told ({error}), so run {command}"),
     };
-    Fault::corrupt(format!("{}; {next} `metastore-sidecar backup --full`", fault.cause()))
+    Fault::corrupt(format!("{}; {remedy}", fault.cause()))
 }

@@ -2,9 +2,14 @@
 //! members exchange introductions, agree on the list of first members, and each create the same
 //! initial data. `domain/src/cluster/bootstrap.rs` contains the rules.
 //!
-//! An *environment* is the cluster token and the initial member list, which must be equal at all
-//! members. An *incarnation* is a random number that identifies a data directory. The field
-//! `volume` of an introduction carries that number.
+//! * The *first members* are those in the initial member list.
+//! * An *environment* is the cluster token and that list. It must be equal at all members.
+//! * An *incarnation number* is a random number that identifies a data directory.
+//! * A member *agrees* by storing the incarnation numbers of all first members, with the
+//!   environment. From then on, the stored environment takes precedence over its settings.
+//!
+//! In an `Introduction`, the field `environment` is the hash of the sender's environment, `volume`
+//! is its incarnation number, and `agreed` contains the numbers to which it has agreed, if any.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,52 +46,66 @@ pub(crate) struct Responses {
     /// Each URL without a response, with the reason.
     failures: Vec<String>,
     /// This member's environment, which the other members must have too.
-    environment: Environment,
+    own_environment: Environment,
 }
 
-/// Sends the introduction `me` to each of the other first members once, and returns the responses.
-///
-/// If this member has already agreed on a list, the names come from that list. The URLs come from
-/// the current `first_members` where possible.
+/// Sends the introduction `me` to each of the other first members once. Returns what each first
+/// member has said, in the form that the rules need, and the complete responses.
 pub(crate) async fn ask_listed(
-    first_members: &FirstMembers,
+    configured: &FirstMembers,
     incarnation: &Incarnation,
     me: &Introduction,
 ) -> (Listed, Responses) {
-    let agreed = first_members.as_agreed(incarnation);
-    let as_listed_now = |name: &String| first_members.members.iter().find(|it| it.name == *name);
+    let effective = configured.as_agreed(incarnation);
     let own_position =
-        agreed.members.iter().position(|it| it.name == agreed.name).unwrap_or_default();
+        effective.members.iter().position(|it| it.name == effective.name).unwrap_or_default();
+    let others = members_to_ask(&effective, own_position, configured);
+    let responses = ask_all(&others, me, environment(&effective)).await;
+
+    let mut members = Vec::new();
+    for (position, member) in effective.members.iter().enumerate() {
+        let introduction =
+            if position == own_position { Some(me) } else { responses.by_name.get(&member.name) };
+        members.push((member.name.clone(), introduction.map(candidate)));
+    }
+    (Listed { own: own_position, members }, responses)
+}
+
+/// Returns the members of `effective` other than this one. A member that is also in `configured`
+/// gets its URLs from there, because they may have changed since the agreement.
+fn members_to_ask<'m>(
+    effective: &'m FirstMembers,
+    own_position: usize,
+    configured: &'m FirstMembers,
+) -> Vec<&'m ListedMember> {
     let mut others = Vec::new();
-    for (at, member) in agreed.members.iter().enumerate() {
-        if at != own_position {
-            others.push(as_listed_now(&member.name).unwrap_or(member));
+    for (position, member) in effective.members.iter().enumerate() {
+        if position != own_position {
+            let as_configured = configured.members.iter().find(|it| it.name == member.name);
+            others.push(as_configured.unwrap_or(member));
         }
     }
-    let mut responses = ask_all(&others, me).await;
-    responses.environment = environment(&agreed);
-    let members = agreed.members.iter().enumerate().map(|(at, member)| {
-        let introduction =
-            if at == own_position { Some(me) } else { responses.by_name.get(&member.name) };
-        (member.name.clone(), introduction.map(candidate))
-    });
-    (Listed { own: own_position, members: members.collect() }, responses)
+    others
 }
 
 impl Responses {
-    /// Permanently records that this member agrees to `list`, the incarnations of the first
-    /// members. If another member has already agreed to that list, its environment is stored
+    /// Permanently records that this member agrees to `numbers`, the incarnation numbers of the
+    /// first members. If another member has already agreed to them, its environment is stored
     /// instead of this member's.
-    pub(crate) fn agree(&self, directory: &Directory, list: &[u64]) -> Result<(), Fault> {
-        let other = self.by_name.values().find(|response| response.agreed == list);
-        let environment = match other {
+    pub(crate) fn store_agreement(
+        &self,
+        directory: &Directory,
+        numbers: &[u64],
+    ) -> Result<(), Fault> {
+        let already_agreed = self.by_name.values().find(|response| response.agreed == numbers);
+        let environment = match already_agreed {
             Some(response) => agreed_environment(response),
-            None => self.environment.clone(),
+            None => self.own_environment.clone(),
         };
         let incarnation = directory.incarnation()?;
         directory.write_incarnation(&Incarnation {
             environment: Some(environment),
-            agreed: list.to_vec(),
+            agreed: numbers.to_vec(),
             ..incarnation
         })
     }
@@ -111,14 +130,14 @@ impl Responses {
     /// tokens instead of this member's token. A single flag changes which default applies, so
     /// tokens can differ although the operator has set none.
     fn other_default_token(&self) -> Option<String> {
-        let own = &self.environment;
+        let own = &self.own_environment;
         for (token, when) in DEFAULT_TOKENS {
             if token == own.token {
                 continue;
             }
             let hash_with_token = hash(&Environment { token: token.to_owned(), ..own.clone() });
-            let user = self.by_name.iter().find(|(_, it)| it.environment == hash_with_token);
-            if let Some((name, _)) = user {
+            let member = self.by_name.iter().find(|(_, it)| it.environment == hash_with_token);
+            if let Some((name, _)) = member {
                 return Some(format!(
                     "{name} has another METASTORE_INITIAL_CLUSTER_TOKEN: it uses {token}, the default of a \
                      member that is started {when}; set the same token on every member"
@@ -135,8 +154,9 @@ pub(crate) fn introduction(
     first_members: &FirstMembers,
     incarnation: &Incarnation,
 ) -> Introduction {
-    let Environment { token, members } = incarnation.environment.clone().unwrap_or_default();
-    let listed = |(name, peer_urls)| FirstMember { name, peer_urls };
+    let Environment { token: agreed_token, members: agreed_members } =
+        incarnation.environment.clone().unwrap_or_default();
+    let to_message = |(name, peer_urls)| FirstMember { name, peer_urls };
     Introduction {
         environment: hash(&environment(&first_members.as_agreed(incarnation))),
         name: first_members.name.clone(),
@@ -144,14 +164,18 @@ pub(crate) fn introduction(
         agreed: incarnation.agreed.clone(),
         cluster_id: 0,
         peer_urls: settings.member.advertise_peer_urls.clone(),
-        agreed_token: token,
-        agreed_members: members.into_iter().map(listed).collect(),
+        agreed_token,
+        agreed_members: agreed_members.into_iter().map(to_message).collect(),
         ..Introduction::default()
     }
 }
 
 /// Asks the other listed members, each at all of its URLs.
-async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
+async fn ask_all(
+    others: &[&ListedMember],
+    me: &Introduction,
+    own_environment: Environment,
+) -> Responses {
     let mut calls = JoinSet::new();
     for ListedMember { name, peer_urls } in others {
         for url in peer_urls {
@@ -161,19 +185,19 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
             calls.spawn(async move { (ask(&url, me).await, name, url) });
         }
     }
-    let mut responses = Responses::default();
-    let mut until = None;
+    let mut responses = Responses { own_environment, ..Responses::default() };
+    let mut deadline = None;
     while responses.by_name.len() < others.len() {
-        let next = match until {
-            Some(until) => timeout_at(until, calls.join_next()).await.ok().flatten(),
+        let next = match deadline {
+            Some(deadline) => timeout_at(deadline, calls.join_next()).await.ok().flatten(),
             None => calls.join_next().await,
         };
+        // The round ends at the deadline, after the last call, or if the task of a call has failed.
         let Some(Ok((response, name, url))) = next else { break };
         match response {
             Ok(response) => {
-                let has_data = response.cluster_id != 0;
-                if has_data {
-                    until.get_or_insert_with(|| Instant::now() + REST_TIMEOUT);
+                if has_data(&response) {
+                    deadline.get_or_insert_with(|| Instant::now() + REST_TIMEOUT);
                     responses.with_data.push(url);
                 }
                 responses.by_name.insert(name, response);
@@ -187,17 +211,23 @@ async fn ask_all(others: &[&ListedMember], me: &Introduction) -> Responses {
     responses
 }
 
+/// Exchanges introductions with the member at `url`. An incomplete response counts as a failure.
 async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
     let response = transport::handshake(url, me).await.map_err(|error| error.text)?;
-    // Ignores incomplete responses: a member that has just begun to listen has no incarnation yet,
-    // and an older version does not send `agreed_members`.
-    let is_complete =
-        response.cluster_id != 0 || response.agreed.len() == response.agreed_members.len();
-    if response.volume != 0 && is_complete {
+    // A member that has just begun to listen has no incarnation number yet.
+    let has_incarnation = response.volume != 0;
+    // An older version sends the numbers to which it has agreed, but not the members.
+    let has_whole_agreement = response.agreed.len() == response.agreed_members.len();
+    if has_incarnation && (has_data(&response) || has_whole_agreement) {
         Ok(response)
     } else {
         Err("the member is starting".to_owned())
     }
+}
+
+/// Whether the sender of `introduction` already has the data of a cluster.
+fn has_data(introduction: &Introduction) -> bool {
+    introduction.cluster_id != 0
 }
 
 fn candidate(introduction: &Introduction) -> Candidate {

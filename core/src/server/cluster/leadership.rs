@@ -94,17 +94,19 @@ fn decide(context: &Context, policy: &mut Policy) -> Decision {
 fn find_obstacle(context: &Context, now_ms: i64) -> Option<Obstacle> {
     let status = &context.replica.status;
     let state = status.state();
-    let takes_over = context.take_over.beginning.try_lock().is_err()
+    // These locks are held while a take-over begins, and while the members are being changed.
+    let is_taking_over = context.take_over.beginning.try_lock().is_err()
         || state.take_over.is_some_and(|take_over| !take_over.has_ended());
-    let changes_members = context.changing_members.try_lock().is_err()
+    let is_changing_members = context.changing_members.try_lock().is_err()
         || !state.has_current_members
         || state.members.iter().any(|member| member.is_joining || !member.has_started());
-    let deletes = status.large_change_at().is_some_and(|at| now_ms - at < AFTER_LARGE_CHANGE_MS);
-    if takes_over {
+    let has_large_delete =
+        status.large_change_at().is_some_and(|at| now_ms - at < AFTER_LARGE_CHANGE_MS);
+    if is_taking_over {
         Some(Obstacle::TakeOver)
-    } else if changes_members {
+    } else if is_changing_members {
         Some(Obstacle::ChangeOfMembers)
-    } else if deletes {
+    } else if has_large_delete {
         Some(Obstacle::LargeDelete)
     } else {
         None
@@ -115,7 +117,7 @@ async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
     let reason = to_wire(reason);
     let now_ms = clock::monotonic_ms();
     let backoff = &context.peers.backoff;
-    let described = VoluntaryTransfer {
+    let transfer_record = VoluntaryTransfer {
         id: rand::random(),
         from: context.identity.member_id,
         to,
@@ -123,7 +125,7 @@ async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
         age_ms: 0,
     };
     // The backoff starts before the attempt, because a failed transfer also pauses the writes.
-    backoff.record_transfer(described, now_ms);
+    backoff.record_transfer(transfer_record, now_ms);
     context.telemetry.metrics.voluntary_transfers.with_label_values(&[reason.label()]).inc();
     let name = context.replica.status.name_of(to);
     tracing::info!(

@@ -69,7 +69,7 @@ impl Start {
     pub(crate) async fn run(&mut self) -> Result<(Opened, PeerThread), Fault> {
         let mut previous_facts = None;
         let opened = loop {
-            let disk = self.opening.blocking(|it| Ok(facts::disk(&it.settings))).await?;
+            let disk = self.opening.blocking(|it| Ok(facts::read_disk(&it.settings))).await?;
             let wishes =
                 facts::wishes(&self.opening.settings, self.first_members.members.len() > 1);
             let facts = Facts { disk, wishes, known: self.known.clone() };
@@ -124,7 +124,7 @@ impl Start {
                 self.known.listed = Some(listed);
                 self.responses = responses;
             }
-            StartStep::Agree(list) => self.responses.agree(directory, list)?,
+            StartStep::Agree(list) => self.responses.store_agreement(directory, list)?,
             StartStep::Join(pods) => self.join(pods).await,
             StartStep::Restore | StartStep::Copy | StartStep::Promote => {
                 match self.restore_attempts.reason_for_pause() {
@@ -186,7 +186,7 @@ impl Start {
         let incarnation = self.opening.directory.incarnation()?;
         let me = bootstrap::introduction(&self.opening.settings, &self.first_members, &incarnation);
         if let Some(peers) = &self.peers {
-            peers.service.set_identity(me.clone());
+            peers.service.set_introduction(me.clone());
         }
         Ok((incarnation, me))
     }
@@ -253,7 +253,7 @@ impl Start {
     /// A member of a cluster restarts to repair a damaged store. A pod also restarts, and joins
     /// again, after other damage or after its removal from the cluster.
     pub(crate) fn after_fault(&self, fault: Fault) -> Result<(), Fault> {
-        let rejoin = |fault| rejoin::after(fault, &self.opening, self.keeps_damage);
+        let rejoin = |fault| rejoin::request_after_fault(fault, &self.opening, self.keeps_damage);
         if !self.known.is_listening {
             // This early in the start, the data may still be in an earlier release's format, so no
             // repair is attempted.
@@ -359,7 +359,7 @@ fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
         status.update(|state| {
             state.probed_sync_us = u64::try_from(median.as_micros()).unwrap_or(u64::MAX);
         });
-        if let Some(warning) = limits::slow_disk(settings, median) {
+        if let Some(warning) = limits::slow_disk_warning(settings, median) {
             limits::warn(status, &warning);
         }
     } else {

@@ -27,7 +27,7 @@ struct Row {
     entries: u64,
     revision_before: i64,
     /// A bit for each entry, the lowest bit first. It is set if the entry has raised the revision.
-    raised: [u8; 32],
+    raised: [u8; ROW_ENTRIES as usize / 8],
 }
 
 /// Collects the bits of applied entries.
@@ -90,8 +90,8 @@ pub fn clear(batch: &mut Batch) {
     batch.delete_range(Column::Meta, KEY_PREFIX, KEYS_END);
 }
 
-/// The key of the row for the entry `index`. The ring has 65,536 rows, or 16 million entries, which
-/// is more than 1 GiB of log can hold.
+/// The key of the row for the entry `index`. The ring has 65,536 rows, or 16 million entries. A log
+/// of 1 GiB contains fewer entries than that.
 fn key(index: u64) -> Vec<u8> {
     let [.., high, low] = (index / ROW_ENTRIES).to_be_bytes();
     [KEY_PREFIX, &[high, low]].concat()
@@ -107,9 +107,13 @@ impl Row {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (numbers, raised) = bytes.split_last_chunk()?;
         let ([first_index, entries, revision], []) = numbers.as_chunks() else { return None };
+        let entries = u64::from_be_bytes(*entries);
+        if entries > ROW_ENTRIES {
+            return None;
+        }
         Some(Self {
             first_index: u64::from_be_bytes(*first_index),
-            entries: Some(u64::from_be_bytes(*entries)).filter(|it| *it <= ROW_ENTRIES)?,
+            entries,
             revision_before: i64::from_be_bytes(*revision),
             raised: *raised,
         })
@@ -117,10 +121,10 @@ impl Row {
 
     /// The revision after the entry `index`, or `None` if this row does not describe that entry.
     fn revision(&self, index: u64) -> Option<i64> {
-        let last = index.checked_sub(self.first_index).filter(|it| *it < self.entries)?;
-        let (whole, rest) = self.raised.split_at_checked((last / 8) as usize)?;
+        let bit = index.checked_sub(self.first_index).filter(|it| *it < self.entries)?;
+        let (whole, rest) = self.raised.split_at_checked((bit / 8) as usize)?;
         // The shift drops the bits of later entries.
-        let part = rest.first()? << (7 - last % 8);
+        let part = rest.first()? << (7 - bit % 8);
         let raised: u32 = whole.iter().chain([&part]).map(|byte| byte.count_ones()).sum();
         self.revision_before.checked_add(raised.into())
     }

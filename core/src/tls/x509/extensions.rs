@@ -12,6 +12,9 @@ use super::names::{GeneralNames, address, is_uri};
 use super::policies::Policies;
 use super::syntax;
 
+/// An OID with a longer encoding is not spelled out in messages.
+const SHOWN_OID_BYTES_MAX: usize = 32;
+
 /// The role of the side whose certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
@@ -69,51 +72,60 @@ impl Extensions {
 
     /// Records one extension. Returns `None` if it is malformed.
     fn add(&mut self, extension: &X509Extension<'_>) -> Option<Enforcement> {
-        let bytes = |oid: &Oid<'_>| oid.as_bytes().to_vec();
-        match (known_name(&extension.oid), extension.parsed_extension()) {
-            (Some(name), _) if !syntax::is_extension(name, extension.value) => return None,
-            (
-                None
-                | Some("subjectKeyIdentifier" | "authorityKeyIdentifier" | "authorityInfoAccess"),
-                _,
-            ) => return Some(Enforcement::Incomplete),
+        let Some(name) = known_name(&extension.oid) else { return Some(Enforcement::Incomplete) };
+        if !syntax::is_extension(name, extension.value) {
+            return None;
+        }
+        let is_enforced = match name {
+            // These only help to find a certificate's issuer or status, and restrict nothing.
+            "subjectKeyIdentifier" | "authorityKeyIdentifier" | "authorityInfoAccess" => false,
             // Core fetches no revocation lists, but like Go it accepts this extension even if it is
             // critical.
-            (Some("cRLDistributionPoints"), _) => {}
-            (Some("subjectAltName"), _) => {
+            "cRLDistributionPoints" => true,
+            "subjectAltName" => {
                 self.alternative_names = alternative_names(extension.value)?;
-                if self.alternative_names.count() == 0 {
-                    return Some(Enforcement::Incomplete);
-                }
+                // Only the names of the types that core can check are counted.
+                self.alternative_names.count() > 0
             }
-            (Some("nameConstraints"), _) => {
-                let read = self.constraints.insert(constraints(extension.value)?);
-                if read.permitted.has_others || read.excluded.has_others {
-                    return Some(Enforcement::Incomplete);
-                }
+            "nameConstraints" => {
+                let constraints = self.constraints.insert(constraints(extension.value)?);
+                !has_unsupported_names(constraints)
             }
-            (_, ParsedExtension::BasicConstraints(basic)) => {
+            _ => {
+                self.add_from_parser(extension)?;
+                true
+            }
+        };
+        Some(if is_enforced { Enforcement::Complete } else { Enforcement::Incomplete })
+    }
+
+    /// Records a known extension that x509-parser decodes. Returns `None` if it is malformed.
+    fn add_from_parser(&mut self, extension: &X509Extension<'_>) -> Option<()> {
+        let bytes = |oid: &Oid<'_>| oid.as_bytes().to_vec();
+        match extension.parsed_extension() {
+            ParsedExtension::BasicConstraints(basic) => {
                 self.is_ca = Some(basic.ca);
                 self.path_length = basic.path_len_constraint;
             }
-            (_, ParsedExtension::KeyUsage(usage)) => {
+            ParsedExtension::KeyUsage(usage) => {
                 // A key usage without any bit restricts nothing, as in Go.
                 self.forbids_issuing = usage.flags != 0 && !usage.key_cert_sign();
             }
-            (_, ParsedExtension::ExtendedKeyUsage(usage)) => {
+            ParsedExtension::ExtendedKeyUsage(usage) => {
                 let allows_all = usage.any || sequence(extension.value)?.is_empty();
                 let roles = [(Role::Client, usage.client_auth), (Role::Server, usage.server_auth)];
                 let lacking = roles.into_iter().filter(|(_, is_listed)| !allows_all && !is_listed);
                 self.forbidden_roles = lacking.map(|(role, _)| role).collect();
             }
-            (_, ParsedExtension::CertificatePolicies(all)) => {
+            ParsedExtension::CertificatePolicies(all) => {
                 self.policies.asserted = all.iter().map(|it| bytes(&it.policy_id)).collect();
                 let distinct: HashSet<_> = self.policies.asserted.iter().collect();
-                if distinct.len() != all.len() {
+                let repeats_policy = distinct.len() != all.len();
+                if repeats_policy {
                     return None;
                 }
             }
-            (_, ParsedExtension::PolicyMappings(all)) => {
+            ParsedExtension::PolicyMappings(all) => {
                 for mapping in &all.mappings {
                     let pair = (
                         bytes(&mapping.issuer_domain_policy),
@@ -122,16 +134,17 @@ impl Extensions {
                     self.policies.mappings.push(pair);
                 }
             }
-            (_, ParsedExtension::PolicyConstraints(limits)) => {
+            ParsedExtension::PolicyConstraints(limits) => {
                 self.policies.require_explicit = limits.require_explicit_policy;
                 self.policies.inhibit_mapping = limits.inhibit_policy_mapping;
             }
-            (_, ParsedExtension::InhibitAnyPolicy(limit)) => {
+            ParsedExtension::InhibitAnyPolicy(limit) => {
                 self.policies.inhibit_any = Some(limit.skip_certs);
             }
+            // x509-parser has failed to decode the extension.
             _ => return None,
         }
-        Some(Enforcement::Complete)
+        Some(())
     }
 }
 
@@ -158,12 +171,12 @@ fn known_name(oid: &Oid<'_>) -> Option<&'static str> {
     })
 }
 
-/// The name of an extension for messages. An unknown extension is named by its OID, as `openssl
-/// x509 -text` shows it.
+/// The words that follow "the extension" in a message. An unknown extension is named by its OID, as
+/// `openssl x509 -text` shows it.
 fn name_of(oid: &Oid<'_>) -> String {
     match known_name(oid) {
         Some(name) => name.to_owned(),
-        None if oid.as_bytes().len() > 32 => "with a very long number".to_owned(),
+        None if oid.as_bytes().len() > SHOWN_OID_BYTES_MAX => "with a very long number".to_owned(),
         None => oid.to_id_string(),
     }
 }
@@ -180,11 +193,11 @@ fn alternative_names(der: &[u8]) -> Option<GeneralNames> {
 /// Parses nameConstraints. The result of x509-parser is not used, because it drops a list of
 /// subtrees that it cannot parse, which would lift the constraints.
 fn constraints(der: &[u8]) -> Option<Constraints> {
-    let mut read = Constraints::default();
+    let mut parsed = Constraints::default();
     for list in sequence(der)? {
         let names = match (list.class(), list.tag().0) {
-            (Class::ContextSpecific, 0) => &mut read.permitted,
-            (Class::ContextSpecific, 1) => &mut read.excluded,
+            (Class::ContextSpecific, 0) => &mut parsed.permitted,
+            (Class::ContextSpecific, 1) => &mut parsed.excluded,
             _ => return None,
         };
         for subtree in elements(list.data)? {
@@ -193,8 +206,13 @@ fn constraints(der: &[u8]) -> Option<Constraints> {
             names.add(fields.first()?)?;
         }
     }
-    let has_any = read.count() > 0 || read.permitted.has_others || read.excluded.has_others;
-    (has_any && read.are_well_formed()).then_some(read)
+    let has_any = parsed.count() > 0 || has_unsupported_names(&parsed);
+    (has_any && parsed.are_well_formed()).then_some(parsed)
+}
+
+/// Whether a constraint is on a type of name that core cannot check, such as a directory name.
+fn has_unsupported_names(constraints: &Constraints) -> bool {
+    constraints.permitted.has_others || constraints.excluded.has_others
 }
 
 /// Returns the elements of the SEQUENCE with which `der` begins.

@@ -1,5 +1,6 @@
-//! The running sidecar: its tasks and its log.
+//! The running sidecar: its tasks, its grace period and its log.
 
+mod grace;
 pub mod tasks;
 pub mod telemetry;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::body::Bytes;
-use metastore_settings::{PodSettings, Settings, ValueSource};
+use metastore_settings::{PodSettings, Settings};
 use prometheus::core::Collector;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -17,13 +17,13 @@ use tracing::{error, info};
 
 use crate::admin::client::SocketCore;
 use crate::backup::{BackupState, Backups};
+use crate::cli::app::grace::shutdown_grace;
 use crate::cli::app::telemetry::Verbosity;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
 use crate::disk::{DiskMetrics, DiskState, DiskWatch};
 use crate::health::{Observation, Observer};
 use crate::kubernetes::pod::{PodState, PodWatch};
 use crate::kubernetes::scaling::{Reconciler, ScalingMetrics};
-use crate::kubernetes::stateful_set::own_revision;
 use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
 use crate::reload::core_settings::{CoreSettings, CoreSettingsMetrics, ForCore};
 use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader, Warnings};
@@ -32,11 +32,15 @@ use crate::server::guard::Guard;
 use crate::server::router::router;
 use crate::server::serve::{CONNECTIONS_MAX, serve};
 use crate::server::state::AppState;
-use crate::tunable::{Tunable, is_in_pod};
+use crate::tunable::Tunable;
 use crate::wall_clock::WallClock;
 
 /// The pause before a task that panicked starts again.
-const RESTART: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+const CLOCK: WallClock = SystemTime::now;
+
+/// The problems that a task has found, as messages for the operator.
+type Findings = Arc<[String]>;
 
 /// What `cli/serve.rs` has prepared.
 pub struct Start {
@@ -47,7 +51,7 @@ pub struct Start {
     /// The receiver of SIGHUP. It is installed early, because an unhandled SIGHUP ends the process.
     pub hangup: Signal,
     /// Reads the settings again, for a reload.
-    pub read: ReadEnvironment,
+    pub read_environment: ReadEnvironment,
 }
 
 /// Runs until SIGTERM or SIGINT, and then until core has ended, the grace period has passed, or a
@@ -55,9 +59,9 @@ pub struct Start {
 pub async fn run(start: Start) -> io::Result<()> {
     let mut stop = Stop::new()?;
     let grace = shutdown_grace(&start.settings);
-    let (publish, observed) = watch::channel(Observation::default());
+    let (observation_sender, observed) = watch::channel(Observation::default());
     let backups = Backups::start(&start.settings, observed.clone());
-    let _tasks = spawn(start, publish, &observed, &backups);
+    let _tasks = spawn(start, observation_sender, &observed, &backups);
     stop.signalled().await;
     backups.prepare_to_stop();
     if let Some(grace) = grace {
@@ -70,11 +74,18 @@ pub async fn run(start: Start) -> io::Result<()> {
 /// Starts all tasks. Dropping the returned set ends them.
 fn spawn(
     start: Start,
-    publish: watch::Sender<Observation>,
+    observation_sender: watch::Sender<Observation>,
     observed: &watch::Receiver<Observation>,
     backups: &Backups,
 ) -> JoinSet<()> {
-    let Start { settings, warnings: warnings_at_start, listener, verbosity, hangup, read } = start;
+    let Start {
+        settings,
+        warnings: warnings_at_start,
+        listener,
+        verbosity,
+        hangup,
+        read_environment,
+    } = start;
     let (tunable_sender, tunable) = watch::channel(Tunable::from(&settings));
     let (warnings_sender, warnings) = watch::channel(warnings_at_start.texts().collect());
     let mut spawner = Spawner {
@@ -85,13 +96,13 @@ fn spawn(
         observed: observed.clone(),
     };
     let disk = spawner.spawn_disk_watch(&settings.member.data_dir);
-    spawner.spawn_observer(settings.sidecar.observe_interval, disk.clone(), publish);
-    let hour = spawner.spawn_sampler(&disk, &backups.state);
+    spawner.spawn_observer(settings.sidecar.observe_interval, disk.clone(), observation_sender);
+    let last_hour = spawner.spawn_sampler(&disk, &backups.state);
     let core_metrics = spawner.spawn_core_metrics();
     let compaction = spawner.spawn_compaction();
     let (core_settings_sender, settings_for_core) = watch::channel(None);
-    let core_settings = spawner.spawn_core_settings(&settings_for_core);
-    let scaling = spawner.spawn_scaling(settings.pod.as_ref());
+    let settings_findings = spawner.spawn_core_settings(&settings_for_core);
+    let scaling_findings = spawner.spawn_scaling(settings.pod.as_ref());
     let pod = spawner.spawn_pod_watch(&settings);
     spawner.spawn_process_metrics();
 
@@ -100,7 +111,7 @@ fn spawn(
     let log_level = Box::new(move |level| verbosity.set(level));
     let reloader = Reloader {
         current: settings,
-        read,
+        read: read_environment,
         hangup,
         tunable_sender,
         log_level,
@@ -120,12 +131,12 @@ fn spawn(
         disk,
         compaction,
         warnings,
-        core_settings,
-        scaling,
+        core_settings: settings_findings,
+        scaling: scaling_findings,
         pod,
         backup: backups.state.clone(),
         core_metrics,
-        hour,
+        hour: last_hour,
         metrics,
         clock: CLOCK,
     };
@@ -149,8 +160,6 @@ fn spawn_http_server(tasks: &mut JoinSet<()>, listener: TcpListener, state: AppS
         serve(Arc::clone(&listener), router.clone(), CONNECTIONS_MAX)
     });
 }
-
-const CLOCK: WallClock = SystemTime::now;
 
 /// The inputs that several tasks share. Each method starts one task, and most return a receiver of
 /// the state that the task publishes.
@@ -207,7 +216,7 @@ impl Spawner {
         disk: &watch::Receiver<DiskState>,
         backup: &watch::Receiver<BackupState>,
     ) -> watch::Receiver<LastHour> {
-        let (publish, hour) = watch::channel(LastHour::starting(Instant::now()));
+        let (publish, last_hour) = watch::channel(LastHour::starting(Instant::now()));
         let sampler = Sampler {
             observed: self.observed.clone(),
             disk: disk.clone(),
@@ -215,7 +224,7 @@ impl Spawner {
             publish,
         };
         spawn_supervised(&mut self.tasks, "history", move || sampler.clone().run());
-        hour
+        last_hour
     }
 
     fn spawn_core_metrics(&mut self) -> watch::Receiver<Bytes> {
@@ -231,7 +240,7 @@ impl Spawner {
     fn spawn_core_settings(
         &mut self,
         wanted: &watch::Receiver<Option<ForCore>>,
-    ) -> watch::Receiver<Arc<[String]>> {
+    ) -> watch::Receiver<Findings> {
         let (publish, findings) = watch::channel(Arc::from([]));
         let socket = self.socket.clone();
         let observed = self.observed.clone();
@@ -251,7 +260,7 @@ impl Spawner {
         findings
     }
 
-    fn spawn_scaling(&mut self, pod: Option<&PodSettings>) -> watch::Receiver<Arc<[String]>> {
+    fn spawn_scaling(&mut self, pod: Option<&PodSettings>) -> watch::Receiver<Findings> {
         let (publish, findings) = watch::channel(Arc::from([]));
         let Some(pod) = pod.filter(|pod| pod.manage_members).cloned() else { return findings };
         let socket = self.socket.clone();
@@ -318,15 +327,15 @@ fn spawn_supervised<F>(
     tasks.spawn(async move {
         loop {
             // A panic ends only the inner task. Its set aborts it when the outer task is dropped.
-            let mut alone = JoinSet::new();
-            alone.spawn(make());
-            let ended = alone.join_next().await;
+            let mut inner_task = JoinSet::new();
+            inner_task.spawn(make());
+            let ended = inner_task.join_next().await;
             error!(
                 task = name,
                 ?ended,
                 "a task of the sidecar has failed and starts again; please report this bug"
             );
-            sleep(RESTART).await;
+            sleep(RESTART_DELAY).await;
         }
     });
 }
@@ -335,9 +344,9 @@ fn spawn_supervised<F>(
 /// keep answering probes meanwhile.
 async fn linger(mut observed: watch::Receiver<Observation>, grace: Duration, stop: &mut Stop) {
     info!("the sidecar stops when core has stopped");
-    let absent = timeout(grace, observed.wait_for(Observation::is_core_absent));
+    let core_stops = timeout(grace, observed.wait_for(Observation::is_core_absent));
     tokio::select! {
-        absent = absent => match absent {
+        outcome = core_stops => match outcome {
             Ok(_) => info!("core has stopped"),
             Err(_) => info!(?grace, "core has not stopped within the grace period"),
         },
@@ -345,7 +354,7 @@ async fn linger(mut observed: watch::Receiver<Observation>, grace: Duration, sto
     }
 }
 
-/// The signals that end the process.
+/// Receives the signals that end the process.
 pub(crate) struct Stop {
     terminate: Signal,
     interrupt: Signal,
@@ -365,32 +374,6 @@ impl Stop {
             _ = self.interrupt.recv() => {}
         }
     }
-}
-
-/// The time allowed for core's preStop hook, which waits until the quorum can spare the member. It
-/// is practically unlimited, because the sidecar does not know the hook's limit, and kubelet ends
-/// the pod after its grace period anyway.
-const QUORUM_WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
-
-/// How long the sidecar waits for core after SIGTERM; `None`: it exits at once.
-///
-/// In a pod, both programs receive the signal, but core only after its preStop hook, and the
-/// sidecar must answer core's probes until then. On a host, the sidecar is often restarted alone,
-/// so it waits only if `METASTORE_SIDECAR_SHUTDOWN_GRACE` is set.
-pub fn shutdown_grace(settings: &Settings) -> Option<Duration> {
-    let is_set = settings.effective.iter().any(|setting| {
-        setting.variable.name == "METASTORE_SIDECAR_SHUTDOWN_GRACE"
-            && setting.source != ValueSource::Default
-    });
-    // Core needs the sidecar while it waits for the quorum, and to leave its cluster.
-    let knows_pod_revision = own_revision().is_some();
-    let quorum_wait = if knows_pod_revision { QUORUM_WAIT_MAX } else { Duration::ZERO };
-    let leaving = match &settings.pod {
-        Some(pod) if pod.manage_members => pod.leave_timeout.saturating_add(quorum_wait),
-        _ => Duration::ZERO,
-    };
-    let grace = settings.sidecar.shutdown_grace.saturating_add(leaving);
-    (is_set || settings.pod.is_some() || is_in_pod()).then_some(grace)
 }
 
 #[cfg(test)]

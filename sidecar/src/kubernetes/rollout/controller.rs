@@ -19,15 +19,15 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::objects::{self, StatefulSet};
-use super::policy::{self, Pod, Report, RolloutStep, Set, Wait};
+use super::policy::{self, Pod, Report, RolloutStep, StatefulSetState, Wait};
 use super::reports;
 use crate::kubernetes::api::{APPS_GROUP, Api, ApiError, CORE_GROUP};
 use crate::kubernetes::stateful_set::{self, Knowledge};
 
 /// The pause between two rounds during a rollout.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A wait that lasts for this time is logged again, as a warning.
-const WAIT_LONG: Duration = Duration::from_secs(120);
+/// If the rollout waits for the same thing for this long, the wait is logged again, as a warning.
+const WARN_AFTER: Duration = Duration::from_secs(120);
 const COMPLETE: &str = "the rollout is complete: every pod has the current template";
 /// The controller reads only the pods with ordinals below this number. Other pods never vote, and
 /// the chart's Role grants no access to them.
@@ -41,6 +41,13 @@ pub(crate) struct Progress {
     /// changes.
     is_idle: bool,
     pub text: String,
+}
+
+impl Progress {
+    /// The progress of a rollout that is not complete.
+    fn under_way(text: String) -> Self {
+        Self { is_complete: false, is_idle: false, text }
+    }
 }
 
 pub(crate) struct Controller {
@@ -63,10 +70,12 @@ struct History {
     has_leader: Option<Since<bool>>,
 }
 
-/// The states of a pod whose duration the policy needs.
+/// Since when a pod has been in its current states. The policy needs these durations.
 #[derive(Clone, Copy)]
 struct PodHistory {
     is_terminating: Since<bool>,
+    /// The number of restarts, or `None` unless all containers are running. While it is `Some` and
+    /// unchanged, the pod has run without interruption.
     restarts: Since<Option<u64>>,
     is_ready: Since<bool>,
 }
@@ -95,15 +104,19 @@ impl<T: PartialEq> Since<T> {
 impl Controller {
     /// Runs until dropped.
     pub(crate) async fn run(self) {
-        let set_knowledge = watch::Sender::<Knowledge>::default();
+        let stateful_set_updates = watch::Sender::<Knowledge>::default();
         // The controller never forces a new watch.
         let never_notified = Notify::new();
-        let following =
-            stateful_set::follow(&self.api, &self.stateful_set, &never_notified, &set_knowledge);
-        tokio::join!(following, self.reconcile(set_knowledge.subscribe()));
+        let following = stateful_set::follow(
+            &self.api,
+            &self.stateful_set,
+            &never_notified,
+            &stateful_set_updates,
+        );
+        tokio::join!(following, self.reconcile(stateful_set_updates.subscribe()));
     }
 
-    async fn reconcile(&self, mut set_knowledge: watch::Receiver<Knowledge>) {
+    async fn reconcile(&self, mut stateful_set_updates: watch::Receiver<Knowledge>) {
         let mut history = History::default();
         let mut warn_at = None;
         loop {
@@ -116,7 +129,7 @@ impl Controller {
             let before = self.publish.send_replace(progress.clone());
             if before.text != progress.text {
                 info!("{}", progress.text);
-                warn_at = Some(Instant::now() + WAIT_LONG);
+                warn_at = Some(Instant::now() + WARN_AFTER);
             } else if !progress.is_idle && warn_at.is_some_and(|at| at <= Instant::now()) {
                 warn!("{}", progress.text);
                 warn_at = None;
@@ -127,18 +140,18 @@ impl Controller {
                 history.pods = HashMap::new();
                 history.has_leader = None;
                 // This wakes when the StatefulSet changes, and whenever its watch is renewed.
-                drop(set_knowledge.changed().await);
+                drop(stateful_set_updates.changed().await);
             }
         }
     }
 
     /// Runs one round, which may delete a pod.
     async fn run_round(&self, history: &mut History) -> Result<Progress, ApiError> {
-        let waits = |text: String| Ok(Progress { is_complete: false, is_idle: false, text });
         let resource = format!("statefulsets/{}", self.stateful_set);
         let set: StatefulSet = self.api.get(APPS_GROUP, &resource).await?;
         let Some(revision) = set.revision() else {
-            return waits("the rollout waits for the StatefulSet controller".to_owned());
+            let text = "the rollout waits for the StatefulSet controller";
+            return Ok(Progress::under_way(text.to_owned()));
         };
         let pods = self.get_pods(&set).await?;
         let reports = join_all(pods.iter().map(fetch_report)).await;
@@ -149,27 +162,37 @@ impl Controller {
         }
         let is_complete = history.completed_revision.as_deref() == Some(revision)
             && policy_input.pods.iter().all(|pod| pod.is_updated);
-        if self.template.is_some() && self.template.as_ref() != set.template() {
+        let has_other_template =
+            self.template.is_some() && self.template.as_ref() != set.template();
+        if has_other_template {
             // An upgrade changes the StatefulSet and this controller's Deployment in either order,
-            // and only one of them has changed so far.
+            // and only one of them has changed so far. The step is not taken until both have.
             let text =
                 "the rollout waits until the StatefulSet and the controller have the same template";
-            return waits(text.to_owned());
+            return Ok(Progress::under_way(text.to_owned()));
         }
 
         match step {
-            RolloutStep::Wait(wait) if !is_complete => waits(describe_wait(&wait)),
+            RolloutStep::Wait(wait) if !is_complete => {
+                Ok(Progress::under_way(describe_wait(&wait)))
+            }
             // A pod that fails after the rollout has completed does not reopen the rollout.
             RolloutStep::Wait(_) | RolloutStep::Complete => {
                 Ok(Progress { is_complete, is_idle: true, text: COMPLETE.to_owned() })
             }
             RolloutStep::Replace { pod, why } => {
-                let object = pods.iter().find(|it| it.metadata.name == pod);
-                let options = object.map(|it| delete_options(it).to_string()).unwrap_or_default();
-                self.api.send(Method::DELETE, CORE_GROUP, &format!("pods/{pod}"), options).await?;
-                waits(format!("the outdated pod {pod} is deleted, because {why}"))
+                self.delete_pod(&pod, &pods).await?;
+                Ok(Progress::under_way(format!("the outdated pod {pod} is deleted, because {why}")))
             }
         }
+    }
+
+    /// Deletes the pod `name`, which the policy has chosen from `pods`.
+    async fn delete_pod(&self, name: &str, pods: &[objects::Pod]) -> Result<(), ApiError> {
+        let pod = pods.iter().find(|it| it.metadata.name == name);
+        let options = pod.map(|it| delete_options(it).to_string()).unwrap_or_default();
+        self.api.send(Method::DELETE, CORE_GROUP, &format!("pods/{name}"), options).await?;
+        Ok(())
     }
 
     /// The names of the StatefulSet's first `count` pods.
@@ -184,6 +207,13 @@ impl Controller {
         Ok(pods.into_iter().flatten().filter(|pod| set.owns(pod)).collect())
     }
 
+    async fn get_pod(&self, name: String) -> Result<Option<objects::Pod>, ApiError> {
+        match self.api.get(CORE_GROUP, &format!("pods/{name}")).await {
+            Err(ApiError::NotFound) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     /// Records in `history` what this round has read, and returns the input of the policy.
     /// `reports` contains one entry for each of the `pods`.
     fn record_round(
@@ -193,7 +223,7 @@ impl Controller {
         revision: &str,
         pods: &[objects::Pod],
         reports: Vec<Option<Report>>,
-    ) -> Set {
+    ) -> StatefulSetState {
         let is_any_leading = reports.iter().flatten().any(|it| it.leader_term.is_some());
         let has_leader = Since::update(history.has_leader, is_any_leading);
         history.has_leader = Some(has_leader);
@@ -206,19 +236,12 @@ impl Controller {
             pod_states.push(history.record_pod(pod, is_within_replicas, revision, report));
         }
         let is_missing = |name: &String| pods.iter().all(|pod| pod.metadata.name != *name);
-        Set {
+        StatefulSetState {
             pods: pod_states,
             missing: wanted_names.into_iter().filter(is_missing).collect(),
             min_ready: Duration::from_secs(set.spec.min_ready_seconds),
             is_rolling: !set.is_on_delete(),
             leaderless_for: if has_leader.value { Duration::ZERO } else { has_leader.elapsed() },
-        }
-    }
-
-    async fn get_pod(&self, name: String) -> Result<Option<objects::Pod>, ApiError> {
-        match self.api.get(CORE_GROUP, &format!("pods/{name}")).await {
-            Err(ApiError::NotFound) => Ok(None),
-            found => found.map(Some),
         }
     }
 }
@@ -243,16 +266,14 @@ impl History {
             is_ready: Since::update(before.map(|it| it.is_ready), is_ready),
         };
         self.pods.insert(pod.metadata.uid.clone(), pod_history);
+        let is_running = pod.restarts_if_running().is_some();
         Pod {
             name: pod.metadata.name.clone(),
             is_updated: pod.has_revision(revision),
             has_claim: pod.has_claim(),
             has_started: pod.has_started() || report.is_some(),
             terminating_for: is_terminating.then(|| pod_history.is_terminating.elapsed()),
-            running_for: pod
-                .restarts_if_running()
-                .is_some()
-                .then(|| pod_history.restarts.elapsed()),
+            running_for: is_running.then(|| pod_history.restarts.elapsed()),
             is_ready,
             readiness_unchanged_for: pod_history.is_ready.elapsed(),
             report,

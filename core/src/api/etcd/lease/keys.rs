@@ -23,9 +23,10 @@ use crate::replica::Reader;
 
 /// The field `keys` of `LeaseTimeToLiveResponse`.
 const KEYS_FIELD: u32 = 5;
-/// Keys up to this total length, about 1,000 typical keys, count as few. It is also the size of the
-/// parts in which keys are held.
+/// Keys up to this total length, about 1,000 typical keys, count as few.
 const FEW_BYTES: usize = 64 << 10;
+/// The first read keeps the encoded keys in parts of about this length.
+const PART_BYTES: usize = 64 << 10;
 
 /// The encoded length and the checksum of a list of keys.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -69,14 +70,14 @@ pub(super) fn append(
         longest = longest.max(key.len());
         // Once the memory is exhausted, the remaining keys are only measured.
         if fits {
-            fits = memory.reach(all_keys.len.saturating_sub(UNCOUNTED_BYTES));
+            fits = memory.grow_to(all_keys.len.saturating_sub(UNCOUNTED_BYTES));
         }
         if fits {
             field::encode(KEYS_FIELD, key, &mut part);
         }
         // Each part is copied to a buffer of its exact length, because a growing buffer takes up to
         // twice the memory.
-        if part.len() >= FEW_BYTES {
+        if part.len() >= PART_BYTES {
             finished_parts.push(Bytes::copy_from_slice(&part));
             part.clear();
         }
@@ -96,8 +97,10 @@ pub(super) fn append(
     let len = all_keys.len;
     let mut second_read =
         SecondRead { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all_keys };
-    let later = Later { len, longest, next: Box::new(move |bytes| second_read.read(bytes)) };
-    Ok(EncodedResponse { later: Some(later), memory: Some(memory.another()), ..response })
+    let later =
+        Later { len, longest, next: Box::new(move |wanted_len| second_read.read(wanted_len)) };
+    let empty_share = memory.another();
+    Ok(EncodedResponse { later: Some(later), memory: Some(empty_share), ..response })
 }
 
 /// The second read of the keys.
@@ -114,8 +117,8 @@ struct SecondRead {
 }
 
 impl SecondRead {
-    /// Returns about `bytes` of the next keys, encoded, or `None` at the end.
-    fn read(&mut self, bytes: usize) -> Result<Option<Bytes>, Status> {
+    /// Returns about `wanted_len` bytes of the next keys, encoded, or `None` at the end.
+    fn read(&mut self, wanted_len: usize) -> Result<Option<Bytes>, Status> {
         if self.sent == self.all_keys {
             return Ok(None);
         }
@@ -125,7 +128,7 @@ impl SecondRead {
             self.sent.add(key);
             field::encode(KEYS_FIELD, key, &mut part);
             last = key.clone();
-            let has_space = part.len() < bytes && self.sent.len < self.all_keys.len;
+            let has_space = part.len() < wanted_len && self.sent.len < self.all_keys.len;
             if has_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map_err(|fault| status::fault(&fault))?;

@@ -32,6 +32,7 @@
 //! If the event log cannot be read, all watch streams of the thread end, and the member stops.
 
 mod delayed;
+mod ids;
 mod stream;
 
 pub use stream::watch;

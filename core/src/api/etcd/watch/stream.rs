@@ -1,11 +1,9 @@
-//! Serves one watch stream: reads its requests, creates and cancels its watchers, and maps the
-//! client's watch ids to them. Responses go to the stream's outbox, a queue that the response body
-//! drains.
+//! Serves one watch stream: reads its requests, and creates and cancels its watchers. Responses go
+//! to the stream's outbox, a queue that the response body drains.
 //!
 //! The revisions in the response headers of a stream never decrease. A revision is *visible* once
 //! reads on this member can return it, which may be before its events have reached the outbox.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +12,7 @@ use futures_util::FutureExt;
 use metastore_domain::KeyRange;
 use metastore_domain::auth::{Caller, Need};
 use metastore_domain::command::Access;
-use metastore_domain::watch::{Spec, WatcherId};
+use metastore_domain::watch::Spec;
 use metastore_messages::etcdserverpb as pb;
 use parking_lot::Mutex;
 use pb::watch_create_request::FilterType;
@@ -26,10 +24,11 @@ use tokio_stream::StreamExt;
 use tonic::Status;
 
 use super::delayed::DelayedCreates;
+use super::ids::Ids;
 use crate::api::etcd::convert;
 use crate::api::forward;
 use crate::api::grpc::request_body::Messages;
-use crate::api::limits::{Held, Reservation};
+use crate::api::limits::{Held, Reservation, Share};
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::api::wire::response::EncodedResponse;
@@ -43,10 +42,22 @@ use crate::api::worker::watchers::watching::Request;
 
 /// The memory that is charged for a watcher, in addition to its keys.
 const WATCHER_BYTES: usize = 1 << 10;
-/// The first watcher of a stream is admitted beyond the cap on streams up to this size.
+/// If the first watcher of a stream needs no more memory than this, it is created even if the
+/// streams have used up their part of the memory budget.
 const FIRST_WATCHER_BYTES_MAX: usize = 2 * WATCHER_BYTES;
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
+/// The watch id in a response that refuses to create a watcher.
+const NO_WATCH_ID: i64 = -1;
+
+/// How often a delayed watcher checks whether the rate limits have changed.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Requests that have already arrived are handled as one group, up to about this many bytes.
+const GROUP_BYTES: usize = 16 << 10;
+/// A creation or a cancellation waits at most this long for the events of visible writes to reach
+/// its stream.
+const DISPATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a stream until the client cancels it. If the client closes only its sending half, the
 /// watchers continue.
@@ -61,7 +72,7 @@ pub async fn watch(
     let ids = Arc::new(Mutex::new(Ids::default()));
     let stream_reader = StreamReader {
         worker: Arc::clone(&worker),
-        token: call.hold_token(),
+        token_guard: call.hold_token(),
         delayed: DelayedCreates::new(call.memory(Held::Streams)),
         call,
         stream_client: None,
@@ -87,21 +98,12 @@ pub async fn watch(
     Ok(Box::pin(Drain::new(outbox, Box::new(on_space), Box::new(on_end))))
 }
 
-/// The watchers of a stream, by the client's ids.
-#[derive(Debug, Default)]
-struct Ids {
-    known: BTreeMap<i64, WatcherId>,
-    /// The next id to try for a watcher whose client has not chosen one.
-    next: i64,
-    /// When `known` has more ids than this, the ids of ended watchers are removed.
-    tidy_at: usize,
-}
-
+/// The task that reads and handles the requests of one stream.
 struct StreamReader {
     worker: Arc<Worker>,
     call: Call,
     /// Keeps the token of the stream from expiring.
-    token: Option<Arc<()>>,
+    token_guard: Option<Arc<()>>,
     /// Describes the client to the watchers. It is created with the first watcher, when the caller
     /// is known.
     stream_client: Option<Arc<StreamClient>>,
@@ -123,15 +125,6 @@ struct StreamReader {
     /// Another progress request came while the first one waits.
     has_next_progress_request: bool,
 }
-
-/// How often a delayed watcher checks whether the rate limits have changed.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Requests that have already arrived are handled as one group, up to about this many bytes.
-const GROUP_BYTES: usize = 16 << 10;
-/// A creation or a cancellation waits at most this long for the events of visible writes to reach
-/// its stream.
-const DISPATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a stream of requests yields. `None` is its end.
 type Arrival = Option<Result<pb::WatchRequest, Status>>;
@@ -178,10 +171,19 @@ async fn sleep_until_due(time: Option<Instant>) {
     }
 }
 
+/// Waits for the task of a progress request, and returns whether that task has got a read index.
+async fn wait_for_read_index(task: Option<&mut JoinHandle<bool>>) -> bool {
+    match task {
+        Some(task) => task.await.unwrap_or(false),
+        None => false,
+    }
+}
+
 impl StreamReader {
     async fn run(mut self, mut requests: Messages<pb::WatchRequest>) {
         let mut is_open = true;
         let context = Arc::clone(&self.worker.context);
+        // A dismissal ends the stream with an error, so that the client moves to another member.
         let dismissal = context.dismissal_of_watcher(self.needs_leader);
         tokio::pin!(dismissal);
         loop {
@@ -194,12 +196,10 @@ impl StreamReader {
                     self.outbox.end(Some(error));
                     return;
                 }
-                // The guard ensures that the task exists. The result is `None` if the task has
-                // failed.
-                has_read_index = async { self.progress_request.as_mut()?.await.ok() },
+                has_read_index = wait_for_read_index(self.progress_request.as_mut()),
                     if self.progress_request.is_some() =>
                 {
-                    self.finish_progress_request(has_read_index == Some(true));
+                    self.finish_progress_request(has_read_index);
                 }
                 first = requests.next(), if is_open && self.delayed.has_space() => {
                     let group = read_group(first, &mut requests);
@@ -255,10 +255,12 @@ impl StreamReader {
     }
 
     /// Answers a progress request after a read index: the client may have read a newer revision at
-    /// another member. Requests that arrive during the wait share the next read index.
+    /// another member. Requests that arrive during the wait share the next read index. A member
+    /// that is known to have every acknowledged write needs no read index.
     fn request_progress(&mut self) {
         let forwards = forward::forwards(&self.worker.context);
-        if self.worker.context.replica.status.reads_are_linear() && !forwards {
+        let has_every_write = self.worker.context.replica.status.reads_are_linear() && !forwards;
+        if has_every_write {
             self.worker.watching.request_progress(&self.outbox);
         } else if self.progress_request.is_some() {
             self.has_next_progress_request = true;
@@ -335,7 +337,7 @@ impl StreamReader {
         revision: i64,
     ) -> Option<(Caller, Arc<StreamClient>)> {
         let call = &self.call;
-        call.check_expiry();
+        call.forget_caller_if_jwt_expired();
         let verdict = match call.check(&Need::Range(Access::Read, range)) {
             Ok(verdict) => verdict,
             Err(fault) => {
@@ -351,13 +353,14 @@ impl StreamReader {
                 return None;
             }
         };
-        if self.token.is_none() {
-            self.token = call.hold_token();
+        if self.token_guard.is_none() {
+            self.token_guard = call.hold_token();
         }
         let stream_client = self.stream_client.get_or_insert_with(|| new_stream_client(call));
         Some((caller, Arc::clone(stream_client)))
     }
 
+    /// Starts a watcher and confirms that to the client, or sends a refusal.
     fn create(&mut self, request: pb::WatchCreateRequest) {
         // A watcher without a start revision begins after this revision.
         let revision = self.worker.watching.revision().max(self.visible_at_arrival);
@@ -371,38 +374,23 @@ impl StreamReader {
         }
 
         let mut ids = self.ids.lock();
-        let mut memory = self.call.memory(Held::Streams);
-        let bytes = WATCHER_BYTES + request.key.len() + request.range_end.len();
-        // The first watcher may exceed the cap on streams unless its keys are long, because an
-        // admitted stream would be useless without a watcher.
-        let is_first = ids.known.is_empty() && bytes <= FIRST_WATCHER_BYTES_MAX;
-        let fits = memory.grow(bytes) || (is_first && memory.grow_essential(bytes));
-        if !fits {
+        let Some(memory) = self.reserve_memory(&request, ids.known.is_empty()) else {
             return self.refuse(revision, &status::cancel_reason(status::TOO_MANY_WATCHERS));
-        }
+        };
         let Some(watch_id) = ids.assign(request.watch_id, &self.worker) else {
             drop(ids);
             return self.refuse(revision, DUPLICATE_ID);
         };
-        self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
-            header: Some(self.advance_header(revision)),
-            watch_id,
-            created: true,
-            ..pb::WatchResponse::default()
-        }));
+        self.confirm_creation(revision, watch_id);
         let traces = &self.worker.context.telemetry.traces;
         traces.watcher_created(&self.call.record, request.start_revision);
 
         let has_filter = |kind: FilterType| request.filters.contains(&(kind as i32));
         let start = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
-        self.call.remote().has_watch.store(true, Ordering::Relaxed);
-        // The header of the response above can be ahead of the events of the new watcher, or of an
-        // earlier watcher. A client that resumes after that header would miss events if its stream
-        // were reset, so its connection is marked.
+        // The header of the confirmation can be ahead of the events of the new watcher, or of an
+        // earlier watcher.
         let may_header_be_ahead = start <= revision || !ids.known.is_empty();
-        if may_header_be_ahead && resumes_after_header(&self.call) {
-            self.call.remote().has_fragile_watch.store(true, Ordering::Relaxed);
-        }
+        self.mark_connection(may_header_be_ahead);
         let started = self.worker.watching.start(
             &self.outbox,
             Request {
@@ -425,17 +413,45 @@ impl StreamReader {
         ids.tidy(&self.worker);
     }
 
+    /// Charges a new watcher to the memory budget. Returns `None` if it does not fit.
+    fn reserve_memory(&self, request: &pb::WatchCreateRequest, is_first: bool) -> Option<Share> {
+        let mut memory = self.call.memory(Held::Streams);
+        let bytes = WATCHER_BYTES + request.key.len() + request.range_end.len();
+        // A stream that was admitted would be useless without a watcher.
+        let is_essential = is_first && bytes <= FIRST_WATCHER_BYTES_MAX;
+        let fits = memory.grow(bytes) || (is_essential && memory.grow_essential(bytes));
+        fits.then_some(memory)
+    }
+
+    /// Records that the connection has a watch, and whether that watch is *fragile*: its client
+    /// would miss events if the stream were reset, because it resumes after the last header.
+    fn mark_connection(&self, may_header_be_ahead: bool) {
+        self.call.remote().has_watch.store(true, Ordering::Relaxed);
+        if may_header_be_ahead && resumes_after_header(&self.call) {
+            self.call.remote().has_fragile_watch.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Returns the header for the next response, and raises the revision of the stream to at least
     /// `revision`.
     fn advance_header(&self, revision: i64) -> pb::ResponseHeader {
         header::at(&self.worker.context, self.outbox.advance_revision(revision))
     }
 
+    fn confirm_creation(&self, revision: i64, watch_id: i64) {
+        self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
+            header: Some(self.advance_header(revision)),
+            watch_id,
+            created: true,
+            ..pb::WatchResponse::default()
+        }));
+    }
+
     /// Tells the client that its watcher was not created.
     fn refuse(&self, revision: i64, reason: &str) {
         self.outbox.push(EncodedResponse::of(&pb::WatchResponse {
             header: Some(self.advance_header(revision)),
-            watch_id: -1,
+            watch_id: NO_WATCH_ID,
             created: true,
             canceled: true,
             cancel_reason: reason.to_owned(),
@@ -466,34 +482,5 @@ impl StreamReader {
             canceled: true,
             ..pb::WatchResponse::default()
         }));
-    }
-}
-
-/// The ids of ended watchers are removed only if a stream has more ids than this.
-const TIDY_MIN: usize = 256;
-
-impl Ids {
-    /// Removes the ids of watchers that the server has ended, each time that the number of all ids
-    /// has doubled.
-    fn tidy(&mut self, worker: &Worker) {
-        if self.known.len() > self.tidy_at.max(TIDY_MIN) {
-            self.known.retain(|_, watcher| !worker.watching.is_gone(*watcher));
-            self.tidy_at = 2 * self.known.len();
-        }
-    }
-
-    /// Returns the id for a new watcher: `chosen`, or the next free id if `chosen` is 0. Returns
-    /// `None` if the chosen id is in use.
-    fn assign(&mut self, chosen: i64, worker: &Worker) -> Option<i64> {
-        if chosen != 0 {
-            let taken = self.known.get(&chosen).is_some_and(|it| !worker.watching.is_gone(*it));
-            return (!taken).then_some(chosen);
-        }
-        while self.known.contains_key(&self.next) {
-            self.next += 1;
-        }
-        let id = self.next;
-        self.next += 1;
-        Some(id)
     }
 }

@@ -1,11 +1,15 @@
-//! Lets watchers that resume one after the other share a scan of the event log.
+//! Paces the scans of the event log, so that watchers share them and other tasks get to run.
 //!
 //! A watcher *resumes* if it starts at an old revision, as after a reconnection. Its events are
-//! then read by a scan, which consists of many short passes. etcd's Go client resumes each watch
-//! only after the previous watch was created. Without a pause, a worker would read the same events
-//! again and again, each time for a few watchers. So a pause follows each scan, and watchers that
-//! resume during the scan or the pause wait for the end of the pause. Other lagging watchers do not
-//! wait, unless they share a stream with a waiting watcher.
+//! then read by a *scan* of the event log, which runs in short steps called *passes*.
+//!
+//! etcd's Go client resumes each watch only after the previous watch was created. If each scan
+//! began at once, a worker would read the same events again and again, each time for a few
+//! watchers. [`Pacing`] therefore inserts a pause after a scan. Watchers that resume during the
+//! scan or the pause wait for the end of the pause, and then share the next scan. Other lagging
+//! watchers do not wait, unless they share a stream with a waiting watcher.
+//!
+//! [`in_turn`] gives the other tasks of the thread time between two passes.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -13,22 +17,22 @@ use std::time::Duration;
 use metastore_domain::watch::StreamId;
 use tokio::time::Instant;
 
-/// The pause is eight times the time that the scan took for events that no watcher needed.
+/// The pause is this multiple of the time that the scan has wasted on unneeded events.
 const PAUSE_FACTOR: u32 = 8;
 /// A shorter pause is left out: timers count in milliseconds.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The longest pause if no watcher has resumed during the scan.
 const QUIET_PAUSE_MAX: Duration = Duration::from_millis(10);
-/// If the other tasks of the thread take less time than this, they have no work.
+/// If a yield returns sooner than this, the other tasks of the thread have no work.
 const IDLE_TURN: Duration = Duration::from_micros(20);
 
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     /// Streams on which a watcher has resumed during the scan, or during the pause after it.
-    late: HashSet<StreamId>,
+    resumed_streams: HashSet<StreamId>,
     /// The time that the scan has taken for events that no watcher needed.
-    skipping: Duration,
+    wasted_time: Duration,
     /// The end of the current pause, or `None` if there is no pause.
     pause_end: Option<Instant>,
 }
@@ -37,17 +41,17 @@ impl Pacing {
     /// Records that a watcher of the stream has started at an old revision.
     pub(super) fn note_resumed(&mut self, stream: StreamId, is_scanning: bool) {
         if is_scanning || self.pause_end.is_some() {
-            self.late.insert(stream);
+            self.resumed_streams.insert(stream);
         }
     }
 
     pub(super) fn forget(&mut self, stream: StreamId) {
-        self.late.remove(&stream);
+        self.resumed_streams.remove(&stream);
     }
 
     /// Whether the lagging watchers of the stream wait for the end of the pause.
-    pub(super) fn holds(&self, stream: StreamId) -> bool {
-        self.pause_end.is_some() && self.late.contains(&stream)
+    pub(super) fn delays(&self, stream: StreamId) -> bool {
+        self.pause_end.is_some() && self.resumed_streams.contains(&stream)
     }
 
     pub(super) fn pause_end(&self) -> Option<Instant> {
@@ -58,25 +62,25 @@ impl Pacing {
     pub(super) fn before_pass(&mut self, now: Instant) {
         if self.pause_end.is_some_and(|pause_end| pause_end <= now) {
             self.pause_end = None;
-            self.late.clear();
+            self.resumed_streams.clear();
         }
     }
 
-    /// Records that a pass has spent the time `skipping` on events that no watcher needed. If the
-    /// scan is complete, this begins a pause, unless one is already running.
-    pub(super) fn after_pass(&mut self, skipping: Duration, is_scanning: bool, now: Instant) {
-        self.skipping += skipping;
+    /// Records that a pass has spent `wasted_time` on events that no watcher needed. After the last
+    /// pass of a scan, `is_scanning` is false, and a pause begins unless one is already running.
+    pub(super) fn after_pass(&mut self, wasted_time: Duration, is_scanning: bool, now: Instant) {
+        self.wasted_time += wasted_time;
         if is_scanning {
             return;
         }
         // The time of this scan is reset even if it causes no pause.
-        let pause = PAUSE_FACTOR * std::mem::take(&mut self.skipping);
+        let pause = PAUSE_FACTOR * std::mem::take(&mut self.wasted_time);
         if self.pause_end.is_some() {
             return;
         }
-        let longest = if self.late.is_empty() { QUIET_PAUSE_MAX } else { PAUSE_MAX };
+        let longest = if self.resumed_streams.is_empty() { QUIET_PAUSE_MAX } else { PAUSE_MAX };
         if pause < PAUSE_MIN {
-            self.late.clear();
+            self.resumed_streams.clear();
         } else {
             self.pause_end = Some(now + pause.min(longest));
         }
@@ -86,7 +90,7 @@ impl Pacing {
 /// Runs a pass, and then yields to the other tasks of the thread for as long as the pass took, or
 /// until they have no work. A pass takes milliseconds, and a connection reads little each time that
 /// it is polled. So with only one yield between passes, requests would pile up in their sockets.
-pub(super) async fn in_turn<T>(pass: impl FnOnce() -> T) -> T {
+pub(super) async fn run_then_yield<T>(pass: impl FnOnce() -> T) -> T {
     let since = Instant::now();
     let result = pass();
     let until = Instant::now() + since.elapsed();
@@ -111,7 +115,7 @@ mod tests {
         // The clock moves at the first poll.
         let work = |ms| _ = tokio::time::advance(Duration::from_millis(ms)).now_or_never();
         let since = Instant::now();
-        in_turn(|| work(10)).await;
+        run_then_yield(|| work(10)).await;
         assert_eq!(since.elapsed().as_millis(), 10, "no other task has work");
         let busy = tokio::spawn(async move {
             loop {
@@ -119,7 +123,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         });
-        in_turn(|| work(10)).await;
+        run_then_yield(|| work(10)).await;
         busy.abort();
         assert!((30..33).contains(&since.elapsed().as_millis()), "{:?}", since.elapsed());
     }
@@ -129,7 +133,7 @@ mod tests {
         let mut pacing = Pacing::default();
         let now = Instant::now();
         let ms = Duration::from_millis;
-        let held = |pacing: &Pacing| [0, 1, 2].map(|stream| pacing.holds(StreamId(stream)));
+        let held = |pacing: &Pacing| [0, 1, 2].map(|stream| pacing.delays(StreamId(stream)));
         pacing.note_resumed(StreamId(0), false);
         pacing.after_pass(ms(500), false, now);
         assert_eq!((pacing.pause_end(), held(&pacing)), (Some(now + QUIET_PAUSE_MAX), [false; 3]));

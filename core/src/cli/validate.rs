@@ -65,8 +65,7 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
 fn check_start(review: &mut Review) {
     let Review { settings, errors, warnings } = review;
     warnings.extend(server::start_warnings(settings));
-    let follow_warnings = server::follow_warnings(settings, || running_role(settings));
-    warnings.extend(follow_warnings.unwrap_or_default());
+    warnings.extend(server::follow_warnings(settings, || running_role(settings)));
     errors.extend(missing_addresses(settings));
     errors.extend(metastore_settings::predict_directory_error(settings));
 }
@@ -89,6 +88,7 @@ fn check_host(review: &mut Review) {
     errors.extend(metastore_settings::data_dir_errors(settings));
     match Secrets::load(settings) {
         Ok(secrets) => warnings.extend(secrets.warnings),
+        // Each error names the settings in the spelling that the operator has used.
         Err(found) => errors.extend(found.into_iter().map(|error| settings.respelled(error))),
     }
     let (tls_errors, tls_warnings) = tls::check(settings);
@@ -143,6 +143,7 @@ fn unwritable(settings: &Settings) -> Vec<Unwritable> {
 
     let mut found = Vec::new();
     for (variable, path) in paths {
+        // Creating a file in a directory also requires the permission to search the directory.
         let search = if path.is_dir() { Access::EXEC_OK } else { Access::empty() };
         let Err(error) = access(path, Access::WRITE_OK | search) else { continue };
         let remedy = match error {
@@ -187,9 +188,12 @@ fn socket_and_log_paths(settings: &Settings) -> Vec<(&str, &Path)> {
 fn missing_addresses(settings: &Settings) -> impl Iterator<Item = ConfigError> {
     settings.bound_urls().filter_map(|(variable, url)| {
         let error = listen::obstacle(url.addresses(), &settings.listen)?;
+        if !listen::is_address_missing(&error) {
+            return None;
+        }
         let reason = format!("core cannot listen on {}: {error}", url.text);
         let remedy = "set an address of this machine (0.0.0.0 for all)";
-        listen::is_address_missing(&error).then(|| settings.finding(variable, reason, remedy))
+        Some(settings.finding(variable, reason, remedy))
     })
 }
 

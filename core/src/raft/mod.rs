@@ -4,7 +4,7 @@
 //!
 //! # How to use a [`Driver`]
 //!
-//! A [`Driver`] has no thread and no clock. Its caller (`replica/step/replica.rs`) repeats these
+//! A [`Driver`] has no thread and no clock. Its caller (`replica/step/iteration.rs`) repeats these
 //! steps:
 //!
 //! 1. Pass in what has arrived: [`Driver::tick`], [`Driver::step`], [`Driver::propose`],
@@ -34,8 +34,8 @@
 //!
 //! * The library panics when its storage returns an error, or when the log contradicts
 //!   itself. [`Driver::open`] therefore checks the log and the configuration first. When a read
-//!   fails later, `log/cached.rs` returns no entries and keeps the fault; the driver asks for it
-//!   before it uses what was read.
+//!   fails later, `log/cached.rs` returns no entries and keeps the fault. The driver checks for
+//!   such a fault before it uses what was read.
 //! * The library drops a read without an error until the leader has committed an entry of its own
 //!   term. So the caller waits for that commit, and repeats a request that gets no response.
 //! * [`Driver::truncate`] may remove only entries whose changes are *durable* in the store. Applied
@@ -50,7 +50,9 @@ mod driver;
 mod election;
 mod follow_commands;
 mod histories;
+mod incoming;
 pub mod log;
+mod log_access;
 pub mod members;
 pub mod payload;
 mod slog_bridge;

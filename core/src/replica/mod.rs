@@ -4,7 +4,7 @@
 //! here waits for the network. Other threads submit work through the [`Inbox`], read keys through a
 //! [`Reader`], and read the member's state from [`MemberStatus`].
 //!
-//! Start with `step/replica.rs` for the order of an iteration, and with `step/apply.rs` for the
+//! Start with `step/iteration.rs` for the order of an iteration, and with `step/apply.rs` for the
 //! path of a committed write.
 
 mod bootstrap;
@@ -41,7 +41,7 @@ pub use space::quota::Quota;
 pub use space::scratch::Scratch;
 pub use space::transfer_cost::TransferCost;
 pub use status::delays::Late;
-pub use status::quotas::{Listed, PrefixUsage, QuotaDefinition};
+pub use status::quotas::{ListedQuota, PrefixUsage, QuotaDefinition};
 pub use status::reservations::{Level, Measured, SpaceReservations};
 pub use status::scale::Drain;
 pub use status::{

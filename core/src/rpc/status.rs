@@ -26,7 +26,8 @@ pub const LEASE_PROVIDED: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: lease is provided");
 pub const TOO_MANY_OPERATIONS: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: too many operations in txn request");
-/// etcd has no such limit, so in etcd all writes wait while such a transaction is evaluated.
+/// All writes wait while a transaction is evaluated, so the number of keys that it compares is
+/// limited. etcd has no such limit.
 pub const TOO_MUCH_COMPARED: StaticStatus = fixed(
     Code::InvalidArgument,
     "metastore: the compares in txn request look at more than 2,000,000 keys; compare fewer keys",
@@ -77,7 +78,7 @@ pub const TOO_MANY_REQUESTS: StaticStatus =
 pub const CANCELLED: StaticStatus = fixed(Code::Cancelled, "context canceled");
 pub const DEADLINE_EXCEEDED: StaticStatus =
     fixed(Code::DeadlineExceeded, "context deadline exceeded");
-pub const UNFINISHED: StaticStatus = fixed(
+pub const REQUEST_UNFINISHED: StaticStatus = fixed(
     Code::DeadlineExceeded,
     "metastore: the rest of the request did not arrive for 10 s; send the request again",
 );
@@ -165,8 +166,9 @@ pub const BAD_TRANSFEREE: StaticStatus =
 pub const TRANSFER_TOO_LONG: StaticStatus =
     fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
 
-/// This error and the following ones concern a *standby*, which is a live read-only copy of another
-/// cluster, its *source*. In a *take-over*, the standby replaces its source.
+// The following errors concern a *standby*, which is a live read-only copy of another cluster, its
+// *source*. In a *take-over*, the standby replaces its source.
+
 pub const STANDBY_WRITE: StaticStatus = fixed(
     Code::FailedPrecondition,
     "metastore: this cluster is a read-only standby; send writes to its source",
@@ -191,7 +193,7 @@ pub const RESPONSE_LOST: StaticStatus = fixed(
     Code::Unavailable,
     "metastore: the source has applied the request, but this standby has no space for its response",
 );
-const SETTLING: StaticStatus = fixed(
+const TAKE_OVER_UNFINISHED: StaticStatus = fixed(
     Code::FailedPrecondition,
     "metastore: users and roles cannot be changed until the take-over has finished; try again later",
 );
@@ -231,7 +233,7 @@ pub fn rejected(rejection: Rejection) -> Status {
         Rejection::TooManyVoters => TOO_MANY_VOTERS,
         Rejection::LastVoter => TOO_FEW_STARTED,
         Rejection::Standby => STANDBY_WRITE,
-        Rejection::Settling => SETTLING,
+        Rejection::Settling => TAKE_OVER_UNFINISHED,
         Rejection::OutOfOrder => OUT_OF_ORDER,
         Rejection::Auth(error) => auth(error),
     };

@@ -1,8 +1,8 @@
 //! Checks that a member connects from an address that its certificate names, as etcd does. The
 //! certificate may name the address itself, or a host that DNS maps to or from the address.
 //!
-//! The check runs only after the certificate was verified, so a stranger cannot cause a DNS
-//! look-up.
+//! The *caller* is the member that connects. The check runs only after its certificate was
+//! verified, so a stranger cannot cause a DNS look-up.
 
 use std::collections::HashSet;
 use std::ffi::CStr;
@@ -107,13 +107,13 @@ fn dns_confirms(address: IpAddr, names: &Names, member_hosts: &[String]) -> bool
         let found = (host.as_str(), 0).to_socket_addrs();
         found.is_ok_and(|mut all| all.any(|it| it.ip().to_canonical() == address))
     };
-    let exact = names.hosts.iter().filter(|host| !host.starts_with('*'));
-    let covered = member_hosts.iter().filter(|host| is_below_wildcard(host));
     if let Some(host) = reverse_look_up(address)
         && (names.hosts.contains(&host) || is_below_wildcard(&host))
     {
         return true;
     }
+    let exact = names.hosts.iter().filter(|host| !host.starts_with('*'));
+    let covered = member_hosts.iter().filter(|host| is_below_wildcard(host));
     covered.chain(exact).take(HOSTS_MAX).any(resolves_to_address)
 }
 

@@ -17,10 +17,10 @@ pub struct Registry {
     /// The groups that watch a single key. Those of one key differ only in the three flags of their
     /// [`Spec`], so there are at most 8.
     by_key: HashMap<Bytes, Vec<GroupId>>,
-    /// The groups of each range. This finds the group of a new watcher, while `ranges` finds the
-    /// groups for a key.
+    /// The groups that watch exactly this range. It is used to find the group of a new watcher.
     by_range: HashMap<KeyRange, Vec<GroupId>>,
-    ranges: RangeIndex,
+    /// Finds the groups whose range contains a given key.
+    range_index: RangeIndex,
 }
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Registry {
     /// Adds a watcher to the group with this `spec`, which is created if necessary. Returns the
     /// group.
     pub fn add(&mut self, spec: &Spec, watcher: WatcherId) -> GroupId {
-        let Self { groups, by_key, by_range, ranges } = self;
+        let Self { groups, by_key, by_range, range_index } = self;
         let siblings = match spec.range.as_single() {
             Some(key) => by_key.entry(key.clone()).or_default(),
             None => by_range.entry(spec.range.clone()).or_default(),
@@ -47,7 +47,7 @@ impl Registry {
         let id = GroupId(groups.insert(Group { spec: spec.clone(), watchers: [watcher].into() }));
         siblings.push(id);
         if spec.range.as_single().is_none() {
-            ranges.add(spec.range.clone(), id);
+            range_index.add(spec.range.clone(), id);
         }
         id
     }
@@ -62,7 +62,7 @@ impl Registry {
         if let Some(key) = range.as_single() {
             unlist(self.by_key.entry(key.clone()), id);
         } else {
-            self.ranges.remove(&range, id);
+            self.range_index.remove(&range, id);
             unlist(self.by_range.entry(range), id);
         }
     }
@@ -95,7 +95,7 @@ impl Registry {
         if let Some(groups) = self.by_key.get(key) {
             found.extend(groups);
         }
-        self.ranges.find(key, found);
+        self.range_index.find(key, found);
     }
 }
 

@@ -9,6 +9,8 @@ use super::registry::Registry;
 use super::spec::{GroupId, Spec, WatcherId};
 use crate::effects::Event;
 
+/// The position of a scan, and the revision up to which it reads.
+///
 /// A scan only moves forward. A watcher joins when the scan reaches the watcher's next revision. A
 /// watcher that needs an earlier revision waits for the next scan: if the scan went back for each
 /// new watcher, the other watchers would starve.
@@ -35,7 +37,9 @@ impl Scan {
             return Some(Self { next: reached + 1, ..self });
         }
         let extended = Self::new(reached + 1, newest);
-        (1..=self.distance / 2).contains(&extended.distance).then_some(extended)
+        let has_more = extended.distance > 0;
+        let is_catching_up = extended.distance <= self.distance / 2;
+        (has_more && is_catching_up).then_some(extended)
     }
 }
 
@@ -121,7 +125,7 @@ impl<'r> Sharing<'r> {
         for (index, event) in events.iter().enumerate() {
             let groups = self.groups(&event.key, event.at.main);
             for (group, spec) in groups.filter(|(_, spec)| spec.wants(event.is_delete())) {
-                // A group that is new gets the position after the end.
+                // A new group gets the position after the end, so `get_mut` fails and it is pushed.
                 let position = *position_of.entry(group).or_insert(by_group.len());
                 match by_group.get_mut(position) {
                     Some(selected) => selected.indexes.push(index),

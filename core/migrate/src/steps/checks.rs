@@ -1,5 +1,5 @@
-//! Checks of this host's data and settings. The rehearsal of a migration (`prepare`) shares them
-//! with the commands that run outside a migration's steps.
+//! Checks of this host's data and settings. Each check fails with a message for the operator. They
+//! are used both by the rehearsal of a migration (`prepare`) and by other commands.
 
 use std::path::Path;
 
@@ -52,6 +52,7 @@ pub(super) fn require_store(metastore: &Service) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the data directory already contains a store, or if core is running.
 pub(super) fn require_no_store(metastore: &Service) -> Result<()> {
     let data = metastore.data.display();
     if files::has_store(&metastore.data) {
@@ -66,6 +67,7 @@ pub(super) fn require_no_store(metastore: &Service) -> Result<()> {
     Ok(())
 }
 
+/// Fails unless the settings forbid metastore to create a new, empty cluster.
 pub(super) fn require_existing_state(metastore: &Service) -> Result<()> {
     if metastore.settings.member.initial_cluster_state != ClusterState::Existing {
         fail!(

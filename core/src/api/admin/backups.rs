@@ -86,7 +86,7 @@ impl Backups for BackupsService {
         let pb::ReadLogRequest { from_index, linearizable } = request.into_inner();
         let context = &worker.context;
         // Data that is damaged, or differs from that of other members, must not get into a backup.
-        if let Some(why) = self.admin.status.distrust() {
+        if let Some(why) = self.admin.status.reason_to_distrust_data() {
             return Err(Status::failed_precondition(why));
         }
         let is_linearized = if linearizable && context.replica.status.leader() != 0 {
@@ -129,7 +129,8 @@ impl Backups for BackupsService {
             status.stored_log.report_clock(store_unix_ms, now_ms);
         }
         // A sidecar of an earlier release does not set `is_done`, and core never waits for it.
-        let is_waiting = status.stored_log.report_presence(is_done.unwrap_or(true), now_ms);
+        let is_done = is_done.unwrap_or(true);
+        let is_waiting = status.stored_log.report_presence(is_done, now_ms);
         let is_draining = status.phase() == Phase::Draining;
         Ok(Response::new(pb::KeepLogResponse { is_draining, is_waiting }))
     }

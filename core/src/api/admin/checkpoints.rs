@@ -4,6 +4,9 @@
 //! A checkpoint keeps table files on the disk even after the store has replaced them. Therefore at
 //! most two checkpoints exist at a time, and each is removed when the sidecar closes its stream,
 //! after twelve hours, or when the disk fills up.
+//!
+//! The sidecar receives a description of the checkpoint: its files, its position in the log, and a
+//! hash of its keys and values.
 
 use std::io;
 use std::sync::Arc;
@@ -30,13 +33,14 @@ use crate::store::snapshot::{Checkpoint, Frozen, Summary, has_unfinished_change}
 const HELD_MAX: usize = 2;
 const HELD_MS_MAX: i64 = 12 * 3_600_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The nice value of the thread that hashes: under load it gets a tenth of a serving thread's time.
-const NICE: i32 = 10;
+/// The nice value of a thread while it hashes a checkpoint. Under load it gets a tenth of the CPU
+/// time of a serving thread.
+const HASHING_NICE: i32 = 10;
 
 type Message = Result<pb::HeldCheckpoint, Status>;
 
 /// A checkpoint that is open for reading, with its files and the time at which it was taken.
-struct Taken {
+struct OpenCheckpoint {
     frozen: Frozen,
     files: Vec<pb::CheckpointFile>,
     unix_ms: i64,
@@ -65,11 +69,11 @@ impl Checkpoints {
         context: &Arc<Context>,
     ) -> Result<mpsc::Receiver<Message>, Status> {
         let status = &context.replica.status;
-        if let Some(why) = status.distrust() {
+        if let Some(why) = status.reason_to_distrust_data() {
             return Err(Status::failed_precondition(why));
         }
         // Taking a checkpoint flushes the store, and a flush that fails stops the member.
-        if status.space.free() == 0 || !status.space.left_for_deletes().is_enough {
+        if status.space.free() == 0 || is_nearly_full(status) {
             return Err(Status::resource_exhausted(
                 "the disk of this member is full; see docs/operations/space.md, \"Full disk\"",
             ));
@@ -83,15 +87,7 @@ impl Checkpoints {
         let context = Arc::clone(context);
         let runtime = Handle::current();
         let thread = std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
-            // The log after the checkpoint is kept until the sidecar has had time to upload it.
-            let log = &context.replica.status.stored_log;
-            let began_ms = clock::monotonic_ms();
-            log.begin_backup();
-            let ended = checkpoints.serve(&context, &stream, &runtime);
-            let now_ms = clock::monotonic_ms();
-            // A failed backup reports 0, because no entries need to be uploaded after it.
-            let took_ms = if ended.is_ok() { now_ms - began_ms } else { 0 };
-            log.end_backup(took_ms, now_ms);
+            let ended = checkpoints.serve_and_keep_log(&context, &stream, &runtime);
             drop(permit);
             if let Err(error) = ended {
                 tracing::warn!(reason = error.message(), "core gives up a backup's checkpoint");
@@ -100,6 +96,26 @@ impl Checkpoints {
         });
         thread.map_err(|error| Status::internal(format!("cannot start a thread: {error}")))?;
         Ok(messages)
+    }
+
+    /// Calls [`Self::serve`], and keeps the log entries after the checkpoint meanwhile. The sidecar
+    /// can upload them only after the backup, so they then stay for a further time, which is
+    /// proportional to the backup's duration.
+    fn serve_and_keep_log(
+        &self,
+        context: &Context,
+        stream: &mpsc::Sender<Message>,
+        runtime: &Handle,
+    ) -> Result<(), Status> {
+        let log = &context.replica.status.stored_log;
+        let began_ms = clock::monotonic_ms();
+        log.begin_backup();
+        let ended = self.serve(context, stream, runtime);
+        let now_ms = clock::monotonic_ms();
+        // After a failed backup no entries need to be uploaded, so they get no further time.
+        let took_ms = if ended.is_ok() { now_ms - began_ms } else { 0 };
+        log.end_backup(took_ms, now_ms);
+        ended
     }
 
     /// Takes a checkpoint, sends its description, and keeps it until the sidecar closes the stream.
@@ -121,7 +137,7 @@ impl Checkpoints {
             Status::internal(format!("the checkpoint cannot be read: {}", fault.cause()))
         };
         let taken = loop {
-            if let Some(taken) = take(context).map_err(failed)? {
+            if let Some(taken) = take_checkpoint(context).map_err(failed)? {
                 break taken;
             }
             // A large delete is in progress, so try again after a wait.
@@ -135,11 +151,16 @@ impl Checkpoints {
         Ok(())
     }
 
-    fn describe(&self, context: &Context, taken: &Taken) -> Result<pb::HeldCheckpoint, Fault> {
-        let Taken { frozen, files, unix_ms } = taken;
+    /// Hashes the checkpoint at a low priority, and builds the message for the sidecar.
+    fn describe(
+        &self,
+        context: &Context,
+        taken: &OpenCheckpoint,
+    ) -> Result<pb::HeldCheckpoint, Fault> {
+        let OpenCheckpoint { frozen, files, unix_ms } = taken;
         // The priority is lowered only now, because the flush for the checkpoint took locks that
         // the consensus thread needs. A failure leaves the priority unchanged.
-        let _same_priority = setpriority_process(None, NICE);
+        let _ignored_failure = setpriority_process(None, HASHING_NICE);
         let mut last_hash = self.last_hash.lock();
         let Summary { state, keys: kv_hash, users } = Summary::of(frozen.reads(), *last_hash)?;
         *last_hash = Some(kv_hash);
@@ -185,7 +206,7 @@ impl Holding<'_> {
     fn wait(&self) -> Result<StreamState, Status> {
         let held_ms = clock::monotonic_ms() - self.began_ms;
         let reason = reason_to_give_up(self.status, self.was_low, held_ms);
-        if let Some(why) = reason.or_else(|| self.status.distrust()) {
+        if let Some(why) = reason.or_else(|| self.status.reason_to_distrust_data()) {
             return Err(Status::aborted(why));
         }
         let closing = async { timeout(POLL_INTERVAL, self.stream.closed()).await };
@@ -198,26 +219,28 @@ impl Holding<'_> {
 
 /// Takes a checkpoint. Returns `None` while a large delete is being written in several parts,
 /// because a backup must not contain only some of them.
-fn take(context: &Context) -> Result<Option<Taken>, Fault> {
+fn take_checkpoint(context: &Context) -> Result<Option<OpenCheckpoint>, Fault> {
     let reader = &context.replica.reader;
     let status = &context.replica.status;
     if reader.has_unfinished_change()? {
         return Ok(None);
     }
+    // The checkpoint will include at least this entry, so the backup needs only the later log.
     status.stored_log.set_checkpoint(status.applied_index());
     let data_dir = context.settings().member.absolute_data_dir();
     let checkpoint = reader.checkpoint(&data_dir, rand::random())?;
     let unix_ms = clock::unix_ms();
-    let files = files(&checkpoint).map_err(|error| io_fault(checkpoint.path(), "read", &error))?;
+    let files = files_to_upload(&checkpoint)
+        .map_err(|error| io_fault(checkpoint.path(), "read", &error))?;
     let frozen = Frozen::open(checkpoint)?;
     // A large delete may have begun before the flush.
     if has_unfinished_change(frozen.reads())? {
         return Ok(None);
     }
-    Ok(Some(Taken { frozen, files, unix_ms }))
+    Ok(Some(OpenCheckpoint { frozen, files, unix_ms }))
 }
 
-fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
+fn files_to_upload(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
     // `names()` begins with the table files, in the same order as `tables()`. The other files get
     // the default `end_hash`.
     let mut tables = checkpoint.tables()?.into_iter();
@@ -235,14 +258,18 @@ fn files(checkpoint: &Checkpoint) -> io::Result<Vec<pb::CheckpointFile>> {
     Ok(files)
 }
 
+/// Whether the disk lacks even the margin of space that large deletes need.
+fn is_nearly_full(status: &MemberStatus) -> bool {
+    !status.space.left_for_deletes().is_enough
+}
+
 /// Returns why a checkpoint must be given up now, or `None` if it may stay.
 ///
 /// It is given up when disk space becomes low. If space was already low at the start (`was_low`),
 /// it stays until the disk is full, because such a member needs backups too.
 fn reason_to_give_up(status: &MemberStatus, was_low: bool, held_ms: i64) -> Option<&'static str> {
-    let is_enough = status.space.left_for_deletes().is_enough;
     let has_become_low = status.space.level() == Level::Low && !was_low;
-    if has_become_low || !is_enough {
+    if has_become_low || is_nearly_full(status) {
         return Some("the disk of this member fills, and the backup keeps old files on it");
     }
     (held_ms > HELD_MS_MAX).then_some("the backup has taken more than twelve hours")
@@ -277,7 +304,10 @@ mod tests {
         let [healthy, damaged, different] = [(); 3].map(|()| MemberStatus::new());
         damaged.update(|state| state.damage = Some("a block".to_owned()));
         different.update(|state| state.is_different = true);
-        assert_eq!(healthy.distrust(), None);
-        assert!(damaged.distrust().is_some() && different.distrust().is_some());
+        assert_eq!(healthy.reason_to_distrust_data(), None);
+        assert!(
+            damaged.reason_to_distrust_data().is_some()
+                && different.reason_to_distrust_data().is_some()
+        );
     }
 }

@@ -129,7 +129,7 @@ impl Admin for AdminService {
             self.status.sidecar.note_call(request.into_inner());
         }
         let now_ms = clock::monotonic_ms();
-        self.status.set_admin_call(now_ms);
+        self.status.set_admin_called_at(now_ms);
         let process = self.process.get().cloned().unwrap_or_else(|| unknown_process(&self.name));
         let context = self.worker.get().map(|worker| &worker.context);
         let physical_bytes = context.map_or(0, |context| context.replica.quota.physical_bytes());
@@ -204,16 +204,16 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ScaleRequest>,
     ) -> Result<Response<pb::ScaleResponse>, Status> {
-        self.status.set_admin_call(clock::monotonic_ms());
+        self.status.set_admin_called_at(clock::monotonic_ms());
         let context = self.worker.get().map(|worker| &*worker.context);
-        Ok(Response::new(pod::exchange(&self.status, context, request.get_ref())))
+        Ok(Response::new(pod::scale(&self.status, context, request.get_ref())))
     }
 
     async fn remove_member(
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
-        pod::remove(self.worker()?, request.get_ref().id).await.map(Response::new)
+        pod::remove_member(self.worker()?, request.get_ref().id).await.map(Response::new)
     }
 
     async fn set_root_password(

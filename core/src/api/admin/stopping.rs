@@ -17,11 +17,7 @@ use crate::api::worker::context::Context;
 const LAG_MAX: u64 = 5000;
 
 pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
-    // Zero means that there is a leader, so the time without a leader is at least 1 ms.
-    let leaderless_for = match context.reaches_leader() {
-        true => Duration::ZERO,
-        false => between(context.measured.leader_seen_ms(), now_ms).max(Duration::from_millis(1)),
-    };
+    let leaderless_for = time_without_leader(context, now_ms);
     let stopping::Check { outcome, absent, age } = stopping::check(&stopping::Facts {
         is_voter: is_voter(context),
         election_timeout: context.settings().raft.election_timeout,
@@ -51,6 +47,15 @@ pub(super) fn check(context: &Context, now_ms: i64) -> pb::StopCheck {
     pb::StopCheck { outcome: outcome.into(), absent, age_ms: age.as_millis() as u64 }
 }
 
+/// How long this member has not reached a leader. Zero means that it reaches one now, so any other
+/// result is rounded up to 1 ms.
+fn time_without_leader(context: &Context, now_ms: i64) -> Duration {
+    if context.reaches_leader() {
+        return Duration::ZERO;
+    }
+    between(context.measured.leader_seen_ms(), now_ms).max(Duration::from_millis(1))
+}
+
 pub(super) fn is_voter(context: &Context) -> bool {
     context.voter_ids().contains(&context.identity.member_id)
 }
@@ -66,13 +71,16 @@ pub(super) fn between(earlier_ms: i64, later_ms: i64) -> Duration {
     Duration::from_millis(later_ms.saturating_sub(earlier_ms).max(0).unsigned_abs())
 }
 
-/// Collects what this member knows about another voter.
+/// Collects what this member knows about another voter. A *link* is the connection between two
+/// members. Current releases send detailed reports about their links, whereas older releases only
+/// list the members that they cannot reach.
 fn describe_voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     // A member that has never started has only an id.
     let name = if member.name.is_empty() { id(member.id) } else { member.name.clone() };
-    // A report is trusted only while it is younger than `FRESH`, so this age marks a voter without
-    // a connection as unknown.
-    let mut voter = Voter { id: member.id, name, age: FRESH, ..Voter::default() };
+    // A report is trusted only while it is younger than `FRESH`. A voter without a connection keeps
+    // this age, so its state counts as unknown.
+    let untrusted_age = FRESH;
+    let mut voter = Voter { id: member.id, name, age: untrusted_age, ..Voter::default() };
     let Some(peer) = context.peers.get(member.id).filter(|peer| peer.is_linked()) else {
         return voter;
     };
@@ -84,12 +92,10 @@ fn describe_voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     voter.has_lower_ordinal = context.settings().pod.as_ref().is_some_and(|pod| {
         pod.ordinal_at(&member.peer_urls).is_some_and(|ordinal| ordinal < pod.ordinal)
     });
-    // Older releases report only the members that they cannot reach. A detailed report replaces
-    // this list below.
+    // A detailed report replaces this list below.
     voter.unlinked = peer.unlinked_members();
     let peer_facts = peer.facts.lock();
     voter.is_stalled = peer_facts.is_stalled(now_ms);
-    // Only an older release sends no detailed reports.
     voter.is_older = !peer_facts.will_report;
     if let Some(reported) = &peer_facts.reported {
         add_reported_facts(&mut voter, reported, context.identity.member_id, now_ms);
@@ -105,9 +111,10 @@ fn add_reported_facts(voter: &mut Voter, reported: &ReportedFacts, own_id: u64, 
     let ReportedFacts { facts, at_ms: reported_at_ms } = reported;
     let links = &facts.links;
     voter.unlinked = links.iter().filter(|link| !link.works).map(|link| link.to).collect();
+    // A link is *sound* if the voter also knows that the other member is available and not stalled.
     voter.sound = links.iter().filter(|link| link.is_sound).map(|link| link.to).collect();
-    // The knowledge of the links is as old as the report plus the oldest response in it. The link
-    // to this member is left out, because this member is the one that would stop.
+    // The age of the links is the age of the report plus that of the oldest response in it. The
+    // link to this member is left out, because this member is the one that would stop.
     let remaining_links = links.iter().filter(|link| link.works && link.to != own_id);
     let oldest_response_ms = remaining_links.map(|link| link.response_age_ms).max().unwrap_or(0);
     voter.links_age =

@@ -129,7 +129,9 @@ async fn wait_for_stream(call: &Call) -> Result<SemaphorePermit<'static>, Status
 /// Fails if this member's data is damaged or differs from that of other members. The snapshot would
 /// give wrong rows a valid hash, so no restore would notice them.
 fn check_trust(call: &Call) -> Result<(), Status> {
-    let Some(why) = call.worker.context.replica.status.distrust() else { return Ok(()) };
+    let Some(why) = call.worker.context.replica.status.reason_to_distrust_data() else {
+        return Ok(());
+    };
     Err(Status::failed_precondition(format!("metastore: {why}; ask another member")))
 }
 

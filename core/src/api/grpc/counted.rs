@@ -43,46 +43,11 @@ impl Counted {
         let record = Arc::clone(&call.record);
         let since = record.rpc.record_start(&call.metadata.headers);
         record.connection.call_started();
+        // A *finite* call ends without a further message from its client. A shutdown waits for it.
         if record.rpc.rpc.is_finite() {
             worker.finite_calls.fetch_add(1, Ordering::Relaxed);
         }
         Self { worker, record, since, code: Code::Cancelled }
-    }
-}
-
-/// A handler's future, boxed so that a call takes only the memory of its own RPC. Unboxed, the
-/// future of the router would be as large as the largest RPC's, and the HTTP library moves it
-/// several times.
-pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
-
-/// A started call. As a future, it yields the response once the headers are ready.
-pub(crate) struct Started {
-    pub response: ResponseFuture,
-    /// `None` for a plain HTTP request, and for a call that has failed before it could be counted.
-    pub call: Option<Counted>,
-    pub memory: Option<Arc<CallMemory>>,
-}
-
-impl Started {
-    /// The connection to whose client the call is charged.
-    pub(crate) fn connection(&self) -> Option<&Connection> {
-        self.call.as_ref().map(|call| &*call.record.connection)
-    }
-}
-
-impl Future for Started {
-    type Output = Response<CountedBody>;
-
-    /// A response that has its status in the headers, and no body, ends the call here. Any other
-    /// response ends the call with its last frame.
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let response = ready!(self.response.as_mut().poll(cx));
-        let code = code(response.headers());
-        let call = self.call.take();
-        let memory = self.memory.take();
-        let mut response = response.map(|body| CountedBody { body, call, memory });
-        response.body_mut().end_if_status(code);
-        Poll::Ready(response)
     }
 }
 
@@ -117,8 +82,44 @@ fn code_of_cancellation(deadline: Option<Instant>) -> Code {
     if is_late { Code::DeadlineExceeded } else { Code::Cancelled }
 }
 
+/// A handler's future, boxed so that a call takes only the memory of its own RPC. Unboxed, the
+/// future of the router would be as large as the largest RPC's, and the HTTP library moves it
+/// several times.
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+
+/// A started call. As a future, it yields the response once the headers are ready.
+pub(crate) struct Started {
+    pub response: ResponseFuture,
+    /// `None` for a plain HTTP request, and for a call that has failed before it could be counted.
+    pub call: Option<Counted>,
+    pub memory: Option<Arc<CallMemory>>,
+}
+
+impl Started {
+    /// The connection to whose client the call is charged.
+    pub(crate) fn connection(&self) -> Option<&Connection> {
+        self.call.as_ref().map(|call| &*call.record.connection)
+    }
+}
+
+impl Future for Started {
+    type Output = Response<CountedBody>;
+
+    /// A response that has its status in the headers, and no body, ends the call here. Any other
+    /// response ends the call with its last frame.
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let response = ready!(self.response.as_mut().poll(cx));
+        let code = grpc_status(response.headers());
+        let call = self.call.take();
+        let memory = self.memory.take();
+        let mut response = response.map(|body| CountedBody { body, call, memory });
+        response.body_mut().end_if_status(code);
+        Poll::Ready(response)
+    }
+}
+
 /// Reads the gRPC status from trailers, or from the headers of a response without a body.
-fn code(headers: &HeaderMap) -> Option<Code> {
+fn grpc_status(headers: &HeaderMap) -> Option<Code> {
     headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
@@ -153,7 +154,9 @@ impl http_body::Body for CountedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         match &polled {
-            Poll::Ready(Some(Ok(frame))) => self.end_if_status(frame.trailers_ref().and_then(code)),
+            Poll::Ready(Some(Ok(frame))) => {
+                self.end_if_status(frame.trailers_ref().and_then(grpc_status))
+            }
             Poll::Ready(Some(Err(status))) => self.end_if_status(Some(status.code())),
             Poll::Ready(None) | Poll::Pending => {}
         }

@@ -444,7 +444,7 @@ impl BodyReader {
             return Poll::Ready(status::REQUEST_STALLED);
         }
         let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
-        silence.as_mut().poll(cx).map(|()| status::UNFINISHED)
+        silence.as_mut().poll(cx).map(|()| status::REQUEST_UNFINISHED)
     }
 
     /// Counts received bytes in the metrics and for the client, and records them as progress.

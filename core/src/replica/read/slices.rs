@@ -370,7 +370,7 @@ impl Slices for Removed {
         let mut bytes = 0;
         // The deleted versions belong to the revision before the delete.
         self.reader.read_guarded(&self.kept, self.next.main - 1, |rows| {
-            let ended = rows.ended(self.next, self.left, detail, &mut |row| {
+            let ended = rows.visit_ended(self.next, self.left, detail, &mut |row| {
                 bytes += row.key.len() + row.whole_len();
                 take(row).count_and_flow(&mut taken)
             });

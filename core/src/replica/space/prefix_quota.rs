@@ -115,7 +115,7 @@ impl Refusal {
     /// Counts and logs that the client gets this refusal.
     pub fn record(self, lists: &QuotaLists) {
         let Some(quota) = lists.enforced.get(self.position) else { return };
-        let should_log = quota.refusals.note(clock::monotonic_ms());
+        let should_log = quota.refusals.record(clock::monotonic_ms());
         if should_log {
             tracing::warn!(
                 prefix = quota.name,
@@ -153,7 +153,7 @@ pub fn count_for_trial(
             balance.verdict(quota.limit, ceiling, growth)
         });
         if verdict == Some(Verdict::Full) {
-            quota.refusals.note(clock::monotonic_ms());
+            quota.refusals.record(clock::monotonic_ms());
         }
     }
     Ok(())

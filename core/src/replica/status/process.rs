@@ -39,7 +39,7 @@ impl MemberStatus {
 
     /// Returns why the data of this member must not be used for a backup or a client's snapshot, or
     /// `None` if the data can be trusted.
-    pub fn distrust(&self) -> Option<&'static str> {
+    pub fn reason_to_distrust_data(&self) -> Option<&'static str> {
         let state = self.state();
         if state.damage.is_some() {
             return Some("the files of this member are damaged; see docs/operations/recovery.md");
@@ -83,7 +83,7 @@ impl MemberStatus {
         self.process.admin_called_at.load(Ordering::Relaxed)
     }
 
-    pub fn set_admin_call(&self, now_ms: i64) {
+    pub fn set_admin_called_at(&self, now_ms: i64) {
         self.process.admin_called_at.store(now_ms, Ordering::Relaxed);
     }
 }

@@ -32,7 +32,7 @@ pub struct QuotaLists {
 
 /// A quota, and the list that contains it.
 #[derive(Debug, Clone, Copy)]
-pub struct Listed<'l> {
+pub struct ListedQuota<'l> {
     pub quota: &'l PrefixQuota,
     pub is_trial: bool,
 }
@@ -56,8 +56,9 @@ pub struct PrefixQuota {
     pub usage: Arc<PrefixUsage>,
     /// The refusals are kept across reloads while the prefix stays in its list.
     pub refusals: Arc<Refusals>,
-    /// The bytes by which existing keys may grow above the quota. It is kept across reloads while
-    /// the prefix stays in its list and the byte limit is unchanged.
+    /// The bytes by which existing keys may grow above the quota, because Kubernetes enlarges an
+    /// object before it deletes it. It is kept across reloads while the prefix stays in its list
+    /// and the byte limit is unchanged.
     allowance: Arc<Mutex<Allowance>>,
 }
 
@@ -79,7 +80,7 @@ pub struct PrefixUsage {
 
 #[derive(Debug, Default)]
 struct UsageState {
-    /// Until the scan ends, `used` has only the changes since its snapshot.
+    /// Until the scan ends, `balance.used` contains only the changes since its snapshot.
     balance: Balance,
     is_measured: bool,
 }
@@ -91,7 +92,7 @@ impl PrefixQuotas {
 
     /// Replaces the quotas, and carries over the state of the prefixes that stay. Calls must not
     /// overlap.
-    pub fn change(&self, enforced: Vec<QuotaDefinition>, trial: Vec<QuotaDefinition>) {
+    pub fn replace(&self, enforced: Vec<QuotaDefinition>, trial: Vec<QuotaDefinition>) {
         let old = self.lists();
         let mut usages: Vec<_> = old.all().map(|listed| Arc::clone(&listed.quota.usage)).collect();
         let enforced = build_list(enforced, &old.enforced, &mut usages);
@@ -160,20 +161,17 @@ fn find_or_add_usage(usages: &mut Vec<Arc<PrefixUsage>>, prefix: &Bytes) -> Arc<
 
 impl QuotaLists {
     /// Returns the enforced quotas first.
-    pub fn all(&self) -> impl Iterator<Item = Listed<'_>> {
-        let enforced = self.enforced.values().map(|quota| Listed { quota, is_trial: false });
-        enforced.chain(self.trial.values().map(|quota| Listed { quota, is_trial: true }))
+    pub fn all(&self) -> impl Iterator<Item = ListedQuota<'_>> {
+        let enforced = self.enforced.values().map(|quota| ListedQuota { quota, is_trial: false });
+        enforced.chain(self.trial.values().map(|quota| ListedQuota { quota, is_trial: true }))
     }
 }
 
 impl PrefixQuota {
-    /// Adds a written `change` to the usage, unless `is_counted_elsewhere`, and updates the
-    /// allowance.
-    fn publish_change(&self, change: Amount, is_counted_elsewhere: bool) {
+    /// Adds `change` to the usage, and updates the allowance.
+    fn publish_change(&self, change: Amount) {
         let mut state = self.usage.state.lock();
-        if !is_counted_elsewhere {
-            state.balance.used += change;
-        }
+        state.balance.used += change;
         if state.is_measured {
             self.update_allowance(state.balance.used);
         }
@@ -198,7 +196,7 @@ impl Refusals {
     }
 
     /// Counts a refusal. Returns whether to log it: at most one is logged in a minute.
-    pub fn note(&self, now_ms: i64) -> bool {
+    pub fn record(&self, now_ms: i64) -> bool {
         self.last_ms.store(now_ms, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Release);
         self.log_throttle.allow(now_ms).is_some()
@@ -211,10 +209,10 @@ impl PrefixUsage {
         self.with_balance(|balance| balance.used)
     }
 
-    /// Runs `change` under the lock. Returns `None` without running it until the scan has ended.
-    pub fn with_balance<T>(&self, change: impl FnOnce(&mut Balance) -> T) -> Option<T> {
+    /// Runs `access` under the lock. If the scan has not ended yet, returns `None` instead.
+    pub fn with_balance<T>(&self, access: impl FnOnce(&mut Balance) -> T) -> Option<T> {
         let mut state = self.state.lock();
-        state.is_measured.then(|| change(&mut state.balance))
+        state.is_measured.then(|| access(&mut state.balance))
     }
 
     /// Completes the measurement by adding `scanned`, the usage in the snapshot of
@@ -246,15 +244,15 @@ impl Changes {
     /// Adds the changes to the usages, once they are written.
     pub(crate) fn publish(self) {
         let changes = self.enforced.iter().chain(&self.trial);
-        for (Listed { quota, is_trial }, change) in self.lists.all().zip(changes) {
+        for (ListedQuota { quota, is_trial }, change) in self.lists.all().zip(changes) {
             if *change == Amount::ZERO {
                 continue;
             }
-            // A trial quota shares its usage with an enforced quota of the same prefix, and the
-            // change must be added only once.
-            let is_counted_elsewhere =
+            // A trial quota shares its usage with an enforced quota of the same prefix, which has
+            // already added the change. Only the trial quota's allowance remains to be updated.
+            let is_already_added =
                 is_trial && self.lists.enforced.find(&quota.usage.prefix).is_some();
-            quota.publish_change(*change, is_counted_elsewhere);
+            quota.publish_change(if is_already_added { Amount::ZERO } else { *change });
         }
     }
 }

@@ -102,7 +102,7 @@ impl Replica {
         self.assert_may_publish(&applier, &decisions);
         if let Some(members) = members {
             self.membership.clone_from(&applier.machine.membership);
-            self.last_shared = self.driver.last_index();
+            self.last_index_at_member_change = self.driver.last_index();
             // Raft learns of the new members only after they are written to the store, because
             // after a crash it starts with the stored members.
             self.driver.follow_members(&members)?;
@@ -185,7 +185,7 @@ impl Replica {
         }
         let times = WriteTimes {
             applied: (self.config.clock)(),
-            ..self.written.advance_to(self.applied.index)
+            ..self.entry_times.advance_to(self.applied.index)
         };
         for mutation in &mutations {
             self.follow_mutation(mutation, outputs);
@@ -252,9 +252,9 @@ impl Replica {
             Mutation::Compacted { revision } => outputs.compacted = Some(*revision),
             Mutation::Mark { unix_ms, .. } => {
                 if self.leads_in() == Some(self.applied.term) {
-                    self.time.set_back_to_own_mark(*unix_ms);
+                    self.steady_time.set_back_to_own_mark(*unix_ms);
                 } else {
-                    self.time.set_to_mark(*unix_ms);
+                    self.steady_time.set_to_mark(*unix_ms);
                 }
                 self.set_time();
             }

@@ -1,10 +1,11 @@
 //! [`Replica`](replica::Replica), which the consensus thread drives. `replica.rs` defines its
-//! fields and the order of an iteration. Each of the other files contains the replica's methods for
-//! one subject.
+//! fields, and `iteration.rs` the order of its work. Each of the other files contains the replica's
+//! methods for one subject.
 
 mod apply;
 mod consistency;
 mod full_disk;
+mod iteration;
 pub(super) mod job;
 mod packets;
 mod publishing;

@@ -127,10 +127,13 @@ impl Replica {
     pub(super) fn publish(&self, raft_status: &RaftStatus) {
         // Another member may apply a committed entry, and respond to its client, before this leader
         // does. Even a sole voter must allow for that, because of learners and of members that were
-        // just removed. If no other member is left, `last_shared` is the newest entry that a
-        // removed member may have.
-        let others_applied_max =
-            if self.driver.is_alone() { self.last_shared } else { raft_status.commit };
+        // just removed. If no other member is left, a removed member may have the entries up to
+        // `last_index_at_member_change`.
+        let others_applied_max = if self.driver.is_alone() {
+            self.last_index_at_member_change
+        } else {
+            raft_status.commit
+        };
         let reads_need_no_read_index = self.leads() && self.applied.index >= others_applied_max;
         // The leader's clock is published before the leader's id, because a request to the leader
         // needs that clock.
@@ -162,6 +165,6 @@ impl Replica {
 
     /// Publishes the steady time, and the newest revision.
     pub(super) fn set_time(&self) {
-        self.status.set_time(self.time.now_ms(), self.revision);
+        self.status.set_time(self.steady_time.now_ms(), self.revision);
     }
 }

@@ -3,6 +3,8 @@
 //! The liveness probe treats a consensus loop without progress as hung, unless `MemberStatus`
 //! reports a disk call. So each call has to be declared there.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use metastore_domain::cluster::member::Member;
 use metastore_domain::cluster::membership::MemberChange;

@@ -172,7 +172,7 @@ impl Replica {
         if self.leadership.is_none() {
             return;
         }
-        let stamp = Stamp { proposed_at: self.time.now_ms(), time_of_day: self.time_of_day };
+        let stamp = Stamp { proposed_at: self.steady_time.now_ms(), time_of_day: self.time_of_day };
         // The log takes one change of members at a time.
         let mut may_change_members = !self.driver.is_changing_members();
         let appended = self.append_own(raft_status, stamp, &mut may_change_members);
@@ -250,7 +250,7 @@ impl Replica {
             (self.config.member, self.config.boot),
             "I8: a proposal of this process contains the id of another one"
         );
-        proposal.proposed_at = self.time.now_ms();
+        proposal.proposed_at = self.steady_time.now_ms();
         // `stamped_in` is `None` unless this member leads and has applied the earlier terms.
         let arrival = Arrival { call, stamped_in: self.leads_in() };
         let time_of_day = if arrival.stamped_in.is_some() { self.time_of_day } else { None };

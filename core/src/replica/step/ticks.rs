@@ -194,10 +194,10 @@ impl Replica {
 
     fn propose_due_checkpoints(&mut self) {
         let interval_ms = self.config.lease_checkpoint_ms;
-        if self.now_ms < self.checkpoints_at + interval_ms / POLLS_PER_CHECKPOINT {
+        if self.now_ms < self.lease_checkpoints_polled_at + interval_ms / POLLS_PER_CHECKPOINT {
             return;
         }
-        self.checkpoints_at = self.now_ms;
+        self.lease_checkpoints_polled_at = self.now_ms;
         let mut due = self.leases.due_for_checkpoint(self.now_ms, interval_ms);
         // Leases that are being revoked are left out. A checkpoint names only the id, so after the
         // revocation it could shorten a new lease that is granted with the same id.

@@ -23,7 +23,8 @@ use crate::api::{Context, Worker};
 use crate::clock;
 use crate::replica::{Input, Role, Vote, is_confirmed};
 
-/// How often a member checks, between two comparisons, whether the next one is due.
+/// The number of times in one interval that a member checks whether a comparison is due. It checks
+/// at least once per [`RETRY`].
 const POLLS_PER_COMPARISON: u32 = 100;
 /// The pause before the next attempt if a member could not be compared, for example because it was
 /// starting, or had applied a different compaction.
@@ -31,10 +32,10 @@ const RETRY: Duration = Duration::from_secs(60);
 /// The pause after a comparison is at least this many times as long as the comparison, because a
 /// comparison reads all data of all members.
 const PAUSE_FACTOR: i64 = 9;
-/// After this member has computed its hash, it waits for the other members for this time, plus
-/// [`SLOWER_MAX`] times as long as its own hash took.
-const HASH_WITHIN: Duration = Duration::from_secs(60);
-const SLOWER_MAX: u32 = 10;
+/// After this member has computed its hash, it waits at least this long for the other members.
+const HASH_WAIT_BASE: Duration = Duration::from_secs(60);
+/// The wait for the other members is extended by this multiple of the time that the own hash took.
+const HASH_WAIT_FACTOR: u32 = 10;
 /// A member is first compared after this fraction of the interval, which is an hour for a daily
 /// comparison.
 const FIRST_COMPARISON_DIVISOR: i64 = 24;
@@ -105,27 +106,35 @@ impl Schedule {
                 *due_at = now_ms.saturating_add(self.every_ms);
             }
         }
-        // The pause doubles with each incomplete comparison, because a retry makes all members read
-        // all their data again.
         let is_complete = self.due_at.values().all(|due_at| *due_at > now_ms);
         self.incomplete_rounds = if is_complete { 0 } else { self.incomplete_rounds + 1 };
-        let retry_ms = self.retry_ms << self.incomplete_rounds.saturating_sub(1).min(DOUBLINGS_MAX);
-        let pause_ms = retry_ms.min(self.every_ms).max(PAUSE_FACTOR * (now_ms - began_ms));
+        let pause_ms = self.backoff_ms().max(PAUSE_FACTOR * (now_ms - began_ms));
         self.pause_until = now_ms + pause_ms;
+    }
+
+    /// The shortest pause before the next comparison. It doubles with each further incomplete
+    /// comparison, up to the interval, because a retry makes all members read all their data again.
+    fn backoff_ms(&self) -> i64 {
+        let doublings = self.incomplete_rounds.saturating_sub(1).min(DOUBLINGS_MAX);
+        (self.retry_ms << doublings).min(self.every_ms)
     }
 }
 
-/// Never returns, unless `every` is 0.
+/// Runs the comparisons whenever this member leads, and never returns. An interval `every` of 0
+/// turns them off, and the function then returns at once.
 pub(crate) async fn run(worker: Arc<Worker>, every: Duration) {
+    if every.is_zero() {
+        return;
+    }
     let context = &worker.context;
     let mut schedule = Schedule::new(every);
-    let own = context.identity.member_id;
-    while !every.is_zero() {
+    let own_id = context.identity.member_id;
+    loop {
         sleep(RETRY.min(every / POLLS_PER_COMPARISON)).await;
         let members = context.replica.status.members();
         let now_ms = clock::monotonic_ms();
-        schedule
-            .set_members(members.iter().map(|member| member.id).filter(|id| *id != own), now_ms);
+        let other_ids = members.iter().map(|member| member.id).filter(|id| *id != own_id);
+        schedule.set_members(other_ids, now_ms);
         schedule.set_unconfirmed(unconfirmed_members(context, &members), now_ms);
 
         let leads = context.replica.status.role() == Role::Leader;
@@ -151,7 +160,7 @@ fn unconfirmed_members(context: &Context, members: &[Member]) -> BTreeSet<u64> {
 /// have the same data as this member, or none if the comparison has failed.
 async fn compare(worker: &Arc<Worker>, member_count: usize) -> Vec<u64> {
     let context = &worker.context;
-    let votes = match collect_hashes(worker).await {
+    let votes = match collect_votes(worker).await {
         Ok(votes) => votes,
         Err(status) => {
             tracing::warn!(error = status.message(), "cannot compare the data of the members");
@@ -175,26 +184,40 @@ async fn compare(worker: &Arc<Worker>, member_count: usize) -> Vec<u64> {
 
 /// Tells the unconfirmed members that their data is confirmed. A member that misses this message is
 /// told after the next comparison.
-async fn confirm(context: &Context, hashes: &BTreeMap<u64, Vote>) {
+async fn confirm(context: &Context, votes: &BTreeMap<u64, Vote>) {
     context.replica.status.update(|state| state.origin = 0);
-    for (id, vote) in hashes.iter().filter(|(_, vote)| vote.origin != 0) {
+    for (id, vote) in votes.iter().filter(|(_, vote)| vote.origin != 0) {
         let Some(mut client) = context.peers.client(*id) else { continue };
+        // A request with `confirmed_origin` only carries the confirmation: no hash is computed.
         let request = HashRequest { revision: 0, confirmed_origin: vote.origin };
         drop(call_with_timeout(context.request_timeout(), client.hash(request)).await);
     }
 }
 
-/// Returns the hash of this member, and of each other member that responds in time and has applied
+/// The vote that a member's hashes stand for. Its `sum` combines the hash of users and roles with
+/// the hash of the keys.
+fn vote_of(response: HashResponse) -> Vote {
+    let sum = u64::from(response.auth_hash) << 32 | u64::from(response.hash);
+    Vote { sum, origin: response.origin }
+}
+
+/// A member that was asked for its hash, and has not sent it.
+struct SilentMember {
+    name: String,
+    /// The error of the call, or `None` if the call has not ended.
+    error: Option<String>,
+}
+
+/// Returns the vote of this member, and of each other member that responds in time and has applied
 /// the same compactions and changes of users.
 ///
 /// All members start hashing at the same time. Hashing a large store may take longer than the
 /// interval between two compactions, so a later start could find the revision compacted.
-async fn collect_hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
+async fn collect_votes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Status> {
     let context = &worker.context;
     let began = Instant::now();
     let revision = context.replica.status.visible_revision();
     let mut calls = JoinSet::new();
-    // The name of each member that has sent no hash, and the reason.
     let mut silent = BTreeMap::new();
     for member in context.replica.status.members().iter() {
         // There is no client for this member itself.
@@ -202,35 +225,34 @@ async fn collect_hashes(worker: &Arc<Worker>) -> Result<BTreeMap<u64, Vote>, Sta
         let id = member.id;
         let request = HashRequest { revision, confirmed_origin: 0 };
         calls.spawn(async move { (id, client.hash(request).await) });
-        silent.insert(id, (member.name.clone(), "timeout".to_owned()));
+        silent.insert(id, SilentMember { name: member.name.clone(), error: None });
     }
     let own = hash_at(context, revision).await?;
     // A deadline is needed, because a member whose disk hangs keeps its connection alive but never
     // responds.
-    let until = Instant::now() + HASH_WITHIN + SLOWER_MAX * began.elapsed();
-    let vote = |response: HashResponse| {
-        let sum = u64::from(response.auth_hash) << 32 | u64::from(response.hash);
-        Vote { sum, origin: response.origin }
-    };
-    let mut hashes = BTreeMap::from([(context.identity.member_id, vote(own))]);
-    while let Ok(Some(Ok((id, response)))) = timeout_at(until, calls.join_next()).await {
+    let until = Instant::now() + HASH_WAIT_BASE + HASH_WAIT_FACTOR * began.elapsed();
+    let mut votes = BTreeMap::from([(context.identity.member_id, vote_of(own))]);
+    // The loop ends at the deadline, after the last response, or if a task has failed.
+    while let Ok(Some(joined)) = timeout_at(until, calls.join_next()).await {
+        let Ok((id, response)) = joined else { break };
         match response.map(Response::into_inner) {
             Ok(theirs) => {
                 silent.remove(&id);
                 if (theirs.compacted, theirs.auth_changes) == (own.compacted, own.auth_changes) {
-                    hashes.insert(id, vote(theirs));
+                    votes.insert(id, vote_of(theirs));
                 }
             }
             Err(status) => {
                 let error = with_cause(status).message().to_owned();
-                silent.entry(id).and_modify(|(_, why)| *why = error);
+                silent.entry(id).and_modify(|member| member.error = Some(error));
             }
         }
     }
-    for (member, error) in silent.into_values() {
+    for SilentMember { name: member, error } in silent.into_values() {
+        let error = error.as_deref().unwrap_or("timeout");
         tracing::warn!(member, error, "another member has sent no hash, and is compared later");
     }
-    Ok(hashes)
+    Ok(votes)
 }
 
 #[cfg(test)]

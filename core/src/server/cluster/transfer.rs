@@ -1,5 +1,5 @@
-//! Fetches the files of a snapshot from another member. When the connection breaks, the transfer
-//! resumes where it stopped.
+//! Fetches the files of a snapshot from another member, the *sender*, which is normally the leader.
+//! When the connection breaks, the transfer resumes where it stopped.
 //!
 //! A file gets its final name when it is complete and durable. If a crash or the sender ends a
 //! transfer, the next transfer keeps the complete RocksDB tables that the sender still has
@@ -27,7 +27,7 @@ use crate::disk::faults::io_fault;
 use crate::store::directory::{Name, Record};
 use crate::store::snapshot::tables;
 
-/// The pause before the leader is asked again after a broken connection.
+/// The pause before the sender is asked again after a broken connection.
 const RETRY: Duration = Duration::from_millis(200);
 /// The longest wait for a part of at most 1 MiB. The first one comes after a flush of the sender's
 /// store.
@@ -117,7 +117,8 @@ pub(super) async fn fetch(
     directory: &Path,
     on_begin: impl FnOnce(),
 ) -> Result<Sender, FetchError> {
-    // If the directory exists, the sender lists its tables, so that those that are here are kept.
+    // An existing directory may contain tables of an earlier transfer. The sender is then asked to
+    // list its tables first, so that matching ones are not fetched again.
     let request = FilesRequest { wants_tables: directory.exists(), ..request };
     let (mut url, mut parts) = open_stream(urls, &request).await?;
     on_begin();
@@ -125,29 +126,7 @@ pub(super) async fn fetch(
     let mut files = IncomingFiles { directory, received, origin: 0, file: None, syncing: None };
     std::fs::create_dir_all(directory).map_err(|error| files.fault("create", &error))?;
 
-    // The sender keeps its files for `FILES_KEPT`, so the transfer is given up after that long
-    // without progress.
-    let mut received_before = Received::default();
-    let mut until = Instant::now() + FILES_KEPT;
-    loop {
-        let failed = |why: &dyn Display| FetchError::transfer(format!("{url}: {why}"));
-        let end = files.receive(&url, &mut parts).await.map_err(|error| failed(&error))?;
-        if end == StreamEnd::Complete {
-            break;
-        }
-        if files.received == received_before {
-            if Instant::now() > until {
-                return Err(failed(&"each connection ends before any data has come"));
-            }
-            sleep(RETRY).await;
-        } else {
-            received_before = files.received.clone();
-            until = Instant::now() + FILES_KEPT;
-        }
-        let rest = FilesRequest { has: Some(files.received.clone()), ..request.clone() };
-        (url, parts) = reopen_stream(urls, &rest, until).await?;
-    }
-
+    files.receive_all(urls, &request, &mut url, &mut parts).await?;
     let synced = File::open(directory).and_then(|it| it.sync_all());
     synced.map_err(|error| files.fault("sync", &error))?;
     Ok(Sender { url, origin: files.origin })
@@ -156,6 +135,8 @@ pub(super) async fn fetch(
 /// Tells the sender that the files of `request` were damaged. An error is ignored, because the next
 /// transfer then finds the same damage and reports it again.
 pub(super) async fn report_damage(url: &str, request: FilesRequest) {
+    // An earlier release does not know `reports_damage`. The empty `has` makes it refuse the
+    // request, instead of beginning a transfer.
     let report = FilesRequest { reports_damage: true, has: Some(Received::default()), ..request };
     drop(call(url, report).await);
 }
@@ -209,6 +190,39 @@ async fn reopen_stream(
 }
 
 impl IncomingFiles<'_> {
+    /// Receives `parts` from `url` until all files have arrived. After an interruption, it requests
+    /// the rest from `urls`, and replaces `url` and `parts` with the new connection.
+    async fn receive_all(
+        &mut self,
+        urls: &[String],
+        request: &FilesRequest,
+        url: &mut String,
+        parts: &mut Streaming<FilePart>,
+    ) -> Result<(), FetchError> {
+        // The sender keeps its files for `FILES_KEPT`, so the transfer is given up after that long
+        // without progress.
+        let mut give_up_at = Instant::now() + FILES_KEPT;
+        let mut received_before = Received::default();
+        loop {
+            let failed = |why: &dyn Display| FetchError::transfer(format!("{url}: {why}"));
+            let end = self.receive(url, parts).await.map_err(|error| failed(&error))?;
+            if end == StreamEnd::Complete {
+                return Ok(());
+            }
+            let has_progressed = self.received != received_before;
+            if has_progressed {
+                received_before = self.received.clone();
+                give_up_at = Instant::now() + FILES_KEPT;
+            } else if Instant::now() > give_up_at {
+                return Err(failed(&"each connection ends before any data has come"));
+            } else {
+                sleep(RETRY).await;
+            }
+            let rest = FilesRequest { has: Some(self.received.clone()), ..request.clone() };
+            (*url, *parts) = reopen_stream(urls, &rest, give_up_at).await?;
+        }
+    }
+
     /// Writes the parts that arrive, until the stream ends.
     async fn receive(
         &mut self,
@@ -242,7 +256,8 @@ impl IncomingFiles<'_> {
             if self.received.transfer == 0 {
                 self.begin(url, part.transfer, std::mem::take(&mut part.tables)).await?;
             }
-            // A part without a file name carries no data, so the sender is asked for the rest.
+            // The list of tables comes in a part without a file name, and ends the response. The
+            // next request tells the sender which files are missing.
             if part.name.is_empty() {
                 return Ok(StreamEnd::Interrupted);
             }
@@ -261,8 +276,9 @@ impl IncomingFiles<'_> {
         let directory = self.directory.to_owned();
         let url = url.to_owned();
         let kept = spawn_blocking(move || {
-            let kept = tables::keep(&directory, listed);
-            // If the sender cannot be recorded, a later transfer asks the leader instead.
+            let kept = tables::retain_reusable(&directory, listed);
+            // An error is ignored: without the record, a later transfer asks the leader instead of
+            // this sender.
             drop(Record::of(&directory, Name::Sender).write(url));
             kept
         });
@@ -286,8 +302,8 @@ impl IncomingFiles<'_> {
             self.begin_file(part.name)?;
         }
         self.received.bytes += part.data.len() as u64;
-        // No file is open for the last table that was kept. That table is complete, so its only
-        // part is empty.
+        // If tables were kept, the sender resumes at the end of the last one, with an empty part.
+        // No file is open for that table.
         let Some(file) = self.file.clone() else { return Ok(()) };
         // The write runs on another thread, so that the connection answers pings even if the disk
         // hangs.

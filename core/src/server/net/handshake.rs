@@ -29,8 +29,9 @@ const HANDSHAKE: u8 = 0x16;
 /// sending a request.
 const USE_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Connection: close\r\nContent-Length: 45\r\n\r\nThis port serves only TLS: use https:// URLs\n";
-/// What a refused caller may still send, and for how long, before the socket is closed.
+/// How much a refused client may still send before its socket is closed.
 const LINGER_BYTES: u64 = 64 << 10;
+/// How long a refused client may still send before its socket is closed.
 const LINGER: Duration = Duration::from_secs(1);
 
 pub(crate) struct Handshakes {
@@ -89,7 +90,9 @@ impl Handshakes {
 
         // A client that finishes its handshake and then sends no request does not count as a failed
         // handshake.
-        let is_http2 = self.before_request.hold(connection.is_http2()).await?.ok()?;
+        let first_read = self.before_request.hold(connection.is_http2()).await?;
+        let is_http2 = first_read.ok()?;
+        // The connection leaves this thread's runtime, so that another thread can serve it.
         connection.detach().ok()?;
         Some(Established { connection, is_http2 })
     }

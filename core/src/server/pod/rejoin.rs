@@ -1,12 +1,13 @@
 //! Lets a pod whose data is unusable join its cluster again as a new member. The old data is *set
-//! aside*: it is moved to a subdirectory (`store/directory/aside.rs`), and deleted later.
+//! aside*: it is moved to a subdirectory (`store/directory/aside.rs`), and deleted later. A
+//! small *record* notes why and when that happened.
 //!
 //! This applies to a damaged raft log or identity file, and to the data of a member that was
 //! removed. If only the RocksDB files are damaged, they are repaired with a snapshot instead, and
 //! the member keeps its id (`server/cluster/repair.rs`).
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use metastore_domain::Fault;
 use metastore_domain::cluster::siblings::{self, Sibling};
@@ -34,7 +35,7 @@ const SPACE_INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// `found_no_quorum` means that this start already wanted to replace damaged data, but found that
 /// the other members have no quorum.
-pub(crate) fn after(
+pub(crate) fn request_after_fault(
     fault: Fault,
     Opening { settings, status, .. }: &Opening,
     found_no_quorum: bool,
@@ -69,6 +70,7 @@ pub(crate) fn set_aside(opening: &Opening, reason: Option<Rejoin>) -> Result<(),
     let aside = Aside::of(opening.directory.path());
     Checkpoint::remove_all(opening.directory.path())?;
     aside.set_aside()?;
+    // The data of a promoted standby is restored as a new cluster, so the warning does not apply.
     if reason == Some(Rejoin::Promoted) {
         return Ok(());
     }
@@ -79,8 +81,8 @@ pub(crate) fn set_aside(opening: &Opening, reason: Option<Rejoin>) -> Result<(),
 }
 
 /// Whether the other members have a quorum without this member, whose raft is not running. A leader
-/// without a quorum steps down, so it is proof if the other pods report a leader continuously for
-/// three election timeouts.
+/// without a quorum steps down. So the quorum is proven once the other pods have reported a leader
+/// continuously for three election timeouts.
 pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Opening) -> bool {
     let Some(pod) = &settings.pod else { return false };
     status.set_waiting("the data of this pod is damaged, and it waits for a quorum of the others");
@@ -118,7 +120,8 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
 pub(crate) async fn keep_for_a_while(aside: Aside, cluster_id: u64, status: Arc<MemberStatus>) {
     let Some(KeptData { reason, at }) = aside.kept() else { return };
     let is_foreign = directory::cluster_id(aside.path()).is_some_and(|old| old != cluster_id);
-    // The status reports damaged data, and another cluster's data unless a promotion explains it.
+    // The operator must learn of data that was damaged or that belonged to another cluster, so the
+    // status of scaling shows when it was set aside. A promotion always creates another cluster.
     let is_unexpectedly_foreign = is_foreign && reason != Some(Rejoin::Promoted);
     if is_unexpectedly_foreign || reason == Some(Rejoin::Damaged) {
         let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -127,20 +130,27 @@ pub(crate) async fn keep_for_a_while(aside: Aside, cluster_id: u64, status: Arc<
     // If the member left this same cluster in a scale-down, the cluster has all of its data, so the
     // old copy is deleted at once.
     let is_redundant = reason == Some(Rejoin::Left) && !is_foreign;
-    // A lack of space deletes only the data. Its record stays until `KEPT_FOR` has passed.
-    let mut has_data = true;
-    while !is_redundant && at.elapsed().unwrap_or_default() < KEPT_FOR {
-        sleep(SPACE_INTERVAL).await;
-        if has_data && status.space.level() != Level::Ample {
-            has_data = false;
-            free_space(aside.clone()).await;
-        }
+    if !is_redundant {
+        wait_until_expired(&aside, at, &status).await;
     }
     match spawn_blocking(move || aside.delete()).await {
         Ok(Err(fault)) => tracing::warn!("cannot delete the data that was set aside: {fault}"),
         _ => tracing::info!("the data that was set aside is deleted"),
     }
     status.scale.update(|scale| scale.set_aside_at = None);
+}
+
+/// Returns when `KEPT_FOR` has passed since `set_aside_at`. If disk space runs low before that, it
+/// deletes the data, but not the record.
+async fn wait_until_expired(aside: &Aside, set_aside_at: SystemTime, status: &MemberStatus) {
+    let mut has_data = true;
+    while set_aside_at.elapsed().unwrap_or_default() < KEPT_FOR {
+        sleep(SPACE_INTERVAL).await;
+        if has_data && status.space.level() != Level::Ample {
+            has_data = false;
+            free_space(aside.clone()).await;
+        }
+    }
 }
 
 /// Deletes the data that was set aside, but keeps the record of why and when that happened.

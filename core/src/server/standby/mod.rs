@@ -8,6 +8,7 @@
 //! revisions (`revisions.rs`), leases and users, follows compactions, and compares hashes
 //! (`history.rs`). `take_over/` replaces the source. Outside the thread, `role.rs` reports the
 //! role, and `unwritten.rs` keeps clients away from a cluster that should have been a copy.
+//! `validate.rs` checks before a start that the settings fit the role.
 
 mod forwarding;
 mod history;
@@ -19,7 +20,8 @@ mod take_over;
 mod thread;
 pub(super) mod unwritten;
 mod users;
+mod validate;
 mod watches;
 
-pub use role::{DataRole, follow_warnings};
 pub(super) use thread::supervise;
+pub use validate::{DataRole, follow_warnings};

@@ -1,12 +1,12 @@
 //! Logs the role of the cluster, and warns of settings that do not fit that role. A cluster is
 //! either a *primary*, which accepts writes, or a *standby*, which is a live copy of the source
-//! that `METASTORE_FOLLOW` names. A standby becomes a primary through a take-over or a promotion.
+//! that `METASTORE_FOLLOW` names. A running standby becomes a primary through a *take-over*, and a
+//! stopped one through a *promotion*, which `METASTORE_FOLLOW_PROMOTE` requests.
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use metastore_domain::Revision;
 use metastore_domain::role::SourceKind;
 use metastore_settings::{Finding, Settings};
 use tokio::time::sleep;
@@ -15,17 +15,15 @@ use crate::api::Context;
 use crate::api::standby::NEW_COPY;
 use crate::server::limits;
 use crate::source::{Named, identify};
-use crate::store::directory::{self, Name};
-use crate::store::snapshot::{flushed_revision, was_standby};
 
 /// How often a primary checks which cluster `METASTORE_FOLLOW` names. Each check may cost a login
 /// at that cluster.
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Follows the role for as long as the process runs.
+/// Reports the role and each change of it, for as long as the process runs.
 pub(super) async fn report(context: &Context) -> Infallible {
     loop {
-        while_primary(context).await;
+        warn_while_primary(context).await;
         announce_standby(context);
         context.until(|state| state.standby.is_none()).await;
     }
@@ -49,29 +47,33 @@ fn announce_standby(context: &Context) {
 
 /// Shows the warnings for a primary. When the cluster becomes a standby, withdraws them and
 /// returns.
-async fn while_primary(context: &Context) {
+async fn warn_while_primary(context: &Context) {
     let mut shown = None;
-    let warning = async {
-        // Lease expiry is suspended until a take-over has finished.
-        context.until(|state| !state.suspends_leases()).await;
-        let settings = context.settings().clone();
-        if settings.follow.promote == Some(context.identity.cluster_id) {
-            let reason = "this cluster is not a standby, so it was not promoted";
-            let remedy = "remove the variable, and start all pods with their volumes";
-            let finding = settings.finding("METASTORE_FOLLOW_PROMOTE", reason, remedy);
-            replace_warning(context, &mut shown, Some(finding));
-        } else if !settings.follow.urls.is_empty() {
-            watch_named_cluster(context, &settings, &mut shown).await;
-        }
-        pending::<()>().await;
-    };
     tokio::select! {
         biased;
         () = context.until(|state| state.standby.is_some()) => {}
-        () = warning => {}
+        never = show_primary_warnings(context, &mut shown) => match never {},
     }
     replace_warning(context, &mut shown, None);
     *context.following.second_primary.lock() = None;
+}
+
+/// Warns if the settings of this primary request a promotion or name a source. It runs until it is
+/// cancelled, and keeps the current warning in `shown` so that the caller can withdraw it.
+async fn show_primary_warnings(context: &Context, shown: &mut Option<Finding>) -> Infallible {
+    // Wait for the end of any take-over. Lease expiry is suspended until then.
+    context.until(|state| !state.suspends_leases()).await;
+    let settings = context.settings().clone();
+    // A promotion creates a new cluster, so a setting that names this one has had no effect.
+    if settings.follow.promote == Some(context.identity.cluster_id) {
+        let reason = "this cluster is not a standby, so it was not promoted";
+        let remedy = "remove the variable, and start all pods with their volumes";
+        let finding = settings.finding("METASTORE_FOLLOW_PROMOTE", reason, remedy);
+        replace_warning(context, shown, Some(finding));
+    } else if !settings.follow.urls.is_empty() {
+        watch_named_cluster(context, &settings, shown).await;
+    }
+    pending().await
 }
 
 /// Periodically identifies the cluster that `METASTORE_FOLLOW` names, and updates the warning.
@@ -80,31 +82,27 @@ async fn while_primary(context: &Context) {
 /// names a former source that no longer accepts writes, but that source may be revived at any time.
 /// If the named cluster accepts writes, there are two primaries.
 async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut Option<Finding>) {
-    let taken_from = context.replica.status.state().take_over.map(|newest| newest.source_kind);
-    if taken_from == Some(SourceKind::Etcd) {
+    let taken_over_from = context.replica.status.state().take_over.map(|newest| newest.source_kind);
+    if taken_over_from == Some(SourceKind::Etcd) {
         tracing::info!(
             "this cluster has taken over from its source, so it follows nothing and accepts \
              writes; the METASTORE_FOLLOW settings may be removed"
         );
     }
-    // A cluster that refuses its clients has a warning of its own.
+    // An empty cluster that should have been a standby refuses its clients, and has a warning of
+    // its own (`unwritten.rs`).
     context.until(|state| !state.refuses_as_empty_copy).await;
     loop {
         let named = identify(settings, context.identity.cluster_id).await;
+        let is_second_primary = matches!(named, Named::Primary(_));
         let finding = match named {
             Named::Primary(id) => Some(second_primary_warning(settings, id)),
-            Named::Nothing(_) if taken_from.is_none() => Some(settings.finding(
-                "METASTORE_FOLLOW",
-                "this cluster is not a standby, so it follows nothing and accepts writes",
-                "remove the METASTORE_FOLLOW settings, unless they name a standby of this cluster",
-            )),
+            Named::Nothing(_) if taken_over_from.is_none() => Some(unused_follow_warning(settings)),
             Named::Nothing(_) | Named::Standby(_) => None,
         };
-        let conflict = match named {
-            Named::Primary(_) => finding.as_ref().map(Finding::to_string),
-            Named::Nothing(_) | Named::Standby(_) => None,
-        };
-        *context.following.second_primary.lock() = conflict;
+        // The health endpoint also shows the warning, but only that about a second primary.
+        let health_warning = finding.as_ref().filter(|_| is_second_primary).map(Finding::to_string);
+        *context.following.second_primary.lock() = health_warning;
         replace_warning(context, shown, finding);
         sleep(IDENTIFY_INTERVAL).await;
     }
@@ -123,7 +121,18 @@ fn replace_warning(context: &Context, shown: &mut Option<Finding>, finding: Opti
     }
 }
 
-fn second_primary_warning(settings: &Settings, id: u64) -> Finding {
+/// The warning for a primary that has never taken over, and whose `METASTORE_FOLLOW` leads to
+/// neither its standby nor another primary.
+fn unused_follow_warning(settings: &Settings) -> Finding {
+    settings.finding(
+        "METASTORE_FOLLOW",
+        "this cluster is not a standby, so it follows nothing and accepts writes",
+        "remove the METASTORE_FOLLOW settings, unless they name a standby of this cluster",
+    )
+}
+
+/// The warning for a primary whose `METASTORE_FOLLOW` names the primary with the cluster id `id`.
+pub(super) fn second_primary_warning(settings: &Settings, id: u64) -> Finding {
     let reason = format!(
         "this cluster is not a standby, so it follows nothing, and the source {id:x} is another \
          cluster that accepts writes: clients of the two see different data, and can hold the same \
@@ -134,56 +143,4 @@ fn second_primary_warning(settings: &Settings, id: u64) -> Finding {
          METASTORE_FOLLOW settings; otherwise, {NEW_COPY}"
     );
     settings.finding("METASTORE_FOLLOW", reason, remedy)
-}
-
-/// Whether a member's data is that of a standby, and its newest revision.
-#[derive(Debug, Clone, Copy)]
-pub struct DataRole {
-    pub is_standby: bool,
-    pub revision: i64,
-}
-
-/// Returns the warnings of the command `validate` for data that is not a standby's although
-/// `METASTORE_FOLLOW` is set. Returns `None` if the setting fits the data, or if the role cannot be
-/// determined.
-///
-/// `running` asks a running core for the role. If there is none, the files are read. Besides the
-/// time that `running` takes, this function blocks for up to 3 seconds.
-pub fn follow_warnings(
-    settings: &Settings,
-    running: impl FnOnce() -> Option<DataRole>,
-) -> Option<Vec<Finding>> {
-    let data = &settings.member.data_dir;
-    let state = data.join(Name::State);
-    let own = directory::cluster_id(data)?;
-    if settings.follow.urls.is_empty() {
-        return None;
-    }
-    let stored = || match (was_standby(&state), flushed_revision(&state)) {
-        (Ok(is_standby), Ok(revision)) => Some(DataRole { is_standby, revision }),
-        _ => None,
-    };
-    let DataRole { is_standby, revision } = running().or_else(stored)?;
-    if is_standby {
-        return None;
-    }
-
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let named = runtime.block_on(identify(settings, own));
-    // A name server that does not respond must not delay the command further.
-    runtime.shutdown_background();
-    if matches!(named, Named::Standby(_)) {
-        return None;
-    }
-
-    let mut findings = Vec::new();
-    if revision == Revision::FIRST {
-        let reason = "this cluster is not a copy of the source, and has never had a key; unless it \
-                      has a lease, a user or a role, core refuses its clients";
-        findings.push(settings.finding("METASTORE_FOLLOW", reason, NEW_COPY));
-    }
-    if let Named::Primary(id) = named {
-        findings.push(second_primary_warning(settings, id));
-    }
-    Some(findings)
 }

@@ -10,7 +10,7 @@
 //! | meta, after the header | magic (4), version (4), page size (4), flags (4), page of the root bucket (8), its sequence (8), page of the freelist (8), number of pages (8), transaction (8), checksum (8) |
 //! | leaf element | flags (4), distance from the element to its key (4), length of the key (4), length of the value (4) |
 //! | branch element | distance to its key (4), length of the key (4), child page (8) |
-//! | value of a bucket | root page (8), sequence (8); with root page 0 a leaf page follows |
+//! | value of a bucket | root page (8), sequence (8); if the root page is 0, the bucket's only leaf page follows inline |
 
 use metastore_domain::Revision;
 

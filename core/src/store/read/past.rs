@@ -14,9 +14,9 @@
 //! `b` was written at 5 and is live. `history` contains "a, ended at 9, made at 3", and `latest`
 //! contains `b`. The read returns both keys.
 //!
-//! `latest` and `history` are both in key order, so they are merged like sorted lists. Neither
-//! cursor searches ahead for its next matching row, because every page of a paginated read could
-//! then scan to the end of the range.
+//! `latest` and `history` are both in key order, so they are merged like sorted lists. Both cursors
+//! advance one key at a time. If one of them searched ahead for its next matching row, each page of
+//! a paginated read might scan to the end of the range.
 
 use std::ops::ControlFlow;
 
@@ -50,8 +50,9 @@ pub(super) fn scan_before(
     while flow.is_continue() {
         let history_key = history.key.as_deref();
         // If both cursors are at the same key, its live version is examined first.
-        let is_next = |key: &[u8]| history_key.is_none_or(|ended| !order.is_before(ended, key));
-        if let Some((key, row)) = latest.row().filter(|(key, _)| is_next(key)) {
+        let history_comes_first =
+            |key: &[u8]| history_key.is_some_and(|it| order.is_before(it, key));
+        if let Some((key, row)) = latest.row().filter(|(key, _)| !history_comes_first(key)) {
             let row = row_of_latest(key, row)?;
             // If the live version is too new, the key stays in `history` for the next iteration.
             if row.modified < before {
@@ -63,6 +64,7 @@ pub(super) fn scan_before(
             }
             latest.advance()?;
         } else if let Some(key) = history.key.take() {
+            // `history` stays at this key until `next_key`, because it seeks by `escaped_key`.
             if let Some(at) = history.seek_ending_change()? {
                 flow = fetcher.add_ended(&key, at);
             }
@@ -122,13 +124,13 @@ impl<'r> HistoryKeys<'r> {
     fn next_key(&mut self) -> Result<(), Fault> {
         // A row's key is the escaped key followed by a position. So the escaped key alone sorts
         // before all its rows, and with the highest position it sorts after them.
-        let mut past_key = std::mem::take(&mut self.escaped_key);
+        let mut beyond_key = std::mem::take(&mut self.escaped_key);
         if self.order == Order::Ascending {
-            past_key.extend_from_slice(&[0xff; POSITION_LEN]);
+            beyond_key.extend_from_slice(&[0xff; POSITION_LEN]);
         }
-        self.skip_to(&past_key)?;
-        // This only returns the buffer, which `read_key` overwrites.
-        self.escaped_key = past_key;
+        self.skip_to(&beyond_key)?;
+        // The buffer is put back only so that `read_key` can reuse its allocation.
+        self.escaped_key = beyond_key;
         self.read_key()
     }
 
@@ -165,10 +167,12 @@ impl<'r> HistoryKeys<'r> {
     /// The cursor meets the newest version first, so it steps on to the last match. If the key has
     /// many versions, a new forward cursor at the row key `wanted` finds the match instead.
     fn seek_first_descending(&mut self, wanted: &[u8]) -> Result<Option<Lifetime>, Fault> {
-        let mut first = None;
+        let mut oldest_match = None;
         for _ in 0..STEPS_BEFORE_CURSOR {
-            let Some(ended) = self.lifetime_at(self.cursor.as_ref())? else { return Ok(first) };
-            first = Some(ended);
+            let Some(lifetime) = self.lifetime_at(self.cursor.as_ref())? else {
+                return Ok(oldest_match);
+            };
+            oldest_match = Some(lifetime);
             self.cursor.advance()?;
         }
         self.lifetime_at(self.reads.cursor(Column::History, wanted, None)?.as_ref())

@@ -28,8 +28,8 @@ use crate::store::state::StateRow;
 
 /// One call of `lease_keys` returns at most about 4 MiB of keys.
 const KEY_BYTES_MAX: usize = 4 << 20;
-/// A count at an older revision may read this many rows of `births`, the log of created and deleted
-/// keys, even if the range has fewer keys.
+/// A count at an older revision reads `births`, the log of created and deleted keys, unless a scan
+/// of the range is cheaper. Up to this many rows of `births` are always considered cheap.
 const BIRTHS_BUDGET_MIN: i64 = 1000;
 
 /// A reader of rows. If it is based on a RocksDB snapshot, all its reads see the same state.
@@ -63,7 +63,7 @@ impl<'r> Rows<'r> {
 
     /// Creates a reader that uses `counts` to count the keys of a range without reading each key,
     /// and to skip deleted keys. `reads` must be a RocksDB snapshot, unless the caller is the
-    /// thread that writes.
+    /// thread that writes. `newest` reads the current rows, which may be newer than `reads`.
     pub fn counted(reads: &'r dyn Reads, counts: &'r Counts, newest: &'r dyn Reads) -> Self {
         Self { counts: Some(CountSource { counts, newest }), ..Self::new(reads) }
     }
@@ -138,7 +138,7 @@ impl<'r> Rows<'r> {
 
     /// Visits the versions that were ended by `count` consecutive changes of one revision,
     /// beginning with the change at `first`.
-    pub fn ended(
+    pub fn visit_ended(
         &self,
         first: Revision,
         count: i64,
@@ -147,8 +147,8 @@ impl<'r> Rows<'r> {
     ) -> Result<(), Fault> {
         let mut fetcher = Fetcher::new(self.reads, detail, visit);
         let mut cursor = self.reads.cursor(Column::Events, &encode_position(first), None)?;
-        for seen in 0..count {
-            let at = encode_position(Revision::new(first.main, first.sub + seen));
+        for offset in 0..count {
+            let at = encode_position(Revision::new(first.main, first.sub + offset));
             let damaged = || codec::damaged_row(Column::Events, &at);
             let (key, row) = cursor.row().filter(|(key, _)| *key == at).ok_or_else(damaged)?;
             let event = codec::decode_event(key, row).ok_or_else(damaged)?;
@@ -245,6 +245,21 @@ impl<'r> Rows<'r> {
         }
         Ok(())
     }
+
+    /// Passes to `fetcher` the versions that the keys of `range` had before the position `before`.
+    fn scan_past(
+        &self,
+        order: Order,
+        range: &KeyRange,
+        before: Revision,
+        fetcher: &mut Fetcher<'_>,
+    ) -> Result<(), Fault> {
+        let newest_revision = self.state()?.revision;
+        if before.main > newest_revision {
+            return self.scan_newest(order, range, fetcher);
+        }
+        scan_before(self.live_rows(), order, range, before, newest_revision, fetcher)
+    }
 }
 
 /// Takes an event and the size of its row.
@@ -264,8 +279,8 @@ fn visit_events(mut cursor: Box<dyn Cursor + '_>, visit: VisitEvent<'_>) -> Resu
 
 impl View for Rows<'_> {
     fn live(&self, key: &[u8]) -> Result<Option<Version>, Fault> {
-        if let Some(version) = self.prefetched.and_then(|prefetched| prefetched.find(key)) {
-            return Ok(version.clone());
+        if let Some(version_or_none) = self.prefetched.and_then(|rows| rows.find(key)) {
+            return Ok(version_or_none.clone());
         }
         let Some(row) = self.reads.get(Column::Latest, key)? else {
             return Ok(None);
@@ -292,22 +307,25 @@ impl View for Rows<'_> {
         let lease_prefix = codec::encode_number(lease);
         let mut keys = Vec::new();
         let mut bytes = 0;
-        // Without an end, RocksDB would step over the deleted keys of all later leases.
-        let end = u64::from_be_bytes(lease_prefix).checked_add(1).map(u64::to_be_bytes);
-        let range = KeyRange::between(start.into(), end.map(|end| Bytes::copy_from_slice(&end)));
+        let mut has_more = false;
+        // The range ends at the prefix of the next lease, if there is one. Without an end, RocksDB
+        // would step over the deleted keys of all later leases.
+        let next_prefix = u64::from_be_bytes(lease_prefix).checked_add(1).map(u64::to_be_bytes);
+        let end = next_prefix.map(|prefix| Bytes::copy_from_slice(&prefix));
+        let range = KeyRange::between(start.into(), end);
         let gaps = self.counts.map(|source| source.counts.lease_gaps());
         let live = Live { reads: self.reads, column: Column::LeaseKeys, gaps };
         let mut cursor = live.cursor(Order::Ascending, &range)?;
         while let Some(key) = cursor.row().and_then(|(key, _)| key.strip_prefix(&lease_prefix)) {
             if keys.len() == most || bytes > KEY_BYTES_MAX {
-                let has_more = true;
-                return Ok((keys, has_more));
+                has_more = true;
+                break;
             }
             bytes += key.len();
             keys.push(Bytes::copy_from_slice(key));
             cursor.advance()?;
         }
-        Ok((keys, false))
+        Ok((keys, has_more))
     }
 
     fn dead_until(&self, revision: i64) -> Result<DeadTotals, Fault> {
@@ -346,21 +364,7 @@ impl Timeline for Rows<'_> {
                 }
             }
             (None, At::Now) => self.scan_newest(order, range, &mut fetcher)?,
-            (None, At::Before(position)) => {
-                let newest_revision = self.state()?.revision;
-                if position.main > newest_revision {
-                    self.scan_newest(order, range, &mut fetcher)?;
-                } else {
-                    scan_before(
-                        self.live_rows(),
-                        order,
-                        range,
-                        position,
-                        newest_revision,
-                        &mut fetcher,
-                    )?;
-                }
-            }
+            (None, At::Before(position)) => self.scan_past(order, range, position, &mut fetcher)?,
         }
         fetcher.finish()
     }
@@ -381,13 +385,8 @@ impl Timeline for Rows<'_> {
         // Correct the current count by the keys created and deleted since `from`. If that needs
         // more rows than the range has keys, scanning the range is cheaper. The number of revisions
         // does not predict the cost: most revisions overwrite a key.
-        match net_created_from(
-            self.reads,
-            range,
-            from,
-            revision,
-            current_count.max(BIRTHS_BUDGET_MIN),
-        )? {
+        let rows_max = current_count.max(BIRTHS_BUDGET_MIN);
+        match net_created_from(self.reads, range, from, revision, rows_max)? {
             Some(net_created) => Ok(current_count - net_created),
             None => self.scan_count(range, at),
         }

@@ -42,8 +42,8 @@ pub struct PodWatch {
     pod: PodSettings,
     client_address: Option<SocketAddr>,
     wrong_domain: Option<String>,
-    observed: watch::Receiver<Observation>,
-    publish: watch::Sender<PodState>,
+    observations: watch::Receiver<Observation>,
+    state_sender: watch::Sender<PodState>,
 }
 
 impl PodWatch {
@@ -51,8 +51,8 @@ impl PodWatch {
     /// publishes the client port as failing until the first test succeeds.
     pub fn new(
         settings: &Settings,
-        observed: watch::Receiver<Observation>,
-        publish: watch::Sender<PodState>,
+        observations: watch::Receiver<Observation>,
+        state_sender: watch::Sender<PodState>,
     ) -> Option<Self> {
         let pod = settings.pod.clone()?;
         let ip = std::env::var("POD_IP").ok().and_then(|it| it.parse::<IpAddr>().ok());
@@ -61,17 +61,17 @@ impl PodWatch {
         // If the file cannot be read, there is no domain to compare with, and so no warning.
         let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
         let wrong_domain = advice::wrong_domain_warning(&pod.url_of(pod.ordinal), &resolv_conf);
-        let client_port = client_address.is_some().then(not_serving);
-        publish.send_modify(|state| state.client_port = client_port);
-        Some(Self { pod, client_address, wrong_domain, observed, publish })
+        let client_port = client_address.map(|_address| not_serving());
+        state_sender.send_modify(|state| state.client_port = client_port);
+        Some(Self { pod, client_address, wrong_domain, observations, state_sender })
     }
 
     /// Runs until dropped.
     pub async fn run(mut self) {
         let mut tested_boot_id = None;
         let mut waits_since = None;
-        while self.observed.changed().await.is_ok() {
-            let Some(response) = self.observed.borrow().response().cloned() else { continue };
+        while self.observations.changed().await.is_ok() {
+            let Some(response) = self.observations.borrow().response().cloned() else { continue };
             let client_port = self.test_client_port(&response, &mut tested_boot_id).await;
             let awaited_pods = advice::awaited_pods(&self.pod, &response);
             if awaited_pods.is_empty() {
@@ -93,7 +93,7 @@ impl PodWatch {
 
     fn publish_and_log_new_warnings(&self, client_port: Option<Status>, warnings: &[String]) {
         let before =
-            self.publish.send_replace(PodState { client_port, warnings: warnings.to_vec() });
+            self.state_sender.send_replace(PodState { client_port, warnings: warnings.to_vec() });
         for warning in warnings.iter().filter(|it| !before.warnings.contains(it)) {
             warn!("{warning}");
         }

@@ -38,6 +38,7 @@ fn http_status(code: Code) -> StatusCode {
     }
 }
 
+/// Returns the error as JSON. As the last line of a stream, it is wrapped in `{"error": ...}`.
 pub(super) fn json(status: &Status, form: ErrorForm) -> String {
     let code = status.code() as i32;
     let message = Value::from(status.message());

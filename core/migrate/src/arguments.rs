@@ -47,7 +47,7 @@ pub(crate) enum Command {
     /// Check that purging Debian's etcd-server deletes none of metastore's files
     CheckPurge,
     #[command(flatten)]
-    Part(Part),
+    ScriptCommand(ScriptCommand),
     /// Print the completion script for a shell
     Completions {
         /// The shell
@@ -68,12 +68,13 @@ impl Command {
             Self::Status
                 | Self::CheckPurge
                 | Self::Completions { .. }
-                | Self::Part(_)
+                | Self::ScriptCommand(_)
                 | Self::Undo(Undo::Stop)
         )
     }
 }
 
+// What the operator vouches for where a step cannot check it.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Assumptions {
     /// Count these members as stopped if they cannot be checked
@@ -164,7 +165,7 @@ impl UnitChoice {
 
 /// The parts of a migration, for scripts. They do not check the order of the steps.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Part {
+pub(crate) enum ScriptCommand {
     /// For scripts: print the data directory that a unit uses
     DataDir {
         /// etcd or metastore
@@ -311,7 +312,7 @@ mod tests {
             "restore --in-place a=http://a:2380 /var/lib/metastore.db",
             "set-aside /var/lib/etcd member.old",
         ] {
-            assert!(matches!(parsed(line), Ok(Command::Part(_))), "{line}");
+            assert!(matches!(parsed(line), Ok(Command::ScriptCommand(_))), "{line}");
         }
         for line in ["", "restore a", "check-etcd --wrong", "wrong"] {
             assert!(parsed(line).unwrap_err().use_stderr(), "{line}");

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
-use crate::arguments::{Arguments, Command, Kubeadm, Part};
+use crate::arguments::{Arguments, Command, Kubeadm, ScriptCommand};
 use crate::failure::{Result, fail};
 use crate::host::{Invocation, records};
 use crate::steps::{drop_in, kubeadm, parts, purge};
@@ -63,7 +63,7 @@ fn execute(command: Command) -> Result<()> {
         Command::Kubeadm(Kubeadm::ChangeImage { image }) => kubeadm::change_image(&image),
         Command::LeaveDropIn => drop_in::leave(),
         Command::CheckPurge => purge::check(),
-        Command::Part(part) => execute_part(part),
+        Command::ScriptCommand(part) => execute_part(part),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(
@@ -78,16 +78,22 @@ fn execute(command: Command) -> Result<()> {
     }
 }
 
-fn execute_part(part: Part) -> Result<()> {
+fn execute_part(part: ScriptCommand) -> Result<()> {
     match part {
-        Part::DataDir { unit } => parts::data_dir(&unit),
-        Part::CheckEtcd { unit, alone } => parts::check_etcd(unit.route(), alone),
-        Part::CheckMetastore => parts::check_metastore(),
-        Part::CheckUndo => parts::check_undo(),
-        Part::CheckRestore { unit, members } => parts::check_restore(unit.route(), &members),
-        Part::CopySettings => parts::copy_settings(),
-        Part::RetireEtcd => parts::retire_etcd(),
-        Part::Restore { unit, members, file } => parts::restore(unit.route(), &members, &file),
-        Part::SetAside { directory, name } => parts::set_aside(&directory, name.as_deref()),
+        ScriptCommand::DataDir { unit } => parts::data_dir(&unit),
+        ScriptCommand::CheckEtcd { unit, alone } => parts::check_etcd(unit.route(), alone),
+        ScriptCommand::CheckMetastore => parts::check_metastore(),
+        ScriptCommand::CheckUndo => parts::check_undo(),
+        ScriptCommand::CheckRestore { unit, members } => {
+            parts::check_restore(unit.route(), &members)
+        }
+        ScriptCommand::CopySettings => parts::copy_settings(),
+        ScriptCommand::RetireEtcd => parts::retire_etcd(),
+        ScriptCommand::Restore { unit, members, file } => {
+            parts::restore(unit.route(), &members, &file)
+        }
+        ScriptCommand::SetAside { directory, name } => {
+            parts::set_aside(&directory, name.as_deref())
+        }
     }
 }

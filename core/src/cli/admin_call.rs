@@ -43,7 +43,7 @@ pub(crate) enum NoResponse {
 
 impl NoResponse {
     /// The error message for the operator.
-    pub(crate) fn sentence(self, socket: &Path) -> String {
+    pub(crate) fn into_message(self, socket: &Path) -> String {
         match self {
             Self::NotRunning => format!(
                 "no core listens on {}; run this where core runs, with its variables or its \
@@ -55,26 +55,26 @@ impl NoResponse {
     }
 }
 
-/// Connects to the Admin service and makes a call. `deadline` limits both steps together.
+/// Connects to the Admin service and makes a call. `timeout` limits both steps together.
 pub(crate) fn call<T, F>(
     socket: &Path,
-    deadline: Duration,
-    call: impl FnOnce(AdminClient<Channel>) -> F,
+    timeout: Duration,
+    send: impl FnOnce(AdminClient<Channel>) -> F,
 ) -> Result<T, NoResponse>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    call_service(socket, deadline, |channel| call(AdminClient::new(channel)))
+    call_service(socket, timeout, |channel| send(AdminClient::new(channel)))
 }
 
 /// Asks for core's state. The name of the `command` is sent along, which tells core that the caller
 /// is not its sidecar.
 pub(crate) fn observe(
     socket: &Path,
-    deadline: Duration,
+    timeout: Duration,
     command: &'static str,
 ) -> Result<ObserveResponse, NoResponse> {
-    call(socket, deadline, async |mut client| {
+    call(socket, timeout, async |mut client| {
         let mut request = Request::new(ObserveRequest::default());
         request.metadata_mut().insert(FROM_COMMAND, MetadataValue::from_static(command));
         client.observe(request).await
@@ -84,8 +84,8 @@ pub(crate) fn observe(
 /// [`call`] for another service of the socket.
 pub(crate) fn call_service<T, F>(
     socket: &Path,
-    deadline: Duration,
-    call: impl FnOnce(Channel) -> F,
+    timeout: Duration,
+    send: impl FnOnce(Channel) -> F,
 ) -> Result<T, NoResponse>
 where
     F: Future<Output = Result<Response<T>, Status>>,
@@ -93,15 +93,15 @@ where
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| NoResponse::Unknown(format!("no runtime: {error}")))?;
     let result = runtime.block_on(async {
-        tokio::time::timeout(deadline, async {
+        tokio::time::timeout(timeout, async {
             let channel = connect(socket).await?;
-            call(channel).await.map_err(|status| NoResponse::Unknown(describe_failure(&status)))
+            send(channel).await.map_err(|status| NoResponse::Unknown(describe_failure(&status)))
         })
         .await
     });
     match result {
         Ok(response) => Ok(response?.into_inner()),
-        Err(_elapsed) => Err(NoResponse::Unknown(format!("no response within {deadline:?}"))),
+        Err(_elapsed) => Err(NoResponse::Unknown(format!("no response within {timeout:?}"))),
     }
 }
 

@@ -42,9 +42,9 @@ pub(crate) fn execute(file: Option<&Path>) -> ExitCode {
 }
 
 fn set_password(file: Option<&Path>) -> Result<(), Failure> {
-    let wrong = "the settings are wrong; run this with the environment of core";
+    let why = "the settings are wrong; run this with the environment of core";
     let settings =
-        settings().ok_or_else(|| Failure { exit_code: EX_USAGE, why: wrong.to_owned() })?;
+        settings().ok_or_else(|| Failure { exit_code: EX_USAGE, why: why.to_owned() })?;
     let hash = read_and_hash(file, settings.auth.bcrypt_cost).map_err(|why| Failure {
         exit_code: EX_USAGE,
         why: format!("{why}; pipe the password in, or name its file with --file"),
@@ -55,7 +55,7 @@ fn set_password(file: Option<&Path>) -> Result<(), Failure> {
     });
     result
         .map(drop)
-        .map_err(|error| Failure { exit_code: EX_UNAVAILABLE, why: error.sentence(socket) })
+        .map_err(|error| Failure { exit_code: EX_UNAVAILABLE, why: error.into_message(socket) })
 }
 
 /// Reads the password from `file` or from standard input, and returns its bcrypt hash.
@@ -67,6 +67,7 @@ fn read_and_hash(file: Option<&Path>, cost: u32) -> Result<Bytes, String> {
         None if stdin().is_terminal() => Err("a terminal would show the password".to_owned()),
         None => read_password(stdin()),
     }?;
+    // A password with invisible characters gets a warning, but is used as it is.
     warn("root-password", invisible_in_password(&password).as_slice());
     new_hash(password.expose(), cost).ok_or_else(|| format!("bcrypt refuses the cost {cost}"))
 }

@@ -7,25 +7,28 @@
 //! halves, [`Driver::begin`] and [`Driver::finish`], so that the caller can apply committed entries
 //! while the disk syncs.
 //!
+//! This file contains the driver's state, proposals, and the first half of an iteration. Its other
+//! methods are in `incoming.rs` (messages from other members), `syncs.rs` (the second half),
+//! `election.rs` (ticks and transfers), `log_access.rs`, `histories.rs` and `status.rs`.
+//!
 //! The labels I4 and I7 in assertions name invariants in ARCHITECTURE.md: "durable before visible"
 //! and "bounded".
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use metastore_domain::Fault;
 use metastore_messages::failpoints::{Failpoint, Limit};
 use metastore_messages::peer::Message as WireMessage;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use raft::{Config, GetEntriesContext, RawNode, Ready, StateRole};
+use raft::{Config, RawNode, Ready, StateRole};
 
 use super::log::cached::CachedLog;
 use super::log::{EntryData, LogStore};
 use super::members::{self, Members};
 use super::slog_bridge;
 use super::unsynced::Unsynced;
-use super::wire::{self, Receiver, Refused};
+use super::wire;
 use crate::disk::faults::damaged;
 
 /// Ticks between heartbeats of a leader.
@@ -35,7 +38,7 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Messages with entries that may be on their way to one member.
 const MESSAGES_MAX: usize = 64;
 /// Bytes of committed entries that one iteration returns. The next iteration returns the others.
-const READY_BYTES_MAX: u64 = 16 << 20;
+pub(super) const READY_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of entries that a leader has proposed and not committed. Above this limit the leader
 /// refuses proposals.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
@@ -194,68 +197,6 @@ impl Driver {
         self.node.read_index(context.to_be_bytes().to_vec());
     }
 
-    /// Validates a message from another member, and passes it to the raft library unless it has to
-    /// be ignored or deferred.
-    pub fn step(&mut self, from: u64, message: WireMessage) -> Result<(), Refused> {
-        self.check_history(from, &message)?;
-        let raft = &self.node.raft;
-        let receiver = Receiver {
-            member: raft.id,
-            leader: raft.leader_id,
-            leads: raft.state == StateRole::Leader,
-            term: raft.term,
-            last_index: raft.raft_log.last_index(),
-        };
-        let Some(mut message) = wire::from_wire(from, message, receiver)? else { return Ok(()) };
-        let kind = message.get_msg_type();
-        self.record_response(from, &message);
-        // A pre-vote is ignored while the current election may still succeed.
-        let disrupts_election = kind == MessageType::MsgRequestPreVote && self.is_voting();
-        if disrupts_election || !self.unsynced.has_room_for(kind) {
-            return Ok(());
-        }
-        // If too many entries already wait for the disk, the new entries are dropped, and the
-        // leader sends them again. Waiting for the disk instead would delay the heartbeat
-        // responses.
-        if self.node.store().store.is_congested() {
-            message.entries.clear();
-        }
-        if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
-            self.timeout_now = Some((message, self.ticks));
-        } else if !self.is_stale_rejection(from, &message) {
-            // The library counts a follower's response towards the quorum here. An error means that
-            // the sender is no member any more.
-            drop(self.node.step(message));
-        }
-        Ok(())
-    }
-
-    /// Records that the member `from` is active, if `message` is its response to an append or a
-    /// heartbeat of the current term.
-    fn record_response(&mut self, from: u64, message: &Message) {
-        let raft = &self.node.raft;
-        let kind = message.get_msg_type();
-        if matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
-            && message.term == raft.term
-            && raft.prs().get(from).is_some()
-        {
-            self.responded_at.insert(from, self.ticks);
-            // A voter sends heartbeat responses to a candidate while it syncs its vote.
-            if raft.state == StateRole::Candidate && kind == MessageType::MsgHeartbeatResponse {
-                self.extend_election_for_vote();
-            }
-        }
-    }
-
-    /// Whether `message` rejects an entry that the follower `from` is known to have. Such a
-    /// rejection must not move the follower's next index below its matched index.
-    fn is_stale_rejection(&self, from: u64, message: &Message) -> bool {
-        let follower = self.node.raft.prs().get(from);
-        message.reject
-            && message.get_msg_type() == MessageType::MsgAppendResponse
-            && follower.is_some_and(|follower| message.index <= follower.matched)
-    }
-
     /// Builds an unsolicited append response that names the newest entry that is committed and
     /// durable here. The leader needs it if it has truncated its log so far that it cannot find
     /// this member's position by sending appends.
@@ -278,7 +219,8 @@ impl Driver {
         self.node.report_unreachable(member);
     }
 
-    /// While this is set, iterations return no committed entries: they stay in the log.
+    /// While this is set, iterations return no committed entries: they stay in the log. The caller
+    /// sets it while its backlog of entries to apply is full, which bounds the backlog's memory.
     pub fn withhold_committed(&mut self, withholds: bool) {
         self.withholds_committed = withholds;
     }
@@ -293,47 +235,24 @@ impl Driver {
     /// committed. `None`: there is nothing to do.
     pub fn begin(&mut self) -> Result<Option<Iteration>, Fault> {
         self.node.mut_store().begin_iteration();
-        let released = self.unsynced.release();
-        if !self.node.has_ready() && !self.owes_commit() {
-            let iteration = Iteration { messages: released, ..Iteration::default() };
+        // The messages whose sync has ended are sent even if there is no other work.
+        let mut iteration = Iteration { messages: self.unsynced.release(), ..Iteration::default() };
+        if !self.node.has_ready() && !self.unsynced.must_append_commit_index() {
             return Ok((!iteration.messages.is_empty()).then_some(iteration));
         }
         let mut ready = self.take_ready();
-        let number = ready.number();
-        let mut iteration = Iteration { messages: released, ..Iteration::default() };
-        for entry in ready.take_committed_entries() {
-            iteration.committed.push(to_committed(entry)?);
-        }
-        let overflows = self.withholds_committed && !iteration.committed.is_empty();
-        debug_assert!(!overflows, "I7: a full backlog receives more entries");
-        for read in ready.take_read_states() {
-            if let Ok(context) = read.request_ctx.as_slice().try_into() {
-                iteration.reads.push((u64::from_be_bytes(context), read.index));
-            }
-        }
-        self.node.mut_store().check_reads()?;
+        self.collect_committed_and_reads(&mut ready, &mut iteration)?;
 
-        let must_sync = ready.must_sync() || self.unsynced.owes_commit();
+        let must_sync = ready.must_sync() || self.unsynced.must_append_commit_index();
         if must_sync {
             self.append_to_log(&mut ready)?;
-        } else if let Some(state) = ready.hs() {
-            // The next append writes the commit index. If a crash loses it, a quorum determines it
-            // again.
-            let log = self.node.mut_store();
-            log.assert_may_follow(state);
-            log.hard_state.commit = state.commit;
+        } else {
+            self.update_commit_index_in_memory(&ready);
         }
         // This must follow the append, which determines the messages that have to wait for a sync.
         self.send_or_hold_messages(&mut ready, &mut iteration);
-        self.unsynced.withdraw_pre_votes(number);
-        self.node.advance_append_async(ready);
-        if self.unsynced.is_empty() {
-            // Nothing of this iteration has to be durable.
-            self.node.on_persist_ready(number);
-            debug_assert_eq!(self.durable(), self.last_index(), "I4: an entry awaits no sync");
-        } else {
-            self.unsynced.count_iteration();
-        }
+        self.advance(ready);
+
         // While committed entries are withheld, the library always reports a `Ready`. An empty
         // iteration then returns `None`, so that the caller does not spin.
         let is_empty = !must_sync && iteration.messages.is_empty() && iteration.reads.is_empty();
@@ -342,10 +261,42 @@ impl Driver {
 
     /// Takes the library's next `Ready`. While committed entries are withheld, it contains none.
     fn take_ready(&mut self) -> Ready {
-        self.node.mut_store().reads_nothing = self.withholds_committed;
+        self.node.mut_store().hides_entries = self.withholds_committed;
         let ready = self.node.ready();
-        self.node.mut_store().reads_nothing = false;
+        self.node.mut_store().hides_entries = false;
         ready
+    }
+
+    /// Moves the committed entries and the completed ReadIndex requests from `ready` to
+    /// `iteration`. Fails if the library could not read the entries from the disk.
+    fn collect_committed_and_reads(
+        &mut self,
+        ready: &mut Ready,
+        iteration: &mut Iteration,
+    ) -> Result<(), Fault> {
+        for entry in ready.take_committed_entries() {
+            iteration.committed.push(to_committed(entry)?);
+        }
+        debug_assert!(
+            !self.withholds_committed || iteration.committed.is_empty(),
+            "I7: a full backlog receives more entries"
+        );
+        for read in ready.take_read_states() {
+            if let Ok(context) = read.request_ctx.as_slice().try_into() {
+                iteration.reads.push((u64::from_be_bytes(context), read.index));
+            }
+        }
+        self.node.mut_store().take_read_fault()
+    }
+
+    /// Records the commit index of `ready` for the next append to write. If a crash loses the
+    /// index, a quorum determines it again.
+    fn update_commit_index_in_memory(&mut self, ready: &Ready) {
+        if let Some(state) = ready.hs() {
+            let log = self.node.mut_store();
+            log.assert_may_follow(state);
+            log.hard_state.commit = state.commit;
+        }
     }
 
     /// Appends the entries and the hard state of `ready`, and records that they need a sync.
@@ -364,7 +315,8 @@ impl Driver {
     /// Adds each message of `ready` to `iteration`, or holds it back if it must wait for a sync.
     fn send_or_hold_messages(&mut self, ready: &mut Ready, iteration: &mut Iteration) {
         let leads = self.node.raft.state == StateRole::Leader;
-        // The library returns a leader's messages from one method, and all others from the other.
+        // The library keeps the messages of any member but a leader in a separate list, which it
+        // calls "persisted" because it expects them to be sent after the sync.
         let messages = if leads { ready.take_messages() } else { ready.take_persisted_messages() };
         for message in messages {
             let to = message.to;
@@ -377,6 +329,22 @@ impl Driver {
                 self.assert_may_send(kind, &message);
                 iteration.messages.push((to, message));
             }
+        }
+        // After a new term or vote, a granted pre-vote would only cause a competing campaign.
+        self.unsynced.withdraw_pre_votes(ready.number());
+    }
+
+    /// Returns the handled `ready` to the library. If the whole log is durable, the library is told
+    /// so at once. Otherwise [`Self::finish`] tells it after the sync.
+    fn advance(&mut self, ready: Ready) {
+        let ready_number = ready.number();
+        self.node.advance_append_async(ready);
+        if self.unsynced.is_empty() {
+            self.node.on_persist_ready(ready_number);
+            debug_assert_eq!(self.durable(), self.last_index(), "I4: an entry awaits no sync");
+        } else {
+            // The library remembers each `Ready` until its sync ends, so their number is limited.
+            self.unsynced.count_iteration();
         }
     }
 
@@ -396,7 +364,8 @@ impl Driver {
     pub fn sync_commit(&mut self, index: u64) -> bool {
         let commit = self.node.store().hard_state.commit;
         debug_assert!(index <= commit, "I4: an uncommitted entry changes members");
-        self.unsynced.request_commit(index)
+        self.unsynced.request_commit(index);
+        self.unsynced.is_requested_commit_durable()
     }
 
     /// Reports that the entries up to `index` are applied.
@@ -437,59 +406,9 @@ impl Driver {
         self.node.mut_store().configuration = changed;
         Ok(())
     }
-
-    /// On the leader: returns the members that have needed truncated entries since the last call.
-    /// These members need a snapshot.
-    pub fn take_behind(&mut self) -> BTreeSet<u64> {
-        self.node.mut_store().take_behind()
-    }
-
-    /// Removes entries up to `index` from the log; their changes must be durable in the store. Up
-    /// to `keep` of the newest of these entries are retained for lagging followers, but only those
-    /// that are cached in memory.
-    pub fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
-        debug_assert!(index <= self.raft_status().commit, "I4: an uncommitted entry is truncated");
-        self.node.mut_store().truncate(index, keep)
-    }
-
-    /// Returns entries from `index` on, whether or not they are committed. The result is limited to
-    /// about 16 MiB, but contains at least one entry if any exists.
-    pub fn entries_from(&mut self, index: u64) -> Result<Vec<Committed>, Fault> {
-        let log = &self.node.raft.raft_log;
-        let entries = log.entries(index, READY_BYTES_MAX, GetEntriesContext::empty(false));
-        self.node.mut_store().check_reads()?;
-        let entries =
-            entries.map_err(|error| damaged(format!("entry {index} of the raft log: {error}")))?;
-        entries.into_iter().map(to_committed).collect()
-    }
-
-    /// Returns the term of the entry before `indexes`, and the first entries of that range: at
-    /// least one entry, and otherwise at most `bytes_max` bytes. The log must contain the whole
-    /// range. The driver remains usable after an error.
-    pub fn read(
-        &mut self,
-        indexes: Range<u64>,
-        bytes_max: u64,
-    ) -> Result<(u64, Vec<Committed>), Fault> {
-        let log = &self.node.raft.raft_log;
-        let Range { start, end } = indexes;
-        let entries = log.slice(start, end, bytes_max, GetEntriesContext::empty(false));
-        let term_and_entries = entries.and_then(|entries| Ok((log.term(start - 1)?, entries)));
-        // A failed read of the disk looks like an empty result, so its fault is collected here.
-        self.node.mut_store().check_reads()?;
-        let (term, entries) = term_and_entries
-            .map_err(|error| damaged(format!("entry {start} of the raft log: {error}")))?;
-        Ok((term, entries.into_iter().map(to_committed).collect::<Result<_, _>>()?))
-    }
-
-    /// The newest entry that was known to be committed when the log was opened. A restart applies
-    /// all entries up to it before it serves clients. To be called before the first iteration.
-    pub fn committed_at_open(&self) -> u64 {
-        self.node.store().hard_state.commit
-    }
 }
 
-fn to_committed(entry: Entry) -> Result<Committed, Fault> {
+pub(super) fn to_committed(entry: Entry) -> Result<Committed, Fault> {
     let payload = match entry.get_entry_type() {
         EntryType::EntryNormal => entry.data,
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {

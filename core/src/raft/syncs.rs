@@ -14,7 +14,7 @@ impl Driver {
     /// allows another sync now.
     pub fn start_sync(&mut self) -> Result<(), Fault> {
         if self.unsynced.needs_sync() && self.sync_delay() == Some(Duration::ZERO) {
-            self.unsynced.cover_all();
+            self.unsynced.record_started_sync();
             self.node.mut_store().store.start_sync()?;
         }
         Ok(())
@@ -38,8 +38,8 @@ impl Driver {
 
     /// Whether the commit index that [`Self::sync_commit`] has requested still has to be appended,
     /// which requires another iteration.
-    pub fn owes_commit(&self) -> bool {
-        self.unsynced.owes_commit()
+    pub fn must_append_commit_index(&self) -> bool {
+        self.unsynced.must_append_commit_index()
     }
 
     /// The number of completed steps in switching to a new log file. See
@@ -55,7 +55,7 @@ impl Driver {
 
     /// Whether a blocking sync would return soon, as far as the last syncs tell.
     pub fn syncs_quickly(&self) -> bool {
-        self.unsynced.under_way() == 0 && !self.node.store().store.is_slow()
+        self.unsynced.running_sync_count() == 0 && !self.node.store().store.is_slow()
     }
 
     /// The second half of an iteration: collects the results of syncs. Returns the duration of the
@@ -75,7 +75,7 @@ impl Driver {
         }
         let store = &mut self.node.mut_store().store;
         let under_way = if wait {
-            self.unsynced.cover_all();
+            self.unsynced.record_started_sync();
             syncing(true);
             store.sync()?;
             syncing(false);

@@ -1,6 +1,10 @@
 //! Tracks the writes to the raft log that are not known to be durable, and holds back the messages
 //! that must wait for them. Writes are identified by their *iteration*, which is the driver's
 //! handling of one `Ready` of the raft library.
+//!
+//! The commit index usually need not be durable. But a membership change must not be applied until
+//! a commit index that includes it is durable, because after a crash the quorum that could commit
+//! the change again may no longer exist. This file therefore also tracks such a requested index.
 
 use std::collections::VecDeque;
 
@@ -32,6 +36,7 @@ pub(super) struct Unsynced {
     /// The commit index that has to become durable.
     wanted_commit: u64,
     appended_commit: AppendedCommit,
+    /// The messages that wait for a sync, the oldest first.
     held: VecDeque<Held>,
     /// The iterations that have waited for a sync since the last one ended.
     waiting_iterations: u32,
@@ -63,7 +68,7 @@ impl Unsynced {
     /// Records that `iteration` has written to the log, with the commit index `commit`.
     pub(super) fn record_append(&mut self, iteration: u64, is_vote_new: bool, commit: u64) {
         self.appended_iteration = iteration;
-        if self.owes_commit() {
+        if self.must_append_commit_index() {
             self.appended_commit = AppendedCommit { iteration, index: commit };
         }
         if is_vote_new {
@@ -76,14 +81,19 @@ impl Unsynced {
         self.vote_iteration > self.synced_iteration
     }
 
-    /// Returns whether a commit index of at least `index` is durable, and asks for one if not.
-    pub(super) fn request_commit(&mut self, index: u64) -> bool {
+    /// Requests that a commit index of at least `index` becomes durable.
+    pub(super) fn request_commit(&mut self, index: u64) {
         self.wanted_commit = index;
-        !self.owes_commit() && self.appended_commit.iteration <= self.synced_iteration
+    }
+
+    /// Whether the requested commit index has been appended and synced.
+    pub(super) fn is_requested_commit_durable(&self) -> bool {
+        let is_appended = !self.must_append_commit_index();
+        is_appended && self.appended_commit.iteration <= self.synced_iteration
     }
 
     /// Whether the next iteration has to append the commit index.
-    pub(super) fn owes_commit(&self) -> bool {
+    pub(super) fn must_append_commit_index(&self) -> bool {
         self.wanted_commit > self.appended_commit.index
     }
 
@@ -99,7 +109,7 @@ impl Unsynced {
         if leads {
             self.has_unsynced_vote()
         } else {
-            !self.is_empty() && !is_heartbeat_response(kind)
+            !self.is_empty() && kind != MessageType::MsgHeartbeatResponse
         }
     }
 
@@ -142,11 +152,11 @@ impl Unsynced {
     }
 
     /// Records that a sync begins, which covers everything that was appended.
-    pub(super) fn cover_all(&mut self) {
+    pub(super) fn record_started_sync(&mut self) {
         self.syncs_under_way.push_back(self.appended_iteration);
     }
 
-    pub(super) fn under_way(&self) -> usize {
+    pub(super) fn running_sync_count(&self) -> usize {
         self.syncs_under_way.len()
     }
 
@@ -161,10 +171,6 @@ impl Unsynced {
     }
 }
 
-fn is_heartbeat_response(kind: MessageType) -> bool {
-    kind == MessageType::MsgHeartbeatResponse
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,7 +179,7 @@ mod tests {
     fn a_member_ignores_heartbeats_at_the_limit_of_iterations_until_a_sync_ends() {
         let mut unsynced = Unsynced::default();
         unsynced.record_append(1, false, 0);
-        unsynced.cover_all();
+        unsynced.record_started_sync();
         for _ in 0..ITERATIONS_MAX {
             assert!(unsynced.has_room_for(MessageType::MsgHeartbeat));
             unsynced.count_iteration();

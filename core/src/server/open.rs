@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::limits::{queue_memory, store_budget};
 use crate::api::Identity as Ids;
-use crate::api::peer::Calls;
+use crate::api::peer::LatestCall;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::damaged;
 use crate::disk::private;
@@ -65,7 +65,7 @@ pub(crate) struct Opening {
     pub directory: Arc<Directory>,
     pub status: Arc<MemberStatus>,
     pub ballast: Arc<Ballast>,
-    pub calls: Calls,
+    pub calls: LatestCall,
 }
 
 impl Opening {
@@ -80,7 +80,7 @@ impl Opening {
             directory: Arc::new(directory),
             status,
             ballast,
-            calls: Calls::default(),
+            calls: LatestCall::default(),
         }
     }
 
@@ -398,7 +398,7 @@ pub(super) fn create(
 
 /// Reads the applied entry and the cluster's members from the store in `state`.
 pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Member>), Fault> {
-    let engine = RocksEngine::open_within(state, OpenMode::Existing, store_budget(settings))?;
+    let engine = RocksEngine::open_with_budget(state, OpenMode::Existing, store_budget(settings))?;
     let recovered = Store::new(Arc::new(engine)).recover()?;
     Ok((recovered.applied, recovered.machine.membership.members.into_values().collect()))
 }
@@ -448,8 +448,11 @@ pub(super) fn open_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
             return Err(if directory.log().is_dir() { fault.of_rows() } else { fault });
         }
     }
-    let engine =
-        RocksEngine::open_within(&directory.state(), OpenMode::Existing, store_budget(settings))?;
+    let engine = RocksEngine::open_with_budget(
+        &directory.state(),
+        OpenMode::Existing,
+        store_budget(settings),
+    )?;
     let log = FileLog::open(&directory.log(), Arc::clone(ballast))?;
     Ok((Store::new(Arc::new(engine)), log))
 }
@@ -457,8 +460,11 @@ pub(super) fn open_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
 /// Creates an empty store and an empty log.
 fn create_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
     let Opening { settings, directory, ballast, .. } = opening;
-    let engine =
-        RocksEngine::open_within(&directory.state(), OpenMode::Create, store_budget(settings))?;
+    let engine = RocksEngine::open_with_budget(
+        &directory.state(),
+        OpenMode::Create,
+        store_budget(settings),
+    )?;
     // See `FIRST_BASE`: the log does not begin with index 1.
     let base = LogPosition { index: FIRST_BASE.index, term: FIRST_BASE.term };
     let log = FileLog::create(&directory.log(), base, Arc::clone(ballast))?;

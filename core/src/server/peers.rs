@@ -17,7 +17,7 @@ use super::net::sockets::Bound;
 use super::peer_port;
 use super::threads::spawn_serving_on_threads;
 use crate::api::Worker;
-use crate::api::peer::{Calls, PeerService, keep_link, watch_disks};
+use crate::api::peer::{LatestCall, PeerService, keep_link, watch_disks};
 
 /// How often the thread checks whether the list of members has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ impl PeerThread {
         // These are the URLs with which the cluster was bootstrapped.
         let first_urls = introduction.agreed_members.iter().flat_map(|it| it.peer_urls.clone());
         peers.first_urls.get_or_init(|| first_urls.collect());
-        self.service.connect(introduction, Arc::clone(&worker));
+        self.service.attach_worker(introduction, Arc::clone(&worker));
         // Sending cannot fail, because the thread lives as long as the process.
         drop(self.worker.send(worker));
     }
@@ -62,7 +62,7 @@ impl PeerThread {
 /// taken when the first one is added.
 pub(super) fn start(
     settings: &Settings,
-    calls: Calls,
+    calls: LatestCall,
     sockets: Vec<Bound>,
 ) -> Result<PeerThread, Fault> {
     let service = PeerService::new(calls);
@@ -134,7 +134,10 @@ async fn maintain_links(
             // once.
             if members.len() > 1 && must_start_confirmation {
                 must_start_confirmation = false;
-                tokio::spawn(relocation::confirm_place(Arc::clone(context), service.calls.clone()));
+                tokio::spawn(relocation::confirm_place(
+                    Arc::clone(context),
+                    service.latest_call.clone(),
+                ));
             }
             linked_members = members;
         }

@@ -55,13 +55,14 @@ impl Running {
     ) -> Result<Self, Fault> {
         let store = opened.store.clone();
         let Opened { replica, inbox, .. } = opened;
-        let compacted = status.compacted();
-        let freed = Freed { revision: compacted, ..Freed::default() };
-        let (freed_sender, freed) = watch::channel(freed);
+        // The upkeep thread reports on this channel up to which revision it has freed the space of
+        // compacted history.
+        let freed_at_start = Freed { revision: status.compacted(), ..Freed::default() };
+        let (freed_sender, freed_receiver) = watch::channel(freed_at_start);
         let is_extensive = settings.metrics == MetricsDetail::Extensive;
         let metrics = Metrics::new(is_extensive, opened.identity.member_id)
             .map_err(|error| Fault::unusable(format!("cannot register metrics: {error}")))?;
-        let (traces, outgoing) = Traces::new(&settings.traces, metrics.spans.clone());
+        let (tracer, outgoing_spans) = Traces::new(&settings.traces, metrics.spans.clone());
         let handles = ReplicaHandles {
             proposer: opened.proposer,
             status: Arc::clone(status),
@@ -70,7 +71,7 @@ impl Running {
             quota: opened.quota,
             reader: reader(&store, status, &faults),
             reads: ReadRounds::default(),
-            reclaim: Reclaim::new(freed),
+            reclaim: Reclaim::new(freed_receiver),
         };
         let context = Arc::new(Context::new(Parts {
             identity: opened.identity,
@@ -79,11 +80,11 @@ impl Running {
             replica: handles,
             auth: Arc::clone(&secrets.authenticator),
             metrics,
-            traces,
+            traces: tracer,
             memory: Budget::new(client_memory(settings)),
         }));
 
-        traces::start(&context, Exporter::new(outgoing, settings.member.name.clone()))?;
+        traces::start(&context, Exporter::new(outgoing_spans, settings.member.name.clone()))?;
         tokio::spawn(stall::watch(Arc::clone(status), store.clone(), faults.clone()));
         tokio::spawn(Arc::clone(&context).run_lease_clock());
         let workers = serving::start(settings.listen.serving_threads, &context)?;

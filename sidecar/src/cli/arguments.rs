@@ -177,7 +177,8 @@ pub struct Invocation {
     pub command: Option<Command>,
 }
 
-fn command() -> clap::Command {
+/// The definition of the whole command line, with its help.
+fn clap_definition() -> clap::Command {
     static VERSION: LazyLock<String> = LazyLock::new(metastore_settings::version);
     let after_help = format!("{EXAMPLES}\n{}", metastore_settings::help(Process::Sidecar));
     Arguments::command()
@@ -187,28 +188,31 @@ fn command() -> clap::Command {
         .after_long_help(after_help)
 }
 
+/// Whether the flag `name` is one of etcd's, which clap must not see. For `validate` every flag is,
+/// except for that command's own options.
+fn is_etcd_flag(command: &str, name: &str) -> bool {
+    match command {
+        "validate" => !["explain", "format", "help", "h"].contains(&name),
+        _ => metastore_settings::is_flag(name),
+    }
+}
+
 /// Parses `words`, which begin with the program's name.
 pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
     let mut words = words.into_iter();
     let program = words.next().unwrap_or_default();
-    // etcd's flags are separated from the words that clap parses. The closure says whether a flag
-    // is etcd's. For `validate`, every flag is, except for the command's own options.
-    let (flags, words) =
-        metastore_settings::split_arguments(words.collect(), |command, name| match command {
-            "validate" => !["explain", "format", "help", "h"].contains(&name),
-            _ => metastore_settings::is_flag(name),
-        });
-    let matches = command().try_get_matches_from([program].into_iter().chain(words))?;
+    let (flags, own_words) = metastore_settings::split_arguments(words.collect(), is_etcd_flag);
+    let matches = clap_definition().try_get_matches_from([program].into_iter().chain(own_words))?;
     Ok(Invocation { flags, command: Arguments::from_arg_matches(&matches)?.command })
 }
 
 pub fn version() -> ExitCode {
-    output(&command().render_version())
+    output(&clap_definition().render_version())
 }
 
 /// The script that completes the commands, and etcd's flags, in a shell.
 pub fn completions(shell: Shell) -> ExitCode {
-    output(&metastore_settings::completions(shell, command(), PROGRAM))
+    output(&metastore_settings::completions(shell, clap_definition(), PROGRAM))
 }
 
 /// Prints a usage error on standard error, or the help or the version on standard output.

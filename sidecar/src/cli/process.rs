@@ -37,7 +37,7 @@ pub(super) fn refuse(text: &str) -> ExitCode {
     ExitCode::from(EXIT_CONFIGURATION)
 }
 
-/// Prints an error or a warning on standard error.
+/// Prints an error or a warning on standard error, with its control characters escaped.
 pub(super) fn complain(level: &str, text: &str) {
     drop(writeln!(io::stderr(), "{level}: {}", harmless(text)));
 }

@@ -22,8 +22,8 @@ pub fn check(state: &DiskState, settings: &DiskSettings, now: Instant) -> Check 
         (Level::Ok | Level::Warn, None) => Status::Unknown,
     };
     Check::new("disk", Part::Disk, &[Probe::Health], status)
-        .reading(reading(state, settings))
-        .aged(state.measured_at.map(|at| now.duration_since(at)))
+        .with_reading(reading(state, settings))
+        .with_age(state.measured_at.map(|at| now.duration_since(at)))
 }
 
 /// The free amount of the scarcer resource (bytes or inodes), with its warning threshold.

@@ -83,7 +83,7 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
     ];
     // A check without an age of its own is as old as core's response.
     let checks = checks.into_iter().map(|check| match check.age {
-        None => check.aged(age),
+        None => check.with_age(age),
         Some(_) => check,
     });
     Verdict { checks: checks.collect(), age, role: observation.role() }
@@ -104,7 +104,7 @@ impl StateChecks<'_> {
     fn observed(&self, status: Status) -> Check {
         let age_max = self.settings.observation_max_age;
         Check::new(OBSERVED, Part::Store, &[Probe::Startup, Probe::Ready, Probe::Health], status)
-            .reading(self.response_age.map(|age| Reading::seconds(age, age_max)))
+            .with_reading(self.response_age.map(|age| Reading::seconds(age, age_max)))
     }
 
     fn opened(&self) -> Check {
@@ -140,7 +140,7 @@ impl StateChecks<'_> {
         let thresholds = Thresholds::from(self.settings);
         let status = linearizable_read(consensus, has_leader);
         Check::new("linearizable_read", Part::Raft, probes, status)
-            .reading(consensus.is_some().then(|| contrary_responses(has_leader, thresholds)))
+            .with_reading(consensus.is_some().then(|| contrary_responses(has_leader, thresholds)))
     }
 
     fn non_learner(&self) -> Check {
@@ -155,15 +155,15 @@ impl StateChecks<'_> {
         let liveness = self.fresh_response.and_then(|response| response.liveness.as_ref());
         let status = serializable_read(self.fresh_response, can_read);
         Check::new("serializable_read", Part::Store, probes, status)
-            .reading(liveness.is_some().then(|| contrary_responses(can_read, thresholds)))
-            .aged(read_age(liveness, self.response_age))
+            .with_reading(liveness.is_some().then(|| contrary_responses(can_read, thresholds)))
+            .with_age(read_age(liveness, self.response_age))
     }
 
     fn caught_up(&self) -> Check {
         let status = caught_up(self.fresh_response, self.observation.trend.has_caught_up);
         let lag = self.fresh_response.map(lag_behind_leader);
         Check::new("caught_up", Part::Raft, &[Probe::Ready], status)
-            .reading(lag.map(|lag| Reading::count(lag, LAG_MAX, "entries")))
+            .with_reading(lag.map(|lag| Reading::count(lag, LAG_MAX, "entries")))
     }
 
     fn disk_responds(&self) -> Check {
@@ -232,7 +232,7 @@ impl LivenessChecks<'_> {
             Some(_) | None => Status::Ok,
         };
         Check::new("answering", Part::Store, &[Probe::Live], status)
-            .reading(Reading::seconds(lasted.unwrap_or_default(), self.window))
+            .with_reading(Reading::seconds(lasted.unwrap_or_default(), self.window))
     }
 
     /// Fails if the consensus loop is stuck in two consecutive responses of the same process. One
@@ -255,7 +255,7 @@ impl LivenessChecks<'_> {
             self.response_with_liveness().and_then(|response| response.liveness.as_ref());
         let age = liveness.map(|liveness| Duration::from_millis(liveness.tick_age_ms));
         Check::new("ticking", Part::Raft, &[Probe::Live, Probe::Health], status)
-            .reading(age.map(|age| Reading::seconds(age, self.window)))
+            .with_reading(age.map(|age| Reading::seconds(age, self.window)))
     }
 
     fn applying(&self) -> Check {
@@ -263,7 +263,8 @@ impl LivenessChecks<'_> {
         let (status, reading) = self.lasting(streak, |seconds| {
             format!("committed entries wait, and core has applied none for {seconds}s")
         });
-        Check::new("applying", Part::Raft, &[Probe::Live, Probe::Health], status).reading(reading)
+        Check::new("applying", Part::Raft, &[Probe::Live, Probe::Health], status)
+            .with_reading(reading)
     }
 
     /// The liveness check `serializable_read`, named as in etcd. It fails only when core's local
@@ -272,7 +273,7 @@ impl LivenessChecks<'_> {
         let streak = self.observation.trend.failed_reads.as_ref();
         let (status, reading) =
             self.lasting(streak, |seconds| format!("local reads have failed for {seconds}s"));
-        Check::new("serializable_read", Part::Store, &[Probe::Live], status).reading(reading)
+        Check::new("serializable_read", Part::Store, &[Probe::Live], status).with_reading(reading)
     }
 
     fn success(&self) -> Status {

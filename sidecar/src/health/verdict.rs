@@ -88,11 +88,11 @@ impl Check {
         Self { name, part, probes, status, reading: None, age: None }
     }
 
-    pub fn reading(self, reading: impl Into<Option<Reading>>) -> Self {
+    pub fn with_reading(self, reading: impl Into<Option<Reading>>) -> Self {
         Self { reading: reading.into(), ..self }
     }
 
-    pub fn aged(self, age: Option<Duration>) -> Self {
+    pub fn with_age(self, age: Option<Duration>) -> Self {
         Self { age, ..self }
     }
 
@@ -118,8 +118,7 @@ pub struct Verdict {
 pub(super) const OBSERVED: &str = "observed";
 
 impl Verdict {
-    /// Adds a check.
-    pub fn and(mut self, check: Check) -> Self {
+    pub fn with_check(mut self, check: Check) -> Self {
         self.checks.push(check);
         self
     }

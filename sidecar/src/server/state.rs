@@ -47,9 +47,9 @@ impl AppState {
         let tunable = self.tunable.borrow();
         let verdict = evaluate(&self.observed.borrow(), &tunable.health, now);
         let disk = disk::check::check(&self.disk.borrow(), &tunable.disk, now);
-        let verdict = verdict.and(disk);
+        let verdict = verdict.with_check(disk);
         match self.pod.borrow().check() {
-            Some(client_port) => verdict.and(client_port),
+            Some(client_port) => verdict.with_check(client_port),
             None => verdict,
         }
     }

@@ -12,12 +12,14 @@ pub const FRESH: Duration = Duration::from_secs(5);
 /// A member that has had no leader for this time, which is longer than a usual election, is not
 /// part of a working quorum. Its stop then does no harm, and a restart may fix the problem.
 pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(10);
-/// [`check`] allows an election this many election timeouts, if that exceeds [`LEADERLESS_MAX`].
-/// This covers two rounds on slow disks: each round takes up to two timeouts, and five more for
-/// each of its two syncs.
+/// With long election timeouts, an election may outlast [`LEADERLESS_MAX`]. Its limit is then this
+/// multiple of the timeout, which exceeds the 24 timeouts of two rounds on slow disks: each round
+/// takes up to two timeouts, and five more for each of its two syncs.
 const ELECTION_TIMEOUTS_MAX: u32 = 25;
 /// A voter is stalled if it lacks entries and receives none for this time.
 pub const STALLED: Duration = Duration::from_secs(5);
+/// A member that is stalled for this time while the others commit is not part of their quorum.
+const BYPASSED_AFTER: Duration = LEADERLESS_MAX;
 
 /// What a member tells the others about its vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -30,7 +32,8 @@ pub enum Availability {
     Waiting,
 }
 
-/// Another voter.
+/// What this member knows about another voter. Only `rollout.rs` reads `is_older` and
+/// `has_lower_ordinal`.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Voter {
@@ -44,13 +47,15 @@ pub struct Voter {
     pub is_stalled: bool,
     /// The members to which its connection does not work.
     pub unlinked: Vec<u64>,
-    /// The age of the evidence that the voter's links to other members work. The oldest such
-    /// response decides.
+    /// The time since the voter was known to have all its working links, except the one to this
+    /// member. It is the age of the oldest ping response that the voter has received on them.
     pub links_age: Duration,
     /// The members that this voter knows to be available, not stalled, and linked with it.
     pub sound: Vec<u64>,
+    /// Its detailed report names a reason why it is not ready for clients.
     pub is_unready: bool,
-    /// The voter runs an older release, which does not send these detailed reports.
+    /// The voter runs an older release, which sends no detailed report of its links and
+    /// readiness.
     pub is_older: bool,
     /// Zero if it has not been reported.
     pub election_timeout: Duration,
@@ -62,7 +67,7 @@ pub struct Voter {
 /// Why a voter does not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
-    /// It advances and is linked, but it starts, stops, lags or is not ready.
+    /// It receives entries and is linked, but it starts, stops, lags or is not ready.
     Unavailable,
     /// The voter has not responded to a recent ping. A ping also fails if it is queued behind
     /// entries that do not arrive.
@@ -73,15 +78,16 @@ pub enum Absence {
 }
 
 /// Returns the name of each voter that does not count, with the reason. The remaining voters all
-/// reach each other, so any of them can lead the rest.
+/// reach each other, so any of them can lead the rest. `may_count` says whether a voter is
+/// available enough for the caller's purpose.
 pub(super) fn absent_voters(
     others: &[Voter],
-    is_available: impl Fn(&Voter) -> bool,
+    may_count: impl Fn(&Voter) -> bool,
 ) -> Vec<(String, Absence)> {
     let mut counted = Vec::new();
     let mut absent = Vec::new();
     for voter in others {
-        if is_available(voter) && !voter.is_stalled {
+        if may_count(voter) && !voter.is_stalled {
             counted.push(voter);
         } else {
             absent.push(voter);
@@ -99,7 +105,8 @@ pub(super) fn absent_voters(
             Absence::Stalled
         } else if voter.age >= FRESH {
             Absence::Unreachable
-        } else if is_available(voter) || counted.iter().any(|other| are_unlinked(voter, other)) {
+        } else if may_count(voter) || counted.iter().any(|other| are_unlinked(voter, other)) {
+            // If the voter may count, then the loop above has excluded it for its links.
             Absence::Unlinked
         } else {
             Absence::Unavailable
@@ -140,7 +147,7 @@ pub struct Facts {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The other voters are a quorum.
+    /// The cluster can spare this member: the other voters are a quorum.
     Spare,
     /// This member is not a voter.
     NoVoter,
@@ -199,39 +206,50 @@ fn oldest_report_age(others: &[Voter]) -> Duration {
     available.map(|voter| voter.age.max(voter.links_age)).max().unwrap_or(Duration::ZERO)
 }
 
+/// Whether the other members commit entries without this one. A stall alone does not show that: a
+/// member also receives no entries during an election, which may need its vote.
+fn is_bypassed(facts: &Facts) -> bool {
+    facts.stalled_for >= BYPASSED_AFTER && facts.progress_age < FRESH
+}
+
 /// Decides whether the quorum needs this member.
 pub fn check(facts: &Facts) -> Check {
-    let Facts { is_voter, leaderless_for, stalled_for, progress_age, .. } = *facts;
     let others: Vec<_> = facts.others.iter().map(|it| as_witnessed(it, &facts.others)).collect();
     let absent = absent_voters(&others, is_available);
+    let outcome = decide(facts, absent.len());
+    Check { outcome, absent, age: evidence_age(outcome, facts, &others) }
+}
 
-    // A stall shows that this member is not needed only if the others make progress. A member also
-    // receives no entries during an election, which may need its vote.
-    let is_bypassed = stalled_for >= LEADERLESS_MAX && progress_age < FRESH;
-    let outcome = if !is_voter {
+/// The outcome if `absent` of the other voters do not count.
+fn decide(facts: &Facts, absent: usize) -> Outcome {
+    if !facts.is_voter {
         Outcome::NoVoter
-    } else if leaderless_for >= election_max(facts) || is_bypassed {
+    } else if facts.leaderless_for >= election_max(facts) || is_bypassed(facts) {
         Outcome::OutsideQuorum
-    } else if others.is_empty() {
+    } else if facts.others.is_empty() {
         Outcome::TooFewVoters
-    } else if !leaderless_for.is_zero() {
+    } else if !facts.leaderless_for.is_zero() {
         Outcome::Electing
-    } else if are_quorum(others.len(), absent.len()) {
+    } else if are_quorum(facts.others.len(), absent) {
         Outcome::Spare
-    } else if absent.is_empty() {
+    } else if absent == 0 {
         // The cluster has two voters, and the other one is no quorum alone.
         Outcome::TooFewVoters
     } else {
         Outcome::Needed
-    };
-
-    let relies_on_reports = matches!(outcome, Outcome::Spare | Outcome::TooFewVoters);
-    let mut age = if relies_on_reports { oldest_report_age(&others) } else { Duration::ZERO };
-    if is_voter && is_bypassed {
-        // The entry may have been applied up to `FRESH` before this member learned of it.
-        age = age.max(progress_age + FRESH);
     }
-    Check { outcome, absent, age }
+}
+
+/// The age of the oldest information about other members on which `outcome` relies.
+fn evidence_age(outcome: Outcome, facts: &Facts, others: &[Voter]) -> Duration {
+    match outcome {
+        Outcome::Spare | Outcome::TooFewVoters => oldest_report_age(others),
+        // The others may have made their progress up to `FRESH` before this member learned of it.
+        Outcome::OutsideQuorum if is_bypassed(facts) => facts.progress_age + FRESH,
+        Outcome::OutsideQuorum | Outcome::NoVoter | Outcome::Electing | Outcome::Needed => {
+            Duration::ZERO
+        }
+    }
 }
 
 #[cfg(test)]

@@ -281,7 +281,7 @@ impl Machine {
             self.update_standby(Standby { stopped: Some(Stop::Diverged), ..standby }, change);
             return Ok(Err(Rejection::OutOfOrder));
         }
-        let lease_mutations = standby::leases::add_named(&mut self.leases, &revision);
+        let lease_mutations = standby::leases::add_leases_of_puts(&mut self.leases, &revision);
         self.write_keys(overlay, change, |writer, _| {
             standby::revision::write(writer, revision.changes)
         })?;
@@ -306,7 +306,7 @@ impl Machine {
             // The source was not seen to step down, and may still renew leases, so give them extra
             // time.
             if *may_renew {
-                change.mutations.extend(standby::leases::double(&mut self.leases));
+                change.mutations.extend(standby::leases::double_remaining_times(&mut self.leases));
             }
         }
         if after.serves() && self.standby.is_some() {

@@ -2,7 +2,8 @@
 //!
 //! No lease expires on a standby. When a lease expires at the source, the standby copies the
 //! revision that deletes its keys. Every lease that has a key must be in the table, or the key
-//! would never expire after the standby becomes writable.
+//! would never expire after the standby becomes writable, for example in a *take-over*, in which a
+//! running standby replaces its source.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::{Fault, Mutation, Overlay, View};
 pub const UNKNOWN_TTL: i64 = 60;
 
 /// Adds the leases that the puts of `revision` refer to, unless they are already in the table.
-pub(crate) fn add_named(leases: &mut Leases, revision: &SourceRevision) -> Vec<Mutation> {
+pub(crate) fn add_leases_of_puts(leases: &mut Leases, revision: &SourceRevision) -> Vec<Mutation> {
     let known: BTreeMap<_, _> = revision.leases.iter().copied().collect();
     let mut mutations = Vec::new();
     for id in revision.changes.iter().filter_map(KeyChange::as_put).map(|put| put.lease) {
@@ -74,7 +75,7 @@ pub(crate) fn extend(leases: &mut Leases, granted: &[(i64, i64)]) -> Vec<Mutatio
 /// Gives each lease twice its TTL, until its next renewal. A source that was paused during a
 /// take-over can still renew a lease when it resumes. The holder waits at most one TTL for that
 /// response, and then relies on the lease for another TTL.
-pub(crate) fn double(leases: &mut Leases) -> Vec<Mutation> {
+pub(crate) fn double_remaining_times(leases: &mut Leases) -> Vec<Mutation> {
     let all: Vec<_> = leases.iter().collect();
     let mut mutations = Vec::new();
     for (id, ttl) in all {

@@ -3,7 +3,8 @@
 //! Rows are copied into the response while the memory budget allows it. The remaining rows are
 //! *deferred*: they are read while the client receives the response. gRPC sends the length of a
 //! message first, so deferred rows are read twice. The first read skips large values, and only adds
-//! up the lengths.
+//! up the lengths. Until the second read, the response keeps a *cursor*, which is the position of
+//! the deferred rows in the store, in a [`Later`].
 
 use std::collections::VecDeque;
 
@@ -44,7 +45,7 @@ pub struct ResponseBuilder {
     /// No further rows are held in memory: all rows that follow are deferred.
     is_full: bool,
     /// The length of the first row, if there was no memory for it.
-    pub refused_first_row: Option<usize>,
+    refused_first_row: Option<usize>,
     /// The total memory of the cursors that will read the deferred rows.
     cursor_bytes: usize,
 }
@@ -63,8 +64,8 @@ struct Fields {
 enum Part {
     /// Bytes that are in memory.
     Held(Bytes),
-    /// Deferred rows.
-    Later(Later),
+    /// Rows that are read while the response is sent.
+    Deferred(Later),
 }
 
 impl Part {
@@ -72,20 +73,21 @@ impl Part {
     fn longest(&self) -> usize {
         match self {
             Self::Held(bytes) => bytes.len(),
-            Self::Later(later) => later.longest,
+            Self::Deferred(later) => later.longest,
         }
     }
 
     fn len(&self) -> usize {
         match self {
             Self::Held(bytes) => bytes.len(),
-            Self::Later(later) => later.len,
+            Self::Deferred(later) => later.len,
         }
     }
 }
 
 impl ResponseBuilder {
-    /// Rows that are held in memory are charged to `memory`, including the rows of the first part.
+    /// Rows that are held in memory are charged to `memory`, as far as they exceed
+    /// [`UNCOUNTED_BYTES`].
     pub fn new(memory: Share) -> Self {
         Self {
             fields: Fields::default(),
@@ -97,13 +99,18 @@ impl ResponseBuilder {
         }
     }
 
+    /// The length of the first row, if there was no memory for it.
+    pub fn refused_first_row(&self) -> Option<usize> {
+        self.refused_first_row
+    }
+
     /// Appends the fields of a message.
-    pub fn put(&mut self, message: &impl Message) {
+    pub fn append_fields(&mut self, message: &impl Message) {
         self.fields.append(|open| message.encode_raw(open));
     }
 
     /// Appends a nested message as the field `tag`. `fill` adds its fields.
-    pub fn message(
+    pub fn append_message(
         &mut self,
         tag: u8,
         fill: impl FnOnce(&mut Self) -> Result<(), Unreadable>,
@@ -117,17 +124,18 @@ impl ResponseBuilder {
 
     /// Appends the next rows as the repeated field `tag`. Stops when there is no memory for a row,
     /// or when `is_enough` returns true for the number and the total length of the appended rows.
-    pub fn some_rows(
+    pub fn append_rows_until(
         &mut self,
         tag: u8,
         rows: &mut impl Slices,
         is_enough: impl Fn(usize, usize) -> bool,
     ) -> Result<(), Unreadable> {
-        self.rows_within(usize::MAX, tag, rows, is_enough)
+        self.append_rows_within(usize::MAX, tag, rows, is_enough)
     }
 
-    /// As [`Self::some_rows`], but the rows exceed `bytes_max` only if the first one does.
-    pub fn rows_within(
+    /// As [`Self::append_rows_until`], but also stops before a row with which the rows would exceed
+    /// `bytes_max`. That limit does not apply to the first row.
+    pub fn append_rows_within(
         &mut self,
         bytes_max: usize,
         tag: u8,
@@ -157,12 +165,16 @@ impl ResponseBuilder {
     }
 
     /// Appends all remaining rows as the repeated field `tag`. Rows that are not held are deferred.
-    pub fn rows(&mut self, tag: u8, rows: &mut impl Slices) -> Result<(), Unreadable> {
+    pub fn append_all_rows(&mut self, tag: u8, rows: &mut impl Slices) -> Result<(), Unreadable> {
         if !self.is_full {
             let target_bytes = if self.memory.is_ample() { AMPLE_HELD_BYTES } else { HELD_BYTES };
-            // Stop at `target_bytes` only if the average row is large enough for its value to be
-            // stored separately. Measuring smaller rows would cost as much as reading them.
-            self.some_rows(tag, rows, |count, len| len >= target_bytes.max(count * APART_BYTES))?;
+            // Deferring pays only if the average row is large enough for its value to be stored
+            // apart from its key. Measuring smaller rows would cost as much as reading them.
+            let is_enough = |count: usize, len: usize| {
+                let has_large_values = len >= count * APART_BYTES;
+                has_large_values && len >= target_bytes
+            };
+            self.append_rows_until(tag, rows, is_enough)?;
         }
         if !rows.has_more() {
             return Ok(());
@@ -171,14 +183,19 @@ impl ResponseBuilder {
         // it waits for memory to read these rows.
         self.is_full = true;
         rows.prepare()?;
-        let cursor = self.reserve_cursor(size_of_val(rows) + rows.held_bytes())?;
+        let cursor_memory = self.reserve_cursor(size_of_val(rows) + rows.held_bytes())?;
 
         // This read only adds up the lengths. The clone reads the rows again when they are sent.
         let rows_to_send = rows.clone();
         let lengths = measure(rows)?;
         self.fields.close();
         self.fields.len += lengths.total;
-        self.fields.parts.push(Part::Later(deferred_rows(tag, rows_to_send, lengths, cursor)));
+        self.fields.parts.push(Part::Deferred(deferred_rows(
+            tag,
+            rows_to_send,
+            lengths,
+            cursor_memory,
+        )));
         Ok(())
     }
 
@@ -193,7 +210,8 @@ impl ResponseBuilder {
 
     /// Takes memory for a row. Returns `false` if there is none.
     fn reserve_row(&mut self, len: usize) -> bool {
-        let has_space = self.memory.reach((self.held_bytes + len).saturating_sub(UNCOUNTED_BYTES));
+        let charged_bytes = (self.held_bytes + len).saturating_sub(UNCOUNTED_BYTES);
+        let has_space = self.memory.grow_to(charged_bytes);
         if has_space {
             self.held_bytes += len;
         }
@@ -212,23 +230,24 @@ impl ResponseBuilder {
     }
 
     pub fn into_response(mut self) -> EncodedResponse {
+        // Memory that was reserved beyond the held rows is returned to the budget.
         self.memory.resize(self.memory.bytes().min(self.held_bytes));
         self.fields.close();
         // The parts before the first deferred part are sent directly. All others keep their order
-        // in `later`.
+        // in `delayed`.
         let mut ready = Vec::new();
-        let mut later = VecDeque::new();
+        let mut delayed = VecDeque::new();
         for part in self.fields.parts {
             match part {
-                Part::Held(bytes) if later.is_empty() => ready.push(bytes),
-                part => later.push_back(part),
+                Part::Held(bytes) if delayed.is_empty() => ready.push(bytes),
+                part => delayed.push_back(part),
             }
         }
         let mut ready = ready.into_iter();
         EncodedResponse {
             body: ready.next().unwrap_or_default(),
             rest: ready.collect(),
-            later: if later.is_empty() { None } else { Some(joined(later)) },
+            later: if delayed.is_empty() { None } else { Some(chain_parts(delayed)) },
             memory: Some(self.memory),
             ..EncodedResponse::default()
         }
@@ -283,6 +302,7 @@ fn measure(rows: &mut impl Slices) -> Result<RowLengths, Unreadable> {
             rows_in_slice += 1;
             lengths.total += len;
             lengths.longest = lengths.longest.max(len);
+            // Tests can lower the limit.
             continue_if(rows_in_slice < Limit::ReadSliceRows.or(SLICE_ROWS))
         })?;
     }
@@ -290,19 +310,24 @@ fn measure(rows: &mut impl Slices) -> Result<RowLengths, Unreadable> {
 }
 
 /// Returns a part that reads the remaining rows while the client receives them.
-fn deferred_rows(tag: u8, mut rows: impl Slices, lengths: RowLengths, cursor: Share) -> Later {
+fn deferred_rows(
+    tag: u8,
+    mut rows: impl Slices,
+    lengths: RowLengths,
+    cursor_memory: Share,
+) -> Later {
     let RowLengths { total: len, longest } = lengths;
     let mut left = len;
-    let next = move |bytes: usize| {
+    let next = move |wanted_bytes: usize| {
         // The closure owns the share, so the cursor stays charged for as long as it exists.
-        let _charged = &cursor;
+        let _charged = &cursor_memory;
         if !rows.has_more() {
             return Ok(None);
         }
-        let mut out = BytesMut::with_capacity(left.min(bytes + longest));
+        let mut out = BytesMut::with_capacity(left.min(wanted_bytes + longest));
         let read = rows.read(Detail::Whole, &mut |row| {
             put_framed(&mut out, tag, row);
-            continue_if(out.len() < bytes)
+            continue_if(out.len() < wanted_bytes)
         });
         left = left.saturating_sub(out.len());
         read.map(|()| Some(out.freeze())).map_err(|error| status::unreadable(&error))
@@ -311,18 +336,18 @@ fn deferred_rows(tag: u8, mut rows: impl Slices, lengths: RowLengths, cursor: Sh
 }
 
 /// Chains several parts into one deferred part.
-fn joined(mut parts: VecDeque<Part>) -> Later {
+fn chain_parts(mut parts: VecDeque<Part>) -> Later {
     let len = parts.iter().map(Part::len).sum();
     let longest = parts.iter().map(Part::longest).max().unwrap_or(0);
     let next = move |wanted_bytes| {
         while let Some(part) = parts.pop_front() {
             let mut later = match part {
                 Part::Held(bytes) => return Ok(Some(bytes)),
-                Part::Later(later) => later,
+                Part::Deferred(later) => later,
             };
             if let Some(bytes) = (later.next)(wanted_bytes)? {
                 // The part stays at the front until it has no more bytes.
-                parts.push_front(Part::Later(later));
+                parts.push_front(Part::Deferred(later));
                 return Ok(Some(bytes));
             }
         }
@@ -331,6 +356,6 @@ fn joined(mut parts: VecDeque<Part>) -> Later {
     Later { len, longest, next: Box::new(next) }
 }
 
-fn continue_if(has_space: bool) -> Taken {
-    if has_space { Taken::More } else { Taken::Enough }
+fn continue_if(wants_more: bool) -> Taken {
+    if wants_more { Taken::More } else { Taken::Enough }
 }

@@ -98,7 +98,7 @@ async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Stat
     let mut memory = None;
     let len = version.as_ref().map_or(0, Version::whole_len);
     if len > UNCOUNTED_BYTES {
-        memory = call.memory(Held::Responses).for_message(len).take(len);
+        memory = call.memory(Held::Responses).for_message(len).try_with_bytes(len);
         if memory.is_none() {
             return Ok(None);
         }
@@ -133,7 +133,7 @@ async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
         let is_enough = move |count, bytes| count >= rows_max || bytes >= SHORT_BYTES;
         // This read may run on a pool thread too, so it takes both values and returns them.
         let first_rows = move || {
-            builder.some_rows(RANGE_KVS_TAG, &mut rows, is_enough)?;
+            builder.append_rows_until(RANGE_KVS_TAG, &mut rows, is_enough)?;
             Ok((builder, rows))
         };
         (builder, rows) = pools.read_short(Some(&call.record), first_rows).await?;

@@ -165,18 +165,18 @@ fn read_message(
 ) -> Result<Next, Unreadable> {
     let reserved_bytes = memory.bytes();
     let mut builder = ResponseBuilder::new(memory);
-    builder.message(RANGE_RESPONSE_TAG, |builder| {
+    builder.append_message(RANGE_RESPONSE_TAG, |builder| {
         // The message ends when it has filled the reserved memory. Only a single long row can make
         // it exceed `BATCH_BYTES_MAX`.
         let is_full = |_rows, bytes| bytes >= reserved_bytes;
-        builder.rows_within(BATCH_BYTES_MAX, RANGE_KVS_TAG, listing, is_full)?;
+        builder.append_rows_within(BATCH_BYTES_MAX, RANGE_KVS_TAG, listing, is_full)?;
         if listing.has_more() {
             return Ok(());
         }
         // No row is left, so this appends only the header, `more` and `count`.
         responses::range(builder, listing, header_at)
     })?;
-    Ok(match builder.refused_first_row {
+    Ok(match builder.refused_first_row() {
         Some(row_len) => Next::NeedsMemory { row_len },
         None => Next::Message(builder.into_response()),
     })

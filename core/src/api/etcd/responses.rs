@@ -5,7 +5,7 @@
 //! deleted rows readable, even if a compaction follows.
 
 use metastore_domain::KeyValue;
-use metastore_domain::effects::{Deleted, OperationOutcome, OperationResponse, TxnResponse};
+use metastore_domain::effects::{Deleted, OperationResponse, OperationResult, TxnResponse};
 use metastore_messages::etcdserverpb as pb;
 
 use super::builder::ResponseBuilder;
@@ -28,9 +28,9 @@ pub fn range(
     rows: &mut Listing,
     header: impl FnOnce(i64) -> pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
-    builder.rows(RANGE_KVS_TAG, rows)?;
+    builder.append_all_rows(RANGE_KVS_TAG, rows)?;
     let (summary, newest) = rows.summary()?;
-    builder.put(&pb::RangeResponse {
+    builder.append_fields(&pb::RangeResponse {
         header: Some(header(newest)),
         kvs: Vec::new(),
         more: summary.more,
@@ -47,11 +47,12 @@ pub fn put(
     previous: Option<KeyValue>,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
-    builder.put(&pb::PutResponse { header: Some(header), prev_kv: None });
+    builder.append_fields(&pb::PutResponse { header: Some(header), prev_kv: None });
     match previous {
-        Some(previous) => {
-            builder.rows(REPLACED_KV_TAG, &mut reader.replaced(previous, header.revision, kept))
-        }
+        Some(previous) => builder.append_all_rows(
+            REPLACED_KV_TAG,
+            &mut reader.replaced(previous, header.revision, kept),
+        ),
         None => Ok(()),
     }
 }
@@ -64,12 +65,12 @@ pub fn deleted(
     deleted: Deleted,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
-    builder.put(&pb::DeleteRangeResponse {
+    builder.append_fields(&pb::DeleteRangeResponse {
         header: Some(header),
         deleted: deleted.count,
         prev_kvs: Vec::new(),
     });
-    builder.rows(DELETED_KVS_TAG, &mut reader.removed(deleted, kept))
+    builder.append_all_rows(DELETED_KVS_TAG, &mut reader.removed(deleted, kept))
 }
 
 /// Adds the response to a transaction, with the response to each of its operations.
@@ -81,9 +82,14 @@ pub fn txn(
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
     let TxnResponse { succeeded, results } = response;
-    builder.put(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
+    builder.append_fields(&pb::TxnResponse {
+        header: Some(header),
+        succeeded,
+        responses: Vec::new(),
+    });
     for outcome in results {
-        builder.message(RESPONSES_TAG, |builder| operation(builder, reader, kept, outcome))?;
+        builder
+            .append_message(RESPONSES_TAG, |builder| operation(builder, reader, kept, outcome))?;
     }
     Ok(())
 }
@@ -93,24 +99,24 @@ fn operation(
     builder: &mut ResponseBuilder,
     reader: &Reader,
     kept: &Kept,
-    outcome: OperationOutcome,
+    outcome: OperationResult,
 ) -> Result<(), Unreadable> {
     let header = pb::ResponseHeader { revision: outcome.revision, ..Default::default() };
     match outcome.response {
         OperationResponse::Range(at) => {
             let mut found = reader.list_at(at, kept);
-            builder.message(RANGE_TAG, |builder| range(builder, &mut found, |_newest| header))
+            builder
+                .append_message(RANGE_TAG, |builder| range(builder, &mut found, |_newest| header))
         }
         OperationResponse::Put { previous } => {
-            builder.message(PUT_TAG, |builder| put(builder, reader, kept, previous, header))
+            builder.append_message(PUT_TAG, |builder| put(builder, reader, kept, previous, header))
         }
-        OperationResponse::DeleteRange(outcome) => {
-            builder.message(DELETE_TAG, |builder| deleted(builder, reader, kept, outcome, header))
-        }
+        OperationResponse::DeleteRange(outcome) => builder
+            .append_message(DELETE_TAG, |builder| deleted(builder, reader, kept, outcome, header)),
         OperationResponse::Txn(nested) => {
             // As in etcd, the header of a nested transaction has no revision either.
             let header = pb::ResponseHeader::default();
-            builder.message(TXN_TAG, |builder| txn(builder, reader, kept, nested, header))
+            builder.append_message(TXN_TAG, |builder| txn(builder, reader, kept, nested, header))
         }
     }
 }

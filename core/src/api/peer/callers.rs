@@ -132,7 +132,7 @@ async fn check_not_duplicate(context: &Context, hello: &Hello) -> Result<(), Sta
 /// uses them to check that it runs at the address that its cluster expects
 /// (`server/cluster/relocation.rs`). Callers repeat their calls, so only the latest call is kept.
 #[derive(Debug, Clone, Default)]
-pub struct Calls(watch::Sender<Call>);
+pub struct LatestCall(watch::Sender<Call>);
 
 #[derive(Debug, Default)]
 pub(super) enum Call {
@@ -144,7 +144,7 @@ pub(super) enum Call {
     From(Vec<String>),
 }
 
-impl Calls {
+impl LatestCall {
     pub(super) fn record(&self, call: Call) {
         self.0.send_replace(call);
     }

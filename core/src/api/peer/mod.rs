@@ -7,17 +7,22 @@
 
 mod callers;
 mod disks;
+mod hashes;
 pub mod inspection;
+mod introduction;
 mod link;
 mod moves;
+mod packet_streams;
 mod service;
 mod sizes;
 mod snapshot;
+mod snapshot_checks;
 
-pub use callers::Calls;
+pub use callers::LatestCall;
 pub use disks::watch as watch_disks;
+pub use hashes::hash_at;
 pub use link::{ask_if_removed, keep as keep_link};
 pub use moves::reach_at;
-pub use service::{PeerService, hash_at};
+pub use service::PeerService;
 pub use sizes::LimitedService;
 pub use snapshot::FILES_KEPT;

@@ -32,7 +32,7 @@ const CODES: [&str; 17] = [
 ];
 /// Client API versions 3.0 to 3.15 each get their own label, and all others count as `unknown`.
 /// Clients supply the version, so the number of labels needs a bound.
-const MINORS: usize = 16;
+const MINOR_VERSIONS: usize = 16;
 
 static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 
@@ -140,8 +140,9 @@ impl RpcMetrics {
         let calls = |code: usize| -> u64 {
             rpcs.iter().filter_map(|it| it.handled.get(code)).map(IntCounter::get).sum()
         };
-        // `OK` and `Canceled` are the first two codes.
-        let codes = CODES.iter().enumerate().skip(Code::Cancelled as usize + 1);
+        let is_failure =
+            |code: usize| code != Code::Ok as usize && code != Code::Cancelled as usize;
+        let codes = CODES.iter().enumerate().filter(|(code, _)| is_failure(*code));
         codes.map(|(code, name)| (*name, calls(code))).collect()
     }
 }
@@ -153,7 +154,7 @@ struct RequestsByVersion {
     family: IntCounterVec,
     /// Indexed by the minor version, with `unknown` last. A counter is created at its first
     /// request.
-    of_version: [OnceLock<IntCounter>; MINORS + 1],
+    of_version: [OnceLock<IntCounter>; MINOR_VERSIONS + 1],
 }
 
 impl RequestsByVersion {
@@ -167,13 +168,13 @@ impl RequestsByVersion {
 
     /// Creates the counters for one type of call. They live as long as the process.
     fn leaked(kind: &'static str, family: &IntCounterVec) -> &'static Self {
-        let of_version = [const { OnceLock::new() }; MINORS + 1];
+        let of_version = [const { OnceLock::new() }; MINOR_VERSIONS + 1];
         Box::leak(Box::new(Self { kind, family: family.clone(), of_version }))
     }
 
     fn count(&self, version: Option<&HeaderValue>) {
         let minor = version.and_then(parse_minor);
-        if let Some(counter) = self.of_version.get(minor.unwrap_or(MINORS)) {
+        if let Some(counter) = self.of_version.get(minor.unwrap_or(MINOR_VERSIONS)) {
             let make = || {
                 let version = minor.map_or("unknown".to_owned(), |minor| format!("3.{minor}"));
                 self.family.with_label_values(&[self.kind, &version])
@@ -185,7 +186,7 @@ impl RequestsByVersion {
 
 fn parse_minor(version: &HeaderValue) -> Option<usize> {
     let minor = version.to_str().ok()?.strip_prefix("3.")?.parse().ok()?;
-    (minor < MINORS).then_some(minor)
+    (minor < MINOR_VERSIONS).then_some(minor)
 }
 
 #[cfg(test)]

@@ -46,8 +46,9 @@ impl PendingEvents {
 impl StoreMetrics {
     pub(super) fn new(register: &Register) -> Registered<Self> {
         let counter = |name, help| register.counter(name, help);
-        let histogram = |name: &str, help: &str, first, count| {
-            let buckets = exponential_buckets(first, 2.0, count)?;
+        // The bound of each bucket is twice that of the previous one.
+        let histogram = |name: &str, help: &str, first_bound, bucket_count| {
+            let buckets = exponential_buckets(first_bound, 2.0, bucket_count)?;
             register.add(Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets)))
         };
         let unused = "Always 0, as in etcd: the v2 store is not served.";

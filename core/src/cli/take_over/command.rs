@@ -240,5 +240,5 @@ fn call<T>(
 ) -> Result<T, Fault> {
     let socket = &settings.admin.socket;
     let called = admin_call::call_service(socket, CALL_TIMEOUT, |it| call(TakeOverClient::new(it)));
-    called.map_err(|error| Fault::unavailable(error.sentence(socket)))
+    called.map_err(|error| Fault::unavailable(error.into_message(socket)))
 }

@@ -112,7 +112,7 @@ impl Running<'_> {
         // A page contains whole values, however large, so the size of a response is not limited.
         let client = |channel| UndoClient::new(channel).max_decoding_message_size(usize::MAX);
         admin_call::call_service(self.socket, CALL_TIMEOUT, |channel| send(client(channel)))
-            .map_err(|error| Fault::unavailable(error.sentence(self.socket)))
+            .map_err(|error| Fault::unavailable(error.into_message(self.socket)))
     }
 }
 

@@ -23,7 +23,9 @@ pub struct MemoryLog {
 
 #[derive(Debug, Default)]
 struct Disk {
+    /// The log with all writes, as reads see it.
     newest: Contents,
+    /// The log with only the durable writes.
     synced: Contents,
     /// The writes since the last sync, in order. A crash keeps a prefix of this list.
     unsynced: Vec<Write>,
@@ -35,6 +37,7 @@ struct Disk {
     is_held: bool,
     /// Whether syncs overlap. Then each takes several calls of [`LogStore::syncs_under_way`].
     is_slow: bool,
+    /// The number of calls of [`LogStore::syncs_under_way`] so far.
     polls: usize,
 }
 
@@ -49,7 +52,7 @@ struct Contents {
 enum Write {
     /// A hard state and the first entry of its write. They survive a crash together, because the
     /// commit index may refer to that entry.
-    Head(HardState, Option<LogEntry>),
+    RecordHead(HardState, Option<LogEntry>),
     Entry(LogEntry),
     Truncate {
         index: u64,
@@ -78,8 +81,8 @@ impl MemoryLog {
         let mut disk = self.disk.lock();
         let hard_state = disk.newest.start.hard_state.after_reset_to(base);
         let start = LogStart { hard_state, terms: Terms::after(base) };
-        let contents = Contents { start, entries: Vec::new() };
-        *disk = Disk { newest: contents.clone(), synced: contents, ..std::mem::take(&mut *disk) };
+        disk.newest = Contents { start, entries: Vec::new() };
+        disk.synced = disk.newest.clone();
         disk.unsynced.clear();
         disk.background_syncs.clear();
     }
@@ -156,7 +159,7 @@ impl Disk {
 impl Contents {
     fn apply(&mut self, write: Write) {
         match write {
-            Write::Head(state, first) => {
+            Write::RecordHead(state, first) => {
                 self.start.hard_state = state;
                 if let Some(entry) = first {
                     self.apply(Write::Entry(entry));
@@ -183,7 +186,7 @@ impl LogStore for MemoryLog {
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
         let mut disk = self.disk.lock();
         let mut entries = write.entries.iter().cloned();
-        disk.write(Write::Head(write.hard_state, entries.next()));
+        disk.write(Write::RecordHead(write.hard_state, entries.next()));
         for entry in entries {
             disk.write(Write::Entry(entry));
         }
@@ -209,8 +212,9 @@ impl LogStore for MemoryLog {
 
     fn sync_delay(&self) -> Option<Duration> {
         let disk = self.disk.lock();
-        let most = if disk.is_slow { SYNCS_MAX } else { 1 };
-        (disk.background_syncs.len() < most).then_some(Duration::ZERO)
+        let syncs_max = if disk.is_slow { SYNCS_MAX } else { 1 };
+        let may_start_now = disk.background_syncs.len() < syncs_max;
+        may_start_now.then_some(Duration::ZERO)
     }
 
     fn is_slow(&self) -> bool {
@@ -248,7 +252,8 @@ impl LogStore for MemoryLog {
 
     fn truncate(&mut self, index: u64) -> Result<u64, Fault> {
         let mut disk = self.disk.lock();
-        disk.write(Write::Truncate { index: index / FILE_ENTRIES * FILE_ENTRIES });
+        let end_of_whole_files = index / FILE_ENTRIES * FILE_ENTRIES;
+        disk.write(Write::Truncate { index: end_of_whole_files });
         Ok(disk.newest.start.terms.base().index)
     }
 }

@@ -22,6 +22,7 @@ pub struct Prefetch {
 
 impl Prefetch {
     pub fn run(self) {
+        // The rows are read in parts, and a part that the job has begun to read is skipped.
         // An error can be ignored: the job repeats the failed read, and reports the fault.
         drop(self.rows.read_unclaimed_parts(self.store.engine().newest()));
     }

@@ -25,7 +25,8 @@ const BACKUPS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the number of the last forced recovery, or 0 if there was none. If `FORCED` cannot be
 /// read, the configured number counts as used, so that no recovery is repeated by accident.
-pub(crate) fn used(Settings { member, .. }: &Settings) -> u32 {
+pub(crate) fn highest_used_number(settings: &Settings) -> u32 {
+    let member = &settings.member;
     Record::of(&member.data_dir, Name::Forced).number().unwrap_or(member.force_new_cluster)
 }
 
@@ -71,8 +72,8 @@ pub(crate) fn recover(opening: &Opening) -> Result<(), Fault> {
         last_index,
         "a forced recovery begins; writes that only other members have are dropped"
     );
-    let behind = compare_with_backups(&opening.settings, identity.cluster_id, machine.revision);
-    if let Some(warning) = behind {
+    let warning = compare_with_backups(&opening.settings, identity.cluster_id, machine.revision);
+    if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
     let removed = remain_alone(&store, identity.member_id, added)?;

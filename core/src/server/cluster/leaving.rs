@@ -137,7 +137,7 @@ pub(crate) fn restart() -> Fault {
 }
 
 /// Returns when another member has refused this process as a duplicate, which is a second process
-/// with the same member id (`api/peer/service.rs` detects that). The process then ends.
+/// with the same member id (`api/peer/callers.rs` detects that). The process then ends.
 ///
 /// The duplicate's directory lacks the writes that the first process acknowledges. If the duplicate
 /// started again while the first process is down, its vote could lose those writes. So this creates

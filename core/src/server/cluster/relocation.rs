@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::api::Context;
-use crate::api::peer::{Calls, ask_if_removed};
+use crate::api::peer::{LatestCall, ask_if_removed};
 use crate::api::transport::{RESPONSE_TIMEOUT, handshake, may_be_of_original, member_list};
 use crate::rpc::names::have_same_address;
 use crate::store::directory::{Incarnation, read_incarnation};
@@ -129,7 +129,7 @@ fn unconfigured_urls(context: &Context) -> Vec<String> {
 /// After a restart of all members, the other members may be waiting for a call too. So this
 /// function also calls the RPC `Meet` at their URLs, which has no effect on a member that is not
 /// waiting.
-pub(super) async fn is_called(calls: &Calls, own: &[String], others: &[String]) -> bool {
+pub(super) async fn is_called(calls: &LatestCall, own: &[String], others: &[String]) -> bool {
     let mut probes = JoinSet::new();
     for url in others {
         let url = url.clone();
@@ -140,7 +140,7 @@ pub(super) async fn is_called(calls: &Calls, own: &[String], others: &[String]) 
 
 /// Waits until [`is_called`] confirms that this directory is in its original place, and then allows
 /// connections to the other members. This is needed if no peer URL is configured.
-pub(crate) async fn confirm_place(context: Arc<Context>, calls: Calls) {
+pub(crate) async fn confirm_place(context: Arc<Context>, calls: LatestCall) {
     let own = || {
         let listed = own_entry(&context).unwrap_or_default().peer_urls;
         [listed, context.settings().member.advertise_peer_urls.clone()].concat()

@@ -126,7 +126,7 @@ pub(crate) fn prepare_restart(fault: Fault, opening: &Opening) -> Result<(), Fau
     let Opening { settings, directory, status, .. } = opening;
     let incoming = opening.incoming();
     // During a forced recovery this member is the last survivor, and has no other member to ask.
-    let is_forcing = settings.member.force_new_cluster > force::used(settings);
+    let is_forcing = settings.member.force_new_cluster > force::highest_used_number(settings);
     if !fault.is_damaged_store() || is_forcing {
         return Err(fault);
     }

@@ -66,7 +66,7 @@ impl Consensus {
             let mut outputs = Outputs::default();
             self.replica.set_now(clock::monotonic_ms());
             self.replica.set_time_of_day(clock::unix_ms());
-            let has_applied = finished.is_some();
+            let has_finished_job = finished.is_some();
             if let Some(job) = finished {
                 self.replica.finish_job(job, &mut outputs)?;
                 self.deliver(&mut outputs);
@@ -86,10 +86,10 @@ impl Consensus {
                 self.replica.step(input, &mut outputs)?;
             }
 
-            // If a job has finished, this iteration reports it to Raft, which may create work for
-            // the next iteration.
             let has_worked = self.iterate(&mut apply, prefetch, &mut outputs)?;
-            has_more_work = has_worked || has_applied;
+            // If a job has finished, this iteration has reported it to Raft, which may have created
+            // work for the next iteration.
+            has_more_work = has_worked || has_finished_job;
             // A single member commits whatever it has synced. It responds to that whole group
             // before it takes new proposals, so that more proposals accumulate and share the next
             // sync.
@@ -102,7 +102,7 @@ impl Consensus {
             if self.replica.is_recovered() {
                 event_log.log_changes(&self.context);
             }
-            // A running job has the state machine.
+            // The replica lends its state machine to a job for as long as the job runs.
             let has_running_job = self.replica.machine().is_none();
             if is_stopping && !has_more_work && !has_running_job {
                 return Ok(());
@@ -194,8 +194,8 @@ fn record_telemetry(telemetry: &Telemetry, status: &MemberStatus, outputs: &mut 
     if std::mem::take(&mut outputs.wrote) {
         metrics.store_write.observe(status.last_write_us() as f64 / 1e6);
     }
-    for (context, times) in outputs.traced.drain(..) {
-        traces.written(context, times);
+    for (trace_context, times) in outputs.traced.drain(..) {
+        traces.written(trace_context, times);
     }
     for replicated in outputs.replicated.drain(..) {
         let members = status.members();

@@ -118,8 +118,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
         self.0.lock().poll_add(cx, parts)
     }
 
-    /// Without vectored writes, the library copies frames of less than 1 KiB into its own buffer.
-    /// With them, it would copy only frames of less than 256 bytes.
+    /// Returns `false`, so that the library joins more short frames into one write: it then copies
+    /// frames of less than 1 KiB into its own buffer, and not only those of less than 256 bytes.
     fn is_write_vectored(&self) -> bool {
         false
     }

@@ -6,6 +6,8 @@ mod coalescing;
 mod connection_limit;
 pub(super) mod handshake;
 mod http1;
+mod http1_socket;
+mod http1_state;
 mod http2;
 mod linger;
 pub(super) mod listener;

@@ -288,7 +288,7 @@ impl Thread {
         let thread = Arc::clone(&self);
         tokio::spawn(async move {
             while let Some((connection, slots)) = moved.recv().await {
-                connection.arrive(&thread.worker);
+                connection.assign_worker(&thread.worker);
                 tokio::spawn(Arc::clone(&thread).serve_http1(connection, slots));
             }
         });

@@ -61,14 +61,18 @@ impl BoundedWrites {
         let Self { stream, context, remote, memory, stall } = self;
         let budget = &context.admission.memory;
         if memory.bytes() == 0 {
-            // The kernel, HTTP and TLS each keep a write.
+            // Besides the kernel's limit of unsent bytes, the kernel, HTTP and TLS may each keep
+            // one whole write.
             let buffered_writes = if stream.has_tls() { 3 } else { 2 };
             memory.resize(Socket::UNSENT_BYTES + buffered_writes * write_bytes_max(memory));
         }
         // An overdrawn budget skips the timeout, because thousands of sockets can fill up long
         // before it expires.
-        let is_due = |stalled| stalled >= STALL_TIMEOUT || budget.is_overdrawn();
-        ready!(stall.poll(cx, |stalled| is_due(stalled) && remote.must_yield(budget, stalled)));
+        let is_due = |stalled_for| stalled_for >= STALL_TIMEOUT || budget.is_overdrawn();
+        ready!(
+            stall.poll(cx, |stalled_for| is_due(stalled_for)
+                && remote.must_yield(budget, stalled_for))
+        );
         context.telemetry.note_stall(remote.connection.address);
         stream.discard_unsent_on_close();
         Poll::Ready(Err(ErrorKind::TimedOut.into()))
@@ -104,7 +108,7 @@ impl AsyncWrite for BoundedWrites {
             ready!(self.as_mut().poll_flush(cx))?;
         }
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        // The limit is never below `SCARCE_WRITE_BYTES`, so a shorter write needs no new list.
+        // The limit is never below `SCARCE_WRITE_BYTES`, so a shorter write is passed on as it is.
         let shortened =
             (len > SCARCE_WRITE_BYTES).then(|| first_bytes(parts, write_bytes_max(&self.memory)));
         let written = match shortened.as_deref().unwrap_or(parts) {

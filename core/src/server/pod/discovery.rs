@@ -69,7 +69,7 @@ pub(crate) fn with_replicas(why: String, pod: &PodSettings, replicas: &Replicas)
 
 /// Lists the pods with these ordinals for a message, each with the reason why it gave no usable
 /// answer.
-pub(crate) fn described(pod: &PodSettings, ordinals: &[u32], siblings: &Siblings) -> String {
+pub(crate) fn describe_pods(pod: &PodSettings, ordinals: &[u32], siblings: &Siblings) -> String {
     let describe_pod = |ordinal: &u32| {
         let state = match siblings.get(ordinal) {
             Some(Sibling::Unreachable(why) | Sibling::Unresolved(why)) => why,

@@ -24,7 +24,7 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
         format!("exit with code {}: {}", fault.kind.exit_code(), harmless(&why))
     };
     let member = &settings.member;
-    let disk = facts::disk(settings);
+    let disk = facts::read_disk(settings);
     if let Ok(Some(found)) = foreign(&member.data_dir) {
         return vec![exit(Fault::corrupt(found.to_string()))];
     }
@@ -66,7 +66,7 @@ fn backup_comparison(settings: &Settings) -> Option<String> {
 /// Returns a warning if the value of `METASTORE_FORCE_NEW_CLUSTER` was already used. The value is a
 /// number, and each number forces a new cluster only once. This changes nothing.
 pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
-    let highest_used = force::used(settings);
+    let highest_used = force::highest_used_number(settings);
     // The value 0 means that the setting is absent.
     let is_used_up = (1..=highest_used).contains(&settings.member.force_new_cluster);
     // The exception is data restored from etcd with settings that omit etcd's other members. Even a
@@ -87,7 +87,7 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
 pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
     let path = &settings.member.data_dir;
     let why = match refusal {
-        Refusal::Unusable => match facts::data(settings) {
+        Refusal::Unusable => match facts::classify_data(settings) {
             Err(fault) => return fault,
             Ok(_) => CHANGED,
         },

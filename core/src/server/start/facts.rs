@@ -13,15 +13,19 @@ use crate::server::pod::recover;
 use crate::store::directory::{self, Aside, Incarnation, Name, Stage};
 use crate::store::snapshot::was_standby;
 
-pub(super) fn disk(settings: &Settings) -> Disk {
+/// Reads the state of the data directory. Most facts are marker files that an earlier start or the
+/// running member has left. The fields of [`Disk`] say what each one means.
+pub(super) fn read_disk(settings: &Settings) -> Disk {
     let path = &settings.member.data_dir;
     let has = |name: Name| path.join(name).exists();
     let incoming = Stage::of(path, Name::Incoming);
-    // The error is dropped here. If the start is refused, `data` is called again for the message.
-    let (data, incarnation) = data(settings).unwrap_or((Data::Unusable, Incarnation::default()));
+    // The error is dropped here. If the start is refused, `explain.rs` repeats the call to get it.
+    let (data, incarnation) =
+        classify_data(settings).unwrap_or((Data::Unusable, Incarnation::default()));
     Disk {
         data,
         is_creating: has(Name::Creating),
+        // These two describe the agreement of the first members to create a cluster together.
         has_agreed_names: incarnation.environment.is_some(),
         agreed: incarnation.agreed,
         is_restoring: has(Name::Restoring),
@@ -31,7 +35,8 @@ pub(super) fn disk(settings: &Settings) -> Disk {
         has_guard: has(Name::EtcdMember),
         has_etcd_data: data == Data::None && unconverted(path).is_some(),
         is_duplicate: has(Name::Duplicate),
-        forced: force::used(settings),
+        // These two describe forced recoveries: the last one that was used, and a requested one.
+        forced: force::highest_used_number(settings),
         request: recover::read_request(path),
         is_joining: has(Name::Joining),
         rejoin: Aside::of(path).requested(),
@@ -39,23 +44,24 @@ pub(super) fn disk(settings: &Settings) -> Disk {
         differs: incoming.has(Name::Differs) || incoming.has(Name::Diverged),
         is_damaged: incoming.has(Name::Damaged),
         has_snapshot: incoming.has(Name::Complete),
-        to_promote: to_promote(settings),
+        to_promote: find_data_to_promote(settings),
     }
 }
 
 /// Finds the data of the standby cluster that `METASTORE_FOLLOW_PROMOTE` names by its id. The data
 /// may be in use, or an earlier start may have moved it aside for the promotion.
-fn to_promote(settings: &Settings) -> ToPromote {
+fn find_data_to_promote(settings: &Settings) -> ToPromote {
     let Some(id) = settings.follow.promote else { return ToPromote::Nowhere };
     let path = &settings.member.data_dir;
-    let aside = Aside::of(&settings.member.data_dir);
-    let is_promoted = aside.kept().is_some_and(|kept| kept.reason == Some(Rejoin::Promoted));
+    let aside = Aside::of(path);
+    let is_aside_for_promotion =
+        aside.kept().is_some_and(|kept| kept.reason == Some(Rejoin::Promoted));
     // The data must still be a standby's. If the cluster has taken over from its source meanwhile,
     // the other pods may have newer writes. Unreadable data does not qualify either.
     let is_standby = || was_standby(&path.join(Name::State)).unwrap_or(false);
     if directory::cluster_id(path) == Some(id) && is_standby() {
         ToPromote::InUse
-    } else if is_promoted && directory::cluster_id(aside.path()) == Some(id) {
+    } else if is_aside_for_promotion && directory::cluster_id(aside.path()) == Some(id) {
         ToPromote::Aside
     } else {
         ToPromote::Nowhere
@@ -64,12 +70,12 @@ fn to_promote(settings: &Settings) -> ToPromote {
 
 /// Classifies the contents of the data directory, and reads its incarnation, the record that
 /// identifies the directory. An error says why the data is unusable.
-pub(super) fn data(settings: &Settings) -> Result<(Data, Incarnation), Fault> {
+pub(super) fn classify_data(settings: &Settings) -> Result<(Data, Incarnation), Fault> {
     let path = &settings.member.data_dir;
     let data = match directory::identity_of_any_format(path)? {
         Some(identity) if format1::is_due(path, identity.format) => Data::Old,
         Some(_) => {
-            // This fails if the present release cannot use the data.
+            // Unlike the call above, this one fails if the present release cannot use the data.
             directory::identity(path)?;
             Data::Member
         }

@@ -1,7 +1,11 @@
 //! Describes what a start waits for. A description consists of a sentence for the operator, and of
 //! fields from which the sidecar learns whether this pod has data.
+//!
+//! A `Waiting` that is converted from a string has only the sentence. Its constructors
+//! `this_pod_has_no_data` and `no_pod_has_data` also set `has_no_data`, and begin the sentence with
+//! the words of their name. Their argument is the rest: "this pod has no data, and ...".
 
-use metastore_domain::cluster::siblings::{Replicas, Siblings};
+use metastore_domain::cluster::siblings::Siblings;
 use metastore_domain::cluster::start::{Facts, Wait};
 use metastore_settings::{PodSettings, Settings};
 
@@ -9,62 +13,104 @@ use super::explain::{NOTHING_TO_PROMOTE, beside_etcd};
 use crate::replica::Waiting;
 use crate::server::cluster::bootstrap::Responses;
 use crate::server::cluster::restored;
-use crate::server::pod::discovery::{described, with_replicas};
+use crate::server::pod::discovery::{describe_pods, with_replicas};
 
+/// The start of the sentence for a pod whose data was restored from a backup.
 const RESTORED: &str = "this pod was restored, and all others must run without data";
 
-/// Describes the wait `why`. `responses` come from the cluster's first members, which the settings
-/// or DNS list.
+/// Describes `wait`. `responses` come from the cluster's first members, which the settings or DNS
+/// list.
 pub(super) fn describe(
     settings: &Settings,
     facts: &Facts,
     responses: &Responses,
-    why: &Wait,
+    wait: &Wait,
 ) -> Waiting {
-    let unasked = (Replicas::Configured(0), Siblings::new());
-    let (replicas, siblings) = facts.known.siblings.as_ref().unwrap_or(&unasked);
-    let is_restored = facts.disk.is_restored;
-    match (why, &settings.pod) {
+    // The siblings are the other pods, or on a host the other listed members.
+    let not_asked_yet = Siblings::new();
+    let siblings = facts.known.siblings.as_ref().map_or(&not_asked_yet, |(_, siblings)| siblings);
+    match (wait, &settings.pod) {
+        // These waits occur both on a host and in a pod.
         (Wait::Bootstrap(reason), pod) => responses.explain(reason, pod.is_some()).into(),
         (Wait::BesideEtcd, _) => beside_etcd(settings).into(),
         (Wait::OnlyJoins, _) => only_joins(settings),
-        (Wait::Copy, _) => {
-            let first = first_member(settings, facts);
-            format!("no member has data, and {first} copies the source; see its log").into()
+        (Wait::Copy, _) => first_copy_under_way(settings, facts),
+
+        // These are the waits of a pod.
+        (Wait::KnownCluster, Some(_)) => known_cluster_is_silent(),
+        (Wait::WithData(ordinals), Some(pod)) => other_pods_have_data(pod, ordinals),
+        (Wait::Silent(ordinals), Some(pod)) => {
+            other_pods_are_silent(facts, pod, ordinals, siblings)
         }
-        // On a host, the remaining waits occur only with restored data.
+        (Wait::Replicas(cause), Some(_)) => replicas_are_unknown(facts, cause),
+        (Wait::Cluster, Some(pod)) => no_cluster_yet(facts, pod),
+        (Wait::Restore, Some(pod)) => restore_under_way(pod),
+
+        // A host has the waits of a pod only if its data was restored.
         (_, None) => restored::explain(settings, siblings).into(),
-        (Wait::KnownCluster, _) => Waiting::this_pod_has_no_data(
-            "no pod of the cluster that it was joining responds; scale the StatefulSet up again, \
-             or delete this pod's claim to begin with an empty store",
-        ),
-        (Wait::WithData(ordinals), Some(pod)) => format!(
-            "{RESTORED}: the data of {} may be newer; copy it, and then delete their claims and pods",
-            names(pod, ordinals).join(", ")
-        )
-        .into(),
-        (Wait::Silent(silent), Some(pod)) if is_restored => {
-            format!("{RESTORED}: {}", described(pod, silent, siblings)).into()
-        }
-        (Wait::Silent(silent), Some(pod)) => {
-            // Sidecars of earlier releases parse the pods' names from this sentence, so its wording
-            // must stay.
-            let why = format!("these pods may have some: {}", described(pod, silent, siblings));
-            Waiting { silent_pods: names(pod, silent), ..Waiting::this_pod_has_no_data(&why) }
-        }
-        (Wait::Replicas(why), _) if is_restored => format!("{RESTORED}: {why}").into(),
-        (Wait::Replicas(why), _) => {
-            Waiting::this_pod_has_no_data(&format!("cannot tell whether other pods have: {why}"))
-        }
-        (Wait::Cluster, Some(pod)) => {
-            let mut waiting = Waiting::this_pod_has_no_data("no other pod has a cluster yet");
-            waiting.reason = with_replicas(waiting.reason, pod, replicas);
-            waiting
-        }
-        (Wait::Restore, Some(pod)) => {
-            Waiting::no_pod_has_data(&format!("{} restores it; see its log", pod.name_of(0)))
-        }
     }
+}
+
+fn first_copy_under_way(settings: &Settings, facts: &Facts) -> Waiting {
+    let first = first_member(settings, facts);
+    format!("no member has data, and {first} copies the source; see its log").into()
+}
+
+fn known_cluster_is_silent() -> Waiting {
+    Waiting::this_pod_has_no_data(
+        "no pod of the cluster that it was joining responds; scale the StatefulSet up again, \
+         or delete this pod's claim to begin with an empty store",
+    )
+}
+
+/// Describes the wait of a restored pod while the pods `ordinals` have data of their own.
+fn other_pods_have_data(pod: &PodSettings, ordinals: &[u32]) -> Waiting {
+    let names = pod_names(pod, ordinals).join(", ");
+    let sentence = format!(
+        "{RESTORED}: the data of {names} may be newer; copy it, and then delete their claims and pods"
+    );
+    sentence.into()
+}
+
+/// Describes the wait for the pods `ordinals`, which have not said whether they have data.
+fn other_pods_are_silent(
+    facts: &Facts,
+    pod: &PodSettings,
+    ordinals: &[u32],
+    siblings: &Siblings,
+) -> Waiting {
+    let pods = describe_pods(pod, ordinals, siblings);
+    if facts.disk.is_restored {
+        return format!("{RESTORED}: {pods}").into();
+    }
+    // Sidecars of earlier releases parse the pods' names from this sentence, so its wording must
+    // stay.
+    let waiting = Waiting::this_pod_has_no_data(&format!("these pods may have some: {pods}"));
+    Waiting { silent_pods: pod_names(pod, ordinals), ..waiting }
+}
+
+/// Describes the wait of a pod that cannot tell which other pods exist, because the StatefulSet's
+/// number of replicas is unknown.
+fn replicas_are_unknown(facts: &Facts, cause: &str) -> Waiting {
+    if facts.disk.is_restored {
+        return format!("{RESTORED}: {cause}").into();
+    }
+    Waiting::this_pod_has_no_data(&format!("cannot tell whether other pods have: {cause}"))
+}
+
+/// Describes the wait until the pods with lower ordinals have created the cluster.
+fn no_cluster_yet(facts: &Facts, pod: &PodSettings) -> Waiting {
+    let mut waiting = Waiting::this_pod_has_no_data("no other pod has a cluster yet");
+    // The StatefulSet's number of replicas may be the cause, which the sentence then names first.
+    if let Some((replicas, _)) = &facts.known.siblings {
+        waiting.reason = with_replicas(waiting.reason, pod, replicas);
+    }
+    waiting
+}
+
+/// Describes the wait until pod 0 has restored the data.
+fn restore_under_way(pod: &PodSettings) -> Waiting {
+    Waiting::no_pod_has_data(&format!("{} restores it; see its log", pod.name_of(0)))
 }
 
 /// Describes the wait of a member that may join a cluster, but must not create one.
@@ -90,7 +136,7 @@ fn first_member(settings: &Settings, facts: &Facts) -> String {
     first.map(|(name, _)| name.clone()).unwrap_or_default()
 }
 
-fn names(pod: &PodSettings, ordinals: &[u32]) -> Vec<String> {
+fn pod_names(pod: &PodSettings, ordinals: &[u32]) -> Vec<String> {
     ordinals.iter().map(|ordinal| pod.name_of(*ordinal)).collect()
 }
 
@@ -112,7 +158,7 @@ mod tests {
         let variables = variables.map(|(name, value)| (name.into(), value.into()));
         let settings =
             metastore_settings::review(variables, metastore_settings::read_file).settings;
-        let mut disk = facts::disk(&settings);
+        let mut disk = facts::read_disk(&settings);
         disk.is_restored = is_restored;
         let facts = Facts { disk, wishes: facts::wishes(&settings, true), known: Known::default() };
         describe(&settings, &facts, &Responses::default(), why)

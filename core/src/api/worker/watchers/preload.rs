@@ -4,9 +4,10 @@
 //! and discards them. The worker then finds them in the page cache. A preload therefore decides
 //! nothing: if a watcher starts or ends meanwhile, the worker at worst reads from the disk itself.
 //!
-//! New events wait in a queue until their previous values (`prev_kv`) are preloaded. The hub, which
-//! is the index of the worker's watchers, advances its revision only when they are delivered. The
-//! responses to progress requests, creations and cancellations wait for the hub's revision.
+//! Events arrive in *batches*, each with changes that became visible together. A batch waits in a
+//! queue until the previous values (`prev_kv`) of its events are preloaded. Other responses cannot
+//! overtake it: the responses to progress requests, creations and cancellations wait for the
+//! revision of the *hub* (the index of the worker's watchers), which advances only at delivery.
 
 use metastore_domain::Version;
 use tokio::task::yield_now;
@@ -14,15 +15,16 @@ use tokio::task::yield_now;
 use super::watching::Watching;
 use crate::api::worker::mailbox;
 
-/// A preload covers a group of batches, which ends with the batch that reaches this size. A group
-/// is delivered at once, and a watcher would lag if the group did not fit into its stream.
+/// Batches are preloaded and delivered in groups. A group takes no further batch once its batches
+/// and values have this size, because a watcher would lag if the group did not fit into its stream.
 const GROUP_BYTES: usize = 256 << 10;
-/// The most bytes that are preloaded for one batch. More would be useless, because a stream accepts
-/// less than this at once, and its watchers then lag.
-const BYTES_MAX: usize = 16 << 20;
+/// A single batch can make a group much larger than [`GROUP_BYTES`]. Values beyond this size of the
+/// group are not preloaded, because no stream accepts that much at once, and its watchers then lag.
+const PRELOAD_BYTES_MAX: usize = 16 << 20;
 
 /// What must be read before a group of waiting batches is delivered.
 struct Preload {
+    /// The previous versions whose values watchers need from the store.
     versions: Vec<Version>,
     /// The revision of the group's last batch.
     last_revision: i64,
@@ -38,7 +40,7 @@ impl Watching {
                 None => self.has_waiting.notified().await,
             }
         };
-        // The streams send the events of the last group meanwhile.
+        // Yielding lets the streams send the events of the previous group.
         yield_now().await;
         if !versions.is_empty() {
             let reader = self.context.replica.reader.clone();
@@ -50,15 +52,20 @@ impl Watching {
         }
     }
 
-    /// Drops all waiting events if one of them is not newer than `revision`. The watchers then lag.
+    /// Gives up on the preload, for a stream that cannot wait any longer for the events up to
+    /// `revision`. If any of these still waits, all waiting events are dropped. The watchers then
+    /// lag, and read them from the store.
     pub(crate) fn drop_waiting(&self, revision: i64) {
-        let inner = self.inner.lock();
-        let newest = inner.waiting.batches().next_back().map(|batch| batch.revision);
-        // The waiting events are exactly those after the hub's revision.
-        let is_behind = inner.hub.revision() < revision;
-        drop(inner);
-        if is_behind && let Some(newest) = newest {
-            self.note_gap(newest);
+        let (newest_waiting, delivered_revision) = {
+            let inner = self.inner.lock();
+            let newest_waiting = inner.waiting.batches().next_back().map(|batch| batch.revision);
+            (newest_waiting, inner.hub.revision())
+        };
+        if delivered_revision < revision
+            && let Some(newest_waiting) = newest_waiting
+        {
+            // This empties the queue, and records that the watchers have missed its events.
+            self.note_gap(newest_waiting);
         }
     }
 
@@ -66,18 +73,18 @@ impl Watching {
     fn next_preload(&self) -> Option<Preload> {
         let inner = &mut *self.inner.lock();
         let mut versions = Vec::new();
-        let mut bytes = 0;
+        let mut group_bytes = 0;
         let mut last_revision = None;
         for batch in inner.waiting.batches() {
             last_revision = Some(batch.revision);
             for version in inner.hub.missing_values(batch) {
-                if bytes < BYTES_MAX {
-                    bytes += version.whole_len();
+                if group_bytes < PRELOAD_BYTES_MAX {
+                    group_bytes += version.whole_len();
                     versions.push(version.clone());
                 }
             }
-            bytes += mailbox::memory_of(batch);
-            if bytes >= GROUP_BYTES {
+            group_bytes += mailbox::memory_of(batch);
+            if group_bytes >= GROUP_BYTES {
                 break;
             }
         }
@@ -86,18 +93,19 @@ impl Watching {
 
     /// Preloads what the next pass of `catch_up.rs` reads for the lagging watchers. Only the worker
     /// can tell which events they want, so this takes two reads: one of the keys, and one of the
-    /// values. Returns `None` if it ends early, which the caller may ignore.
-    pub(super) async fn preload_pass(&self) -> Option<()> {
-        let plan = self.inner.lock().plan_pass()?;
+    /// values.
+    pub(super) async fn preload_pass(&self) {
+        let Some(plan) = self.inner.lock().plan_pass() else { return };
         let reader = self.context.replica.reader.clone();
         let read_keys = move || reader.keys_of(&plan).map(|keys| (plan, keys));
         // There are no keys if the worker is stopping, or if the read has failed.
-        let (plan, keys) = self.read_pools().read_events(read_keys).await??;
+        let Some((plan, keys)) = self.read_pools().read_events(read_keys).await.flatten() else {
+            return;
+        };
         let wanted = self.inner.lock().hub.wanted_events(&plan, &keys);
         if !wanted.is_empty() {
             let reader = self.context.replica.reader.clone();
             self.read_pools().read_events(move || reader.load_events(&plan, &wanted)).await;
         }
-        Some(())
     }
 }

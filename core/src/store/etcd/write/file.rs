@@ -13,7 +13,7 @@ use metastore_domain::Fault;
 
 use super::sort::Runs;
 use super::supervisor::{Supervisor, WriteError};
-use super::tree::{Extent, Pages, Tree, bucket_value, mismatch};
+use super::tree::{Extent, Pages, Tree, bucket_value, rows_changed_error};
 use super::{buckets, keys};
 use crate::disk::volume::free_bytes;
 use crate::store::engine::Reads;
@@ -99,7 +99,7 @@ impl<'r> SnapshotFile<'r> {
         // This pass needs no check, because `send` can abort it.
         let written = self.add_buckets(pages, &mut || Ok(()))?;
         if written.extent != self.extent || written.key_rows != self.rows {
-            return Err(mismatch());
+            return Err(rows_changed_error());
         }
         blobs.finish()
     }

@@ -13,7 +13,7 @@ use metastore_domain::Revision;
 use metastore_domain::kv::version::{Apart, Fields, KEY_TAG, put_varint};
 
 use super::sort::{Body, MEMORY_BYTES, Runs, Sorter};
-use super::supervisor::{Put, Supervisor, WriteError};
+use super::supervisor::{ByteSink, Supervisor, WriteError};
 use super::tree::Tree;
 use crate::store::codec::{damaged_row, encode_position};
 use crate::store::columns::Column;
@@ -136,7 +136,7 @@ fn copy_value(
     reads: &dyn Reads,
     at: Revision,
     expected: Apart,
-    put: Put<'_>,
+    put: ByteSink<'_>,
 ) -> Result<(), WriteError> {
     let position = encode_position(at);
     let found = reads.get_pinned(Column::Values, &position)?;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_domain::{Fault, Revision};
 
-use super::supervisor::{Put, Supervisor, WriteError};
+use super::supervisor::{ByteSink, Supervisor, WriteError};
 use crate::disk::sort::{self, Sorted};
 
 pub(super) const MEMORY_BYTES: usize = 8 << 20;
@@ -160,7 +160,7 @@ impl Body<'_> {
     }
 
     /// Passes the next `len` bytes to the callback `put`, in one or more pieces.
-    pub(super) fn copy(&mut self, mut len: usize, put: Put<'_>) -> Result<(), WriteError> {
+    pub(super) fn copy(&mut self, mut len: usize, put: ByteSink<'_>) -> Result<(), WriteError> {
         let unreadable = |error| scratch_fault(self.directory, "read", &error);
         while len > 0 {
             let read = self.unread.fill_buf().map_err(unreadable)?;

@@ -27,4 +27,4 @@ pub enum WriteError {
 }
 
 /// A sink that receives the next bytes of a file or of a value.
-pub(super) type Put<'p> = &'p mut dyn FnMut(&[u8]) -> Result<(), WriteError>;
+pub(super) type ByteSink<'p> = &'p mut dyn FnMut(&[u8]) -> Result<(), WriteError>;

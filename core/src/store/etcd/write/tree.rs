@@ -8,7 +8,7 @@
 use bytes::BufMut;
 use metastore_domain::Fault;
 
-use super::supervisor::{Put, WriteError};
+use super::supervisor::{ByteSink, WriteError};
 use crate::store::etcd::layout::{
     BUCKET_HEADER_LEN, ELEMENT_LEN, KEY_LEN_MAX, MAGIC, META_SUMMED_LEN, PAGE_BRANCH,
     PAGE_FREELIST, PAGE_HEADER_LEN, PAGE_LEAF, PAGE_META, VERSION, meta_checksum,
@@ -18,7 +18,8 @@ const PAGE_BYTES: usize = 4096;
 /// A leaf spans up to 8 pages: with single pages, values of 2 kB would waste a third of the file.
 /// A longer row has a leaf of its own.
 const LEAF_BYTES: usize = 8 * PAGE_BYTES;
-/// The children of a full branch. With etcd's keys, 101 children fit into one page.
+/// The children of a full branch. With etcd's keys, such a branch fits into one page, and so does
+/// the last branch of a level, which may have one more child.
 const CHILDREN: usize = 100;
 /// The fewest children of a branch. bbolt panics when it rebalances an only child.
 const CHILDREN_MIN: usize = 2;
@@ -27,11 +28,11 @@ const CHILDREN_MIN: usize = 2;
 const FREELIST_PAGE: u64 = 2;
 
 /// A callback that writes the bytes of a value or of a page to the given sink.
-pub(super) type Fill<'f> = &'f mut dyn FnMut(Put<'_>) -> Result<(), WriteError>;
+pub(super) type Fill<'f> = &'f mut dyn FnMut(ByteSink<'_>) -> Result<(), WriteError>;
 
 /// The [`Fill`] for a page that needs no further bytes.
 #[expect(clippy::unnecessary_wraps, reason = "it has the signature of `Fill`")]
-fn write_nothing(_put: Put<'_>) -> Result<(), WriteError> {
+fn write_nothing(_sink: ByteSink<'_>) -> Result<(), WriteError> {
     Ok(())
 }
 
@@ -52,7 +53,7 @@ impl Extent {
 /// The pages of a file, one after the other.
 pub(super) struct Pages<'o> {
     /// The destination of the bytes. `None` in the first pass, which only counts pages.
-    out: Option<Put<'o>>,
+    out: Option<ByteSink<'o>>,
     /// The number of the next page.
     next: u64,
 }
@@ -65,15 +66,21 @@ impl<'o> Pages<'o> {
 
     /// Begins the second pass: writes the meta pages and the freelist of the file whose pages were
     /// counted as `extent`.
-    pub(super) fn written(extent: Extent, out: Put<'o>) -> Result<Self, WriteError> {
+    pub(super) fn written(extent: Extent, out: ByteSink<'o>) -> Result<Self, WriteError> {
         let mut pages = Self { out: Some(out), next: 0 };
         // Both meta pages describe the same tree. bbolt uses the one with the higher transaction.
         for transaction in [2, 1] {
             let meta = encode_meta(extent, transaction);
-            pages.append(PAGE_META, 0, meta.len(), &mut |put| put(&meta))?;
+            pages.append(PAGE_META, 0, meta.len(), &mut |sink| sink(&meta))?;
         }
+        // The freelist has no elements and no bytes.
         pages.append(PAGE_FREELIST, 0, 0, &mut write_nothing)?;
         Ok(pages)
+    }
+
+    /// Whether this is the first pass.
+    fn only_counts(&self) -> bool {
+        self.out.is_none()
     }
 
     pub(super) fn extent(&self, root: u64) -> Extent {
@@ -103,7 +110,7 @@ impl<'o> Pages<'o> {
             out(bytes)
         })?;
         if filled != len {
-            return Err(mismatch());
+            return Err(rows_changed_error());
         }
         let padding = pages * PAGE_BYTES - PAGE_HEADER_LEN - len;
         out([0; PAGE_BYTES].get(..padding).unwrap_or_default())?;
@@ -127,7 +134,7 @@ fn encode_meta(extent: Extent, transaction: u64) -> Vec<u8> {
 }
 
 /// Builds the error for a second pass whose bytes do not match the lengths of the first pass.
-pub(super) fn mismatch() -> WriteError {
+pub(super) fn rows_changed_error() -> WriteError {
     Fault::system("the rows have changed while the snapshot was written; please report this bug")
         .into()
 }
@@ -146,7 +153,7 @@ struct Child {
 }
 
 /// The lengths of a row's parts.
-struct Lengths {
+struct RowLengths {
     key: usize,
     value: usize,
 }
@@ -157,7 +164,7 @@ pub(super) struct Tree<'t, 'o> {
     /// The flags of each element of a leaf.
     flags: u32,
     /// The lengths of the rows in the open leaf, which is the leaf that is being filled.
-    lengths: Vec<Lengths>,
+    lengths: Vec<RowLengths>,
     /// The keys and values of the open leaf.
     rows: Vec<u8>,
     /// The size of the open leaf without its page header.
@@ -182,16 +189,20 @@ impl<'t, 'o> Tree<'t, 'o> {
     }
 
     pub(super) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), WriteError> {
-        self.add_with(key, value.len(), &mut |put| put(value))
+        self.add_with(key, value.len(), &mut |sink| sink(value))
     }
 
-    /// Adds a row whose value has `len` bytes. Does not call `fill` while pages are counted.
+    /// Adds a row whose value has `len` bytes, which `fill` supplies. The first pass needs only the
+    /// length, and does not call `fill`. The second pass buffers the value until its leaf is full,
+    /// unless the row is longer than a leaf.
     pub(super) fn add_with(
         &mut self,
         key: &[u8],
         len: usize,
         fill: Fill<'_>,
     ) -> Result<(), WriteError> {
+        // Only the names of users and roles can be this long. The keys of clients are stored in
+        // values, under their revision.
         if key.len() > KEY_LEN_MAX {
             return Err(WriteError::from(Fault::unusable(format!(
                 "a user or role has a name of {} bytes, and etcd's files allow {KEY_LEN_MAX}; \
@@ -207,14 +218,14 @@ impl<'t, 'o> Tree<'t, 'o> {
         if self.leaf_len == 0 {
             self.first_key = key.to_vec();
         }
-        self.lengths.push(Lengths { key: key.len(), value: len });
+        self.lengths.push(RowLengths { key: key.len(), value: len });
         self.rows.extend_from_slice(key);
         self.leaf_len += row_len;
         // An oversized row is alone in its leaf, and its value is written without being buffered.
         if row_len > room {
             return self.close_leaf(fill);
         }
-        if self.pages.out.is_none() {
+        if self.pages.only_counts() {
             return Ok(());
         }
         fill(&mut |bytes| {
@@ -245,17 +256,17 @@ impl<'t, 'o> Tree<'t, 'o> {
     /// Writes the open leaf. `rest` writes the bytes of its last value that are not in `rows`.
     fn close_leaf(&mut self, rest: Fill<'_>) -> Result<(), WriteError> {
         let count = self.lengths.len();
-        let page = self.pages.append(PAGE_LEAF, count, self.leaf_len, &mut |put| {
+        let page = self.pages.append(PAGE_LEAF, count, self.leaf_len, &mut |sink| {
             // bbolt stores the offset of each key relative to the key's own element. The next
             // element is `ELEMENT_LEN` bytes later, and its key follows this key and its value.
             let mut distance = count * ELEMENT_LEN;
-            for &Lengths { key, value } in &self.lengths {
+            for &RowLengths { key, value } in &self.lengths {
                 let element = [self.flags, distance as u32, key as u32, value as u32];
-                put(element.map(u32::to_le_bytes).as_flattened())?;
+                sink(element.map(u32::to_le_bytes).as_flattened())?;
                 distance = distance + key + value - ELEMENT_LEN;
             }
-            put(&self.rows)?;
-            rest(put)
+            sink(&self.rows)?;
+            rest(sink)
         })?;
         self.lengths.clear();
         self.rows.clear();
@@ -282,15 +293,15 @@ impl<'t, 'o> Tree<'t, 'o> {
     /// Writes a branch above `children`, and adds it to the level `height`.
     fn write_branch(&mut self, height: usize, children: Vec<Child>) -> Result<(), WriteError> {
         let len = children.iter().map(|child| ELEMENT_LEN + child.first_key.len()).sum();
-        let page = self.pages.append(PAGE_BRANCH, children.len(), len, &mut |put| {
+        let page = self.pages.append(PAGE_BRANCH, children.len(), len, &mut |sink| {
             // As in a leaf, the offset of each key is relative to the key's own element.
             let mut distance = children.len() * ELEMENT_LEN;
             for Child { first_key: key, page } in &children {
-                put([distance as u32, key.len() as u32].map(u32::to_le_bytes).as_flattened())?;
-                put(&page.to_le_bytes())?;
+                sink([distance as u32, key.len() as u32].map(u32::to_le_bytes).as_flattened())?;
+                sink(&page.to_le_bytes())?;
                 distance = distance + key.len() - ELEMENT_LEN;
             }
-            children.iter().try_for_each(|child| put(&child.first_key))
+            children.iter().try_for_each(|child| sink(&child.first_key))
         })?;
         let Child { first_key, .. } = children.into_iter().next().unwrap_or_default();
         self.add_child(height, Child { first_key, page })
@@ -326,7 +337,10 @@ mod tests {
             return 1;
         }
         assert!(usize::from(count) >= CHILDREN_MIN, "page {page} has {count} children");
-        let children = (0..count).map(|_| (bytes.get_u64_le(), bytes.get_u64_le()).1);
+        let children = (0..count).map(|_| {
+            let _key_offset_and_len = bytes.get_u64_le();
+            bytes.get_u64_le()
+        });
         1 + children.map(|child| walk(file, child, depth + 1, leaves)).sum::<u64>()
     }
 
@@ -335,11 +349,11 @@ mod tests {
         for rows in [0, 1, 2, 100, 101, 102, 103, 201, 202, 10_101, 10_102, 10_202] {
             let extent = build(&mut Pages::counted(), rows);
             let mut file = Vec::new();
-            let mut put = |bytes: &[u8]| {
+            let mut sink = |bytes: &[u8]| {
                 file.extend_from_slice(bytes);
                 Ok(())
             };
-            assert_eq!(build(&mut Pages::written(extent, &mut put).unwrap(), rows), extent);
+            assert_eq!(build(&mut Pages::written(extent, &mut sink).unwrap(), rows), extent);
             assert_eq!(file.len() as u64, extent.bytes());
             let mut leaves = Vec::new();
             assert_eq!(FREELIST_PAGE + 1 + walk(&file, extent.root, 0, &mut leaves), extent.pages);

@@ -22,9 +22,13 @@ pub(crate) struct Limits {
 
 pub(crate) fn limits() -> Limits {
     let limits = read_limits(&read_memberships(), Path::new(ROOT));
-    // A test can simulate a memory limit. Otherwise the value is `usize::MAX`, which is no limit.
-    let in_test = Some(Limit::MemoryBytes.or(usize::MAX) as u64).filter(|bytes| *bytes < NO_LIMIT);
-    Limits { memory_bytes: least(limits.memory_bytes, in_test), ..limits }
+    Limits { memory_bytes: least(limits.memory_bytes, simulated_memory_limit()), ..limits }
+}
+
+/// The memory limit that a test has set through a failpoint, if any.
+fn simulated_memory_limit() -> Option<u64> {
+    let bytes = Limit::MemoryBytes.or(usize::MAX) as u64;
+    (bytes < NO_LIMIT).then_some(bytes)
 }
 
 /// The content of `/proc/self/cgroup`. It is empty if the file cannot be read, so no limit is
@@ -51,7 +55,7 @@ fn read_limits(memberships: &str, root: &Path) -> Limits {
         if is_version_two {
             let groups = group_and_ancestors(root, path);
             limits.add_memory(&groups, "memory.max");
-            limits.add_cpu(groups.iter().filter_map(|group| cpu_limit_v2(group)).min());
+            limits.add_cpu(&groups, cpu_limit_v2);
         }
         if has_controller(controllers, "memory") {
             let groups = group_and_ancestors(&root.join("memory"), path);
@@ -59,7 +63,7 @@ fn read_limits(memberships: &str, root: &Path) -> Limits {
         }
         if has_controller(controllers, "cpu") {
             let groups = group_and_ancestors(&root.join("cpu"), path);
-            limits.add_cpu(groups.iter().filter_map(|group| cpu_limit_v1(group)).min());
+            limits.add_cpu(&groups, cpu_limit_v1);
         }
     }
     limits
@@ -88,7 +92,8 @@ impl Limits {
         self.memory_bytes = least(self.memory_bytes, limit);
     }
 
-    fn add_cpu(&mut self, limit: Option<u64>) {
+    fn add_cpu(&mut self, groups: &[PathBuf], read_limit: fn(&Path) -> Option<u64>) {
+        let limit = groups.iter().filter_map(|group| read_limit(group)).min();
         self.cpu_thousandths = least(self.cpu_thousandths, limit);
     }
 }

@@ -36,10 +36,13 @@ pub enum Rejection {
     LastVoter,
     #[error("the cluster is a read-only standby")]
     Standby,
+    /// The cluster has just taken over, and still copies the last changes of users from its former
+    /// source.
     #[error("users cannot be changed until the take-over has finished")]
     Settling,
-    /// A command with which a standby's leader copies or takes over from its source is a duplicate
-    /// or is outdated, or the standby has stopped following.
+    /// A standby's leader proposes commands to copy its source, or to take over from it. Such a
+    /// command is refused if it is a duplicate or outdated, or if the standby has stopped
+    /// following.
     #[error("the change of the source does not follow the state of this cluster")]
     OutOfOrder,
     #[error(transparent)]

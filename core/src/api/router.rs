@@ -1,8 +1,8 @@
 //! Routes the requests on the client port.
 //!
 //! A gRPC call is charged to the memory budget, refused if this member cannot serve it in its
-//! current state, and otherwise passed to its handler in `dispatch`. All other requests are served
-//! as plain HTTP, whose JSON gateway calls back into `start`.
+//! current state (`member_refusal.rs`), and otherwise passed to its handler in `dispatch`. All
+//! other requests are served as plain HTTP, whose JSON gateway calls back into `start_call`.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -28,13 +28,13 @@ use super::grpc::counted::{Counted, ResponseFuture, Started};
 use super::grpc::request_body::{BodySource, RequestBody};
 use super::grpc::rpc;
 use super::http::gateway::Exchange;
+use super::member_refusal::{is_renewal, refusal};
 use super::telemetry::rpc_metrics::RpcMetrics;
 use super::wire::gzip;
 use super::worker::call::Call;
-use super::worker::context::Context;
 use super::worker::state::Worker;
 use super::{hand_over, http as plain, status};
-use crate::replica::{Unfit, Withheld};
+use crate::replica::Withheld;
 
 /// How long a call waits for a member that is catching up.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
@@ -52,35 +52,59 @@ pub fn serve(
 }
 
 fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>) -> Started {
-    let (mut head, source) = request.into_parts();
-    let is_grpc = is_grpc(&head);
-    if is_grpc
-        && let Some(rpc) = worker.context.telemetry.metrics.find(head.uri.path())
-        && remote.serves.allows(is_grpc, head.uri.path())
-    {
-        let body = RequestBody::grpc(&worker, &remote.connection, source);
-        return start(worker, remote, rpc, head, body);
+    let (head, source) = request.into_parts();
+    if !is_grpc(&head) {
+        return start_plain_http(worker, remote, head, source);
     }
-    // The request is either plain HTTP, or a gRPC call of a method that is unknown or not served on
-    // this listener.
-    let (response, memory): (ResponseFuture, _) =
-        match CallMemory::of_request(&worker.context, &remote, &mut head) {
-            Err(refused) if is_grpc => (refuse(refused.into()), None),
-            Err(refused) => (Box::pin(ready(plain::dated(plain::refusal(refused)))), None),
-            Ok(memory) if is_grpc => {
-                let mut body = RequestBody::grpc(&worker, &remote.connection, source);
-                if let Some(memory) = &memory {
-                    body.set_call_memory(memory);
-                }
-                let text = format!("unknown method {}", head.uri.path());
-                (refuse(Status::unimplemented(text)), memory)
-            }
-            Ok(memory) => {
-                let exchange = Exchange { worker, remote, head, start };
-                (Box::pin(plain::serve(exchange, source).map(plain::dated)), memory)
-            }
-        };
+    // The metrics have an entry for each RPC, which also identifies the RPC.
+    match worker.context.telemetry.metrics.find(head.uri.path()) {
+        Some(rpc_metrics) if remote.serves.allows_grpc() => {
+            let body = RequestBody::grpc(&worker, &remote.connection, source);
+            start_call(worker, remote, rpc_metrics, head, body)
+        }
+        _ => refuse_unknown_method(&worker, &remote, head, source),
+    }
+}
+
+fn start_plain_http(
+    worker: Arc<Worker>,
+    remote: Arc<Remote>,
+    mut head: Parts,
+    source: BodySource,
+) -> Started {
+    let memory = match CallMemory::of_request(&worker.context, &remote, &mut head) {
+        Ok(memory) => memory,
+        Err(refused) => {
+            let response = Box::pin(ready(plain::dated(plain::refusal(refused))));
+            return Started { response, call: None, memory: None };
+        }
+    };
+    let exchange = Exchange { worker, remote, head, start: start_call };
+    let response = Box::pin(plain::serve(exchange, source).map(plain::dated));
     Started { response, call: None, memory }
+}
+
+/// Refuses a gRPC call of a method that does not exist, or that this listener does not serve.
+fn refuse_unknown_method(
+    worker: &Arc<Worker>,
+    remote: &Arc<Remote>,
+    mut head: Parts,
+    source: BodySource,
+) -> Started {
+    let memory = match CallMemory::of_request(&worker.context, remote, &mut head) {
+        Ok(memory) => memory,
+        Err(refused) => {
+            return Started { response: refuse(refused.into()), call: None, memory: None };
+        }
+    };
+    // When this body is dropped, it reads and discards the rest of the request. The HTTP/2 library
+    // would count unread frames as misuse of the connection.
+    let mut body = RequestBody::grpc(worker, &remote.connection, source);
+    if let Some(memory) = &memory {
+        body.set_call_memory(memory);
+    }
+    let text = format!("unknown method {}", head.uri.path());
+    Started { response: refuse(Status::unimplemented(text)), call: None, memory }
 }
 
 fn refuse(status: Status) -> ResponseFuture {
@@ -88,24 +112,25 @@ fn refuse(status: Status) -> ResponseFuture {
 }
 
 /// Starts a call of gRPC or of the JSON gateway.
-fn start(
+fn start_call(
     worker: Arc<Worker>,
     remote: Arc<Remote>,
-    rpc: &'static RpcMetrics,
+    rpc_metrics: &'static RpcMetrics,
     head: Parts,
     mut body: RequestBody,
 ) -> Started {
-    let mut call = match Call::new(worker, remote, rpc, head) {
+    let mut call = match Call::new(worker, remote, rpc_metrics, head) {
         Ok(call) => call,
         Err(fault) => return Started { response: refuse(fault), call: None, memory: None },
     };
     body.set_connection(&call.record.connection);
     let counted = Counted::start(&call);
-    let gzip_requested = gzip::is_requested(&call.metadata.headers);
+    let encoding_check = gzip::is_requested(&call.metadata.headers);
     let memory = match CallMemory::of_call(&mut call) {
         Ok(memory) => memory,
         Err(refused) => {
             call.worker.context.telemetry.abuse.log(call.record.connection.address, refused.text);
+            // The rest of an unauthenticated request is not read, because that would take memory.
             if call.remote().memory.is_limited() {
                 body.abandon();
             }
@@ -114,22 +139,26 @@ fn start(
         }
     };
     body.set_call_memory(&memory);
+    let uses_gzip = match encoding_check {
+        Ok(uses_gzip) => uses_gzip,
+        Err(unknown_encoding) => {
+            let response = refuse(unknown_encoding);
+            return Started { response, call: Some(counted), memory: Some(memory) };
+        }
+    };
     let context = &call.worker.context;
-    if matches!(gzip_requested, Ok(true)) {
+    if uses_gzip {
         body.accept_gzip(context.max_message_bytes());
     }
     let is_catching_up = context.replica.status.withholds_data() == Some(Withheld::CatchingUp);
-    let response = match gzip_requested {
-        Err(unknown_encoding) => refuse(unknown_encoding),
-        Ok(_) => match refusal(&call) {
-            None => dispatch(call, body),
-            Some(_) if is_catching_up => Box::pin(after_catching_up(call, body)),
-            // The refusal is delayed to slow down the client's retries.
-            Some(refused) if is_renewal(rpc.rpc) => {
-                Box::pin(sleep(lease::RETRY_DELAY).map(|()| refused.into_http()))
-            }
-            Some(refused) => refuse(refused),
-        },
+    let response = match refusal(&call) {
+        None => dispatch(call, body),
+        Some(_) if is_catching_up => Box::pin(after_catching_up(call, body)),
+        // The refusal is delayed to slow down the client's retries.
+        Some(refused) if is_renewal(rpc_metrics.rpc) => {
+            Box::pin(sleep(lease::RETRY_DELAY).map(|()| refused.into_http()))
+        }
+        Some(refused) => refuse(refused),
     };
     Started { response, call: Some(counted), memory: Some(memory) }
 }
@@ -137,7 +166,8 @@ fn start(
 /// A member usually catches up within milliseconds, so a call waits briefly before it is refused.
 async fn after_catching_up(call: Call, body: RequestBody) -> Response<Body> {
     let context = &call.worker.context;
-    let _is_late = timeout(CATCH_UP_WAIT, context.until(|state| !state.is_catching_up())).await;
+    // Whether or not the wait times out, the state afterwards decides.
+    let _timed_out = timeout(CATCH_UP_WAIT, context.until(|state| !state.is_catching_up())).await;
     if let Some(refused) = refusal(&call) {
         return refused.into_http();
     }
@@ -147,85 +177,6 @@ async fn after_catching_up(call: Call, body: RequestBody) -> Response<Body> {
         return fault.into_http();
     }
     dispatch(call, body).await
-}
-
-/// Returns the error for a call that this member does not serve in its current state, or `None` if
-/// the call may proceed. The first of these cases that applies decides:
-///
-/// 1. A learner refuses the RPCs that are not for learners.
-/// 2. A lease renewal that this member expects to serve is refused only if the data is withheld.
-/// 3. A call that requires a leader is refused if there is none.
-/// 4. Any other call may be refused because this member is unfit, or else withholds its data.
-fn refusal(call: &Call) -> Option<Status> {
-    let context = &call.worker.context;
-    let member_status = &context.replica.status;
-    let rpc = call.record.rpc.rpc;
-    let refusal_for_withheld_data = || match member_status.withholds_data()? {
-        // The leader answers lease renewals, so this member's old data matters only if it might
-        // contain outdated rights.
-        Withheld::CatchingUp if is_renewal(rpc) && !member_status.may_have_old_rights() => None,
-        why => refusal_when_withheld(rpc, why),
-    };
-    if context.serves_as_learner() && !is_for_learners(rpc) {
-        Some(status::NOT_FOR_LEARNER.into())
-    } else if is_renewal(rpc) && lease::expects_to_renew(context) {
-        // A renewal is not refused for a missing leader, because a client may give up its leases
-        // after an error.
-        refusal_for_withheld_data()
-    } else if call.needs_leader() && lacks_leader(context, rpc) {
-        Some(status::NO_LEADER.into())
-    } else {
-        member_status
-            .unfit()
-            .and_then(|why| refusal_when_unfit(rpc, why))
-            .or_else(refusal_for_withheld_data)
-    }
-}
-
-fn is_renewal(rpc: &Rpc) -> bool {
-    (rpc.service, rpc.method) == (LEASE, "LeaseKeepAlive")
-}
-
-/// Whether this member counts as leaderless for this RPC. For a watch, that includes a standby (a
-/// live copy of another cluster) that no longer receives its source's revisions.
-fn lacks_leader(context: &Context, rpc: &Rpc) -> bool {
-    let is_watch = matches!((rpc.service, rpc.method), (WATCH, _) | (ELECTION, "Observe"));
-    context.lacks_leader() || (is_watch && context.is_stale())
-}
-
-/// Whether a learner serves this RPC, as in etcd. The handler of `Range` refuses linearizable reads
-/// on a learner.
-fn is_for_learners(rpc: &Rpc) -> bool {
-    matches!((rpc.service, rpc.method), (KV, "Range") | (MAINTENANCE, "Status" | "Snapshot"))
-}
-
-/// Returns the error for an RPC while this member is *unfit*: it is still joining, or its disk is
-/// full or hangs. It still serves the RPCs that need no other member, and those with which an
-/// operator inspects and repairs it. A linearizable read passes here, and is refused later, at its
-/// ReadIndex request.
-fn refusal_when_unfit(rpc: &Rpc, why: Unfit) -> Option<Status> {
-    match (rpc.service, rpc.method) {
-        (KV, "Range" | "RangeStream") | (CLUSTER, "MemberList") | (HEALTH, _) => None,
-        (MAINTENANCE, "Status" | "Hash" | "HashKV" | "Defragment" | "MoveLeader") => None,
-        (MAINTENANCE, "Snapshot") => None,
-        (WATCH | LEASE, _) => Some(status::unfit(why)),
-        _ => Some(status::unfit_to_write(why)),
-    }
-}
-
-/// Returns the error for an RPC while this member withholds its data, for example because it has
-/// not caught up since its start. It serves only the RPCs that return no keys, leases or users, and
-/// that an operator needs to inspect it or to free space.
-fn refusal_when_withheld(rpc: &Rpc, why: Withheld) -> Option<Status> {
-    match (rpc.service, rpc.method) {
-        (HEALTH, _) | (CLUSTER, "MemberList") | (MAINTENANCE, "Status" | "Defragment") => None,
-        (KV, "Put" | "Txn" | "DeleteRange" | "Compact") | (LOCK, _)
-            if why != Withheld::NeverWritten =>
-        {
-            Some(status::unfit_to_write(why))
-        }
-        _ => Some(status::withheld(why)),
-    }
 }
 
 /// gRPC needs HTTP/2, as in etcd.
@@ -244,10 +195,10 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (KV, "DeleteRange") => Box::pin(rpc::unary(call, body, kv::delete)),
         (KV, "Compact") => Box::pin(rpc::unary(call, body, kv::compact)),
         (KV, "RangeStream") => Box::pin(rpc::server_stream(call, body, range_stream::range_stream)),
-        (WATCH, "Watch") => Box::pin(rpc::streams(call, body, watch::watch)),
+        (WATCH, "Watch") => Box::pin(rpc::bidirectional(call, body, watch::watch)),
         (LEASE, "LeaseGrant") => Box::pin(rpc::unary(call, body, lease::grant)),
         (LEASE, "LeaseRevoke") => Box::pin(rpc::unary(call, body, lease::revoke)),
-        (LEASE, "LeaseKeepAlive") => Box::pin(rpc::streams(call, body, lease::keep_alive)),
+        (LEASE, "LeaseKeepAlive") => Box::pin(rpc::bidirectional(call, body, lease::keep_alive)),
         (LEASE, "LeaseTimeToLive") => Box::pin(rpc::unary(call, body, lease::time_to_live)),
         (LEASE, "LeaseLeases") => Box::pin(rpc::unary(call, body, lease::leases)),
         (CLUSTER, "MemberList") => Box::pin(rpc::unary(call, body, cluster::member_list)),
@@ -262,6 +213,7 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (MAINTENANCE, "Hash") => Box::pin(rpc::unary(call, body, maintenance::hash)),
         (MAINTENANCE, "HashKV") => Box::pin(rpc::unary(call, body, maintenance::hash_kv)),
         (MAINTENANCE, "Snapshot") => Box::pin(rpc::server_stream(call, body, snapshot::snapshot)),
+        (MAINTENANCE, "Downgrade") => Box::pin(rpc::unary(call, body, maintenance::downgrade)),
         (AUTH, "Authenticate") => Box::pin(rpc::unary(call, body, login::authenticate)),
         (AUTH, "AuthStatus") => Box::pin(rpc::unary(call, body, reads::status)),
         (AUTH, "UserGet") => Box::pin(rpc::unary(call, body, reads::user)),
@@ -288,7 +240,6 @@ fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
         (ELECTION, "Leader") => Box::pin(rpc::unary(call, body, services::leader)),
         (ELECTION, "Observe") => Box::pin(rpc::server_stream(call, body, services::observe)),
         (ELECTION, "Resign") => Box::pin(rpc::unary(call, body, services::resign)),
-        (MAINTENANCE, "Downgrade") => Box::pin(rpc::unary(call, body, maintenance::downgrade)),
         (SOURCE, "Describe") => Box::pin(rpc::unary(call, body, hand_over::describe)),
         (SOURCE, "HandOver") => Box::pin(rpc::unary(call, body, hand_over::hand_over)),
         // Not reached: a test calls each RPC of the table.

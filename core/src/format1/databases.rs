@@ -13,7 +13,8 @@ use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBRecoveryMo
 use crate::disk::faults::damaged;
 use crate::store::Column;
 use crate::store::engine::manifest;
-use crate::store::engine::rocks::{RocksEngine, fault};
+use crate::store::engine::rocks::RocksEngine;
+use crate::store::engine::rocks_errors::fault;
 
 /// Format 1 has the columns up to `meta`, with the same names as now.
 const COLUMNS: usize = Column::Meta as usize + 1;

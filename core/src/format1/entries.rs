@@ -21,7 +21,7 @@ use super::databases;
 use crate::disk::faults::damaged;
 use crate::raft::{HardState, LogEntry, LogStore, LogWrite, payload};
 use crate::store::Applied;
-use crate::store::engine::rocks::fault;
+use crate::store::engine::rocks_errors::fault;
 
 const BASE: &[u8] = b"b";
 const HARD_STATE: &[u8] = b"v";
@@ -51,11 +51,12 @@ impl OldLog {
         let get = |key: &[u8]| db.get(key).map_err(|error| fault(path, &error));
         let base = get(BASE)?.and_then(|row| decode_numbers(&row));
         let [base_index, base_term] = base.ok_or_else(|| damaged_log(path, "has no beginning"))?;
-        let begins_after_applied = applied == Applied { index: base_index, term: base_term };
+        let begins_directly_after_applied =
+            applied == Applied { index: base_index, term: base_term };
         let key = entry_key(applied.index);
         let entry = get(&key)?.and_then(|row| decode_entry(&key, &row));
         let contains_applied = entry.is_some_and(|entry| entry.term == applied.term);
-        if !contains_applied && !begins_after_applied {
+        if !contains_applied && !begins_directly_after_applied {
             let why = format!("lacks entry {}, with which the rows end", applied.index);
             return Err(damaged_log(path, &why));
         }

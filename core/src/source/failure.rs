@@ -72,8 +72,8 @@ pub(super) fn lacks_only_method(status: &Status) -> bool {
     status.message().starts_with("unknown method /")
 }
 
-/// The refusal that a watcher's `cancel_reason` names.
-pub(super) fn of_cancel_reason(reason: &str) -> Option<Status> {
+/// The status of the refusal that a watcher's `cancel_reason` names.
+pub(super) fn status_of_cancel_reason(reason: &str) -> Option<Status> {
     let is_named = |known: &StaticStatus| reason == status::cancel_reason(*known);
     refusals().map(|(known, _)| known).find(is_named).map(Status::from)
 }

@@ -103,7 +103,7 @@ async fn open(
 
 fn cancellation(response: &pb::WatchResponse) -> Status {
     let reason = &response.cancel_reason;
-    failure::of_cancel_reason(reason)
+    failure::status_of_cancel_reason(reason)
         .unwrap_or_else(|| Status::unknown(format!("it has cancelled the watcher: {reason}")))
 }
 

@@ -50,11 +50,11 @@ pub fn version() -> String {
 /// The settings of a process, as `--help` shows them.
 pub fn help(process: Process) -> String {
     let rows = TABLE.iter().filter(|row| row.process.concerns(process));
-    let rows: String = rows.map(row).collect();
+    let rows: String = rows.map(help_entry).collect();
     format!("Settings (all optional):\n{}{rows}", wrapped(PRECEDENCE, "  "))
 }
 
-fn row(row: &Variable) -> String {
+fn help_entry(row: &Variable) -> String {
     let flag = Flag::of_variable(row).map(|flag| format!("--{}, ", flag.name)).unwrap_or_default();
     let names = wrapped(&format!("{flag}{}={}", row.name, row.default), "  ");
     let sentence = format!("{} ({})", row.sentence.replace('`', ""), row.kind.words());

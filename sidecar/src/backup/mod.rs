@@ -6,11 +6,13 @@
 //! ```
 //!
 //! All calls in this module block, and run on dedicated threads, so that a slow object store,
-//! hashing and encryption cannot delay a probe. Only `threads.rs` and `socket.rs` use real threads,
-//! clocks and connections, so `sidecar/tests/backup_simulation` can simulate the rest.
+//! hashing and encryption cannot delay a probe. Only `threads.rs`, `log_keeper.rs`, `spawn.rs` and
+//! `socket.rs` use real threads, clocks and connections, so `sidecar/tests/backup_simulation` can
+//! simulate the rest.
 
 mod context;
 pub mod head;
+mod log_keeper;
 pub mod make;
 pub mod member;
 mod metrics;
@@ -19,6 +21,7 @@ mod relation;
 mod scheduled;
 mod shipper;
 pub mod socket;
+mod spawn;
 pub mod state;
 mod stop;
 mod task;

@@ -1,26 +1,32 @@
 //! Starts the backup threads, and lets them store the rest of the log when the sidecar stops.
 //!
 //! The thread `backup` runs the steps of a [`Task`], `backup-upload` makes one backup, and
-//! `backup-keep-log` tells core which log entries it must keep until they are stored.
+//! `backup-keep-log` tells core which log entries it must keep until they are stored
+//! (`log_keeper.rs`).
+//!
+//! A stopping core waits a moment, so that the sidecar can store its last entries. The thread
+//! `backup` stores them, and then *releases* core: it tells core that it need not wait any longer.
+//! `stop.rs` decides when that happens, and when the thread ends.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::thread::{self, JoinHandle, sleep};
+use std::sync::atomic::AtomicU64;
+use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
-use metastore_backups::{Clocks, Error, ErrorKind, Location, Repository, Result};
-use metastore_messages::admin::{KeepLogRequest, KeepLogResponse};
+use metastore_backups::{Location, Repository, Result};
 use metastore_settings::{BackupSettings, Settings};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::context::{Context, Reporter, RetentionGate};
+use super::log_keeper::LogKeeper;
 use super::metrics::BackupMetrics;
 use super::policy::OwnMember;
 use super::socket::SocketMember;
+use super::spawn::{panic_error, spawn};
 use super::state::{BackupState, BackupStep};
 use super::stop::{self, Phase, Round};
 use super::task::{Task, Urgency};
@@ -28,19 +34,27 @@ use crate::health::Observation;
 
 /// The pause between two steps.
 const TICK: Duration = Duration::from_millis(100);
-/// The pause between two reports to core of which entries to keep.
-const KEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause before the thread `backup` starts again after an error, such as invalid credentials,
 /// or a panic.
-const RESTART: Duration = Duration::from_secs(5);
+const RESTART_PAUSE: Duration = Duration::from_secs(5);
 /// How long the last log segment may delay the sidecar's exit.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(4);
+
+/// How far the sidecar's shutdown has progressed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shutdown {
+    NotBegun,
+    /// The pod is stopping, so core may stop at any moment.
+    Expected,
+    /// The sidecar only waits for the end of the log to be stored.
+    Exiting,
+}
 
 /// The handle of the threads. They end with the process.
 pub struct Backups {
     pub state: watch::Receiver<BackupState>,
     pub metrics: BackupMetrics,
-    phase: watch::Sender<Phase>,
+    shutdown: watch::Sender<Shutdown>,
     retention: Arc<RetentionGate>,
     /// Closes when nothing is left to store.
     flushed: oneshot::Receiver<()>,
@@ -51,10 +65,10 @@ impl Backups {
     pub fn start(settings: &Settings, observed: watch::Receiver<Observation>) -> Self {
         let (publish, state) = watch::channel(BackupState::new(&settings.backup));
         let metrics = BackupMetrics::default();
-        let report = Reporter { state: publish, metrics: metrics.clone() };
-        // This sets the metrics from the first state.
-        report.update(|_| {});
-        let (phase, phases) = watch::channel(Phase::Running);
+        let reporter = Reporter { state: publish, metrics: metrics.clone() };
+        // An update that changes nothing still copies the initial state to the metrics.
+        reporter.update(|_| {});
+        let (shutdown, shutdown_receiver) = watch::channel(Shutdown::NotBegun);
         let (done, flushed) = oneshot::channel();
         let retention = Arc::<RetentionGate>::default();
         if let Some(location) = settings.backup.url.clone() {
@@ -65,49 +79,34 @@ impl Backups {
                 settings,
                 socket,
                 observed,
-                phases,
+                shutdown: shutdown_receiver,
                 retention: Arc::clone(&retention),
-                report: report.clone(),
+                reporter: reporter.clone(),
             };
             let started = spawn("backup", move || {
                 backup_thread.supervise();
                 // This closes `flushed`.
                 drop(done);
             });
-            report.record(BackupStep::Backup, started.map(drop));
+            reporter.record(BackupStep::Backup, started.map(drop));
         }
-        Self { state, metrics, phase, retention, flushed }
+        Self { state, metrics, shutdown, retention, flushed }
     }
 
     /// From now on, new entries are stored at once.
     pub fn prepare_to_stop(&self) {
-        self.phase.send_replace(Phase::Stopping);
+        self.shutdown.send_replace(Shutdown::Expected);
     }
 
     /// Stores the rest of the log. A backup that is under way is abandoned, and retention is
     /// cancelled.
     pub async fn stop(self) {
         self.retention.close();
-        // The thread replaces the zero with the time for which it has been exiting.
-        self.phase.send_replace(Phase::Exiting(Duration::ZERO));
+        self.shutdown.send_replace(Shutdown::Exiting);
         if timeout(FLUSH_DEADLINE, self.flushed).await.is_err() {
             warn!("the sidecar stops although the end of the log may not be stored");
         }
     }
-}
-
-fn spawn<T: Send + 'static>(
-    name: &str,
-    run: impl FnOnce() -> T + Send + 'static,
-) -> Result<JoinHandle<T>> {
-    let failed = |error| Error::new(ErrorKind::Local, format!("cannot start a thread: {error}"));
-    thread::Builder::new().name(name.into()).spawn(run).map_err(failed)
-}
-
-fn panic_error() -> Error {
-    let message = "a thread of backups has failed, and starts again; see the sidecar's log, and \
-        report this bug";
-    Error::new(ErrorKind::Local, message)
 }
 
 /// The state of the thread `backup`.
@@ -116,14 +115,14 @@ struct BackupThread {
     settings: BackupSettings,
     socket: PathBuf,
     observed: watch::Receiver<Observation>,
-    phases: watch::Receiver<Phase>,
+    shutdown: watch::Receiver<Shutdown>,
     retention: Arc<RetentionGate>,
-    report: Reporter,
+    reporter: Reporter,
 }
 
 impl BackupThread {
     fn is_exiting(&self) -> bool {
-        matches!(*self.phases.borrow(), Phase::Exiting(_))
+        *self.shutdown.borrow() == Shutdown::Exiting
     }
 
     /// Calls [`Self::run`], and calls it again after an error or a panic, until the sidecar exits.
@@ -134,16 +133,25 @@ impl BackupThread {
             if result.is_ok() {
                 return;
             }
-            self.report.record(BackupStep::List, result);
-            for _ in 0..RESTART.as_millis() / TICK.as_millis() {
-                if self.is_exiting() {
-                    break;
-                }
-                sleep(TICK);
-            }
+            // The failure counts as one of listing the backups, so the first listing that succeeds
+            // after the restart clears it.
+            self.reporter.record(BackupStep::List, result);
+            self.pause_before_restart();
         }
     }
 
+    /// Sleeps for [`RESTART_PAUSE`], or until the sidecar exits.
+    fn pause_before_restart(&self) {
+        let ticks = RESTART_PAUSE.as_millis() / TICK.as_millis();
+        for _ in 0..ticks {
+            if self.is_exiting() {
+                break;
+            }
+            sleep(TICK);
+        }
+    }
+
+    /// Sets up the clients of core and of the object store, and works until the sidecar exits.
     fn run(&self) -> Result<()> {
         let member = Arc::new(SocketMember::new(self.socket.clone())?);
         let context = Arc::new(Context {
@@ -151,68 +159,59 @@ impl BackupThread {
             member: Arc::clone(&member) as _,
             keep_from: AtomicU64::new(0),
             tag: rand::random(),
-            report: self.report.clone(),
+            report: self.reporter.clone(),
             retention: Arc::clone(&self.retention),
         });
         let repository = Repository::open(&self.location)?;
         let keeper = LogKeeper::start(member, &context, repository.clocks())?;
-        let mut runner = Runner { context, repository, task: None, backup: None };
-        let mut last_own = None::<OwnMember>;
-        let mut exits_since = None::<Instant>;
+        let mut runner = TaskRunner { context, repository, task: None, backup: None };
+        self.run_until_exit(&mut runner, &keeper);
+        // Retention must remove its lock from the object store before the process ends.
+        self.retention.wait();
+        Ok(())
+    }
+
+    /// Runs one step of the task in each round, and returns when the sidecar may exit.
+    fn run_until_exit(&self, runner: &mut TaskRunner, keeper: &LogKeeper) {
+        let mut own_member = None;
+        let mut exit_began = None;
         loop {
-            let phase = self.timed_phase(&mut exits_since, &keeper);
+            let shutdown = *self.shutdown.borrow();
+            let phase = match shutdown {
+                Shutdown::NotBegun => Phase::Running,
+                Shutdown::Expected => Phase::Stopping,
+                Shutdown::Exiting => {
+                    let began = exit_began.get_or_insert_with(|| begin_exit(keeper));
+                    Phase::Exiting(began.elapsed())
+                }
+            };
             let Round { urgency, releases_core, exits } =
-                stop::round(phase, *keeper.response.borrow(), keeper.is_done.load(Relaxed));
+                stop::round(phase, keeper.last_response(), keeper.is_core_released());
 
             // If core no longer responds, its last known state is used, so that the entries that
             // were already read are still stored.
-            let stale = last_own.take().map(|own| OwnMember { is_current: false, ..own });
-            last_own = self.own().or(stale);
-            let had_clock = keeper.clocks.store_ms().is_some();
-            let has_more = match &last_own {
-                Some(own) => runner.step(own, urgency),
-                None => false,
-            };
-            if !had_clock && keeper.clocks.store_ms().is_some() {
-                // Core gets the object store's time as soon as it is known, because core cannot
-                // notice without it that its own clock is wrong.
-                keeper.send_to_core();
-            }
+            let last_known = own_member.take().map(|own| OwnMember { is_current: false, ..own });
+            own_member = self.observed_member().or(last_known);
+            let has_more = step_and_share_time(runner, keeper, own_member.as_ref(), urgency);
             if has_more {
                 continue;
             }
 
-            keeper.is_done.store(releases_core, Relaxed);
+            keeper.set_core_released(releases_core);
             if urgency == Urgency::Now {
+                // Core is waiting or this thread is about to end, so the release cannot be left to
+                // the next periodic report.
                 keeper.send_to_core();
             }
             if exits {
-                self.retention.wait();
-                return Ok(());
+                return;
             }
             sleep(TICK);
         }
     }
 
-    /// The sidecar's phase. While the sidecar exits, the phase contains the time since
-    /// `exits_since`, which the first such call sets.
-    fn timed_phase(&self, exits_since: &mut Option<Instant>, keeper: &LogKeeper) -> Phase {
-        let phase = *self.phases.borrow();
-        if !matches!(phase, Phase::Exiting(_)) {
-            return phase;
-        }
-        if exits_since.is_none() {
-            // Core may have received its signal at the same time, so wait a moment and then ask
-            // whether it is stopping.
-            sleep(TICK);
-            keeper.send_to_core();
-        }
-        let since = exits_since.get_or_insert_with(Instant::now);
-        Phase::Exiting(since.elapsed())
-    }
-
     /// The state of this member, or `None` while core does not respond or has no open store.
-    fn own(&self) -> Option<OwnMember> {
+    fn observed_member(&self) -> Option<OwnMember> {
         let observation = self.observed.borrow();
         if observation.silence.is_some() {
             return None;
@@ -221,8 +220,34 @@ impl BackupThread {
     }
 }
 
+/// Asks core whether it is stopping too, and returns the time from which the exit is measured.
+fn begin_exit(keeper: &LogKeeper) -> Instant {
+    // Core may have received its signal at the same time as the sidecar, so it gets a moment first.
+    sleep(TICK);
+    keeper.send_to_core();
+    Instant::now()
+}
+
+/// Runs one step if the member's state is known, and returns whether another step is due at once.
+///
+/// If the step has revealed the object store's time, core gets that time immediately. Without it,
+/// core cannot notice that its own clock is wrong.
+fn step_and_share_time(
+    runner: &mut TaskRunner,
+    keeper: &LogKeeper,
+    own_member: Option<&OwnMember>,
+    urgency: Urgency,
+) -> bool {
+    let knew_store_time = keeper.knows_store_time();
+    let has_more = own_member.is_some_and(|own_member| runner.step(own_member, urgency));
+    if !knew_store_time && keeper.knows_store_time() {
+        keeper.send_to_core();
+    }
+    has_more
+}
+
 /// Runs the task for core's current cluster id, and the thread of a backup that the task starts.
-struct Runner {
+struct TaskRunner {
     context: Arc<Context>,
     repository: Repository,
     task: Option<Task>,
@@ -230,18 +255,18 @@ struct Runner {
     backup: Option<JoinHandle<bool>>,
 }
 
-impl Runner {
+impl TaskRunner {
     /// Returns whether another step is due at once.
-    fn step(&mut self, own: &OwnMember, urgency: Urgency) -> bool {
+    fn step(&mut self, own_member: &OwnMember, urgency: Urgency) -> bool {
         let Self { context, repository, task, backup } = self;
         // If core now belongs to another cluster, the old task is dropped and its backup is
         // detached.
-        if task.as_ref().is_some_and(|task| task.cluster_id() != own.cluster_id) {
+        if task.as_ref().is_some_and(|task| task.cluster_id() != own_member.cluster_id) {
             *task = None;
             *backup = None;
         }
-        let new = || Task::new(Arc::clone(context), repository.archive(own.cluster_id));
-        let task = task.get_or_insert_with(new);
+        let new_task = || Task::new(Arc::clone(context), repository.archive(own_member.cluster_id));
+        let task = task.get_or_insert_with(new_task);
         let record_failure = |error| {
             context.report.record::<()>(BackupStep::Backup, Err(error));
         };
@@ -257,7 +282,7 @@ impl Runner {
             task.backup_ended(has_succeeded);
         }
 
-        let next = task.step(own, urgency);
+        let next = task.step(own_member, urgency);
         if let Some(job) = next.backup {
             match spawn("backup-upload", move || job.run()) {
                 Ok(thread) => *backup = Some(thread),
@@ -268,60 +293,5 @@ impl Runner {
             }
         }
         next.has_more
-    }
-}
-
-/// Tells core which entries to keep, also while the backup thread waits for the object store.
-struct LogKeeper {
-    member: Arc<SocketMember>,
-    context: Arc<Context>,
-    clocks: Arc<Clocks>,
-    /// Whether the last entries are stored, so that a stopping core need not wait any longer.
-    is_done: AtomicBool,
-    /// Core's last response, or the default after a failed call.
-    response: watch::Sender<KeepLogResponse>,
-}
-
-impl LogKeeper {
-    /// Starts a thread that reports periodically, and that ends when the keeper is dropped.
-    fn start(
-        member: Arc<SocketMember>,
-        context: &Arc<Context>,
-        clocks: &Arc<Clocks>,
-    ) -> Result<Arc<Self>> {
-        let keeper = Arc::new(Self {
-            member,
-            context: Arc::clone(context),
-            clocks: Arc::clone(clocks),
-            is_done: AtomicBool::new(false),
-            response: watch::Sender::default(),
-        });
-        let weak = Arc::downgrade(&keeper);
-        spawn("backup-keep-log", move || {
-            while let Some(keeper) = weak.upgrade() {
-                if catch_unwind(AssertUnwindSafe(|| keeper.send_to_core())).is_err() {
-                    keeper.context.report.record::<()>(BackupStep::Log, Err(panic_error()));
-                }
-                drop(keeper);
-                sleep(KEEP_INTERVAL);
-            }
-        })?;
-        Ok(keeper)
-    }
-
-    /// Sends core the index to keep, the object store's time and `is_done`, and saves the response.
-    fn send_to_core(&self) {
-        if !self.context.settings.stores_log() {
-            return;
-        }
-        let response = self.member.keep_log(KeepLogRequest {
-            stored_index: self.context.keep_from.load(Relaxed),
-            store_unix_ms: self.clocks.store_ms().unwrap_or_default(),
-            is_done: Some(self.is_done.load(Relaxed)),
-        });
-        if let Err(error) = &response {
-            debug!(%error, "the sidecar cannot tell core which entries to keep");
-        }
-        self.response.send_replace(response.unwrap_or_default());
     }
 }

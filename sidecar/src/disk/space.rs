@@ -64,7 +64,7 @@ pub fn measure(directory: &Path) -> io::Result<Volume> {
     let existing = nearest_existing(directory)?;
     let device = fs::metadata(&existing)?.dev();
     let volume = statvfs(&existing)?;
-    Ok(Volume { bytes: listed(device).unwrap_or(volume.bytes), ..volume })
+    Ok(Volume { bytes: bytes_from_sysinfo(device).unwrap_or(volume.bytes), ..volume })
 }
 
 fn nearest_existing(directory: &Path) -> io::Result<PathBuf> {
@@ -75,7 +75,7 @@ fn nearest_existing(directory: &Path) -> io::Result<PathBuf> {
 
 /// The bytes of `device` according to `sysinfo`. No other device is queried, because another file
 /// system may hang.
-fn listed(device: u64) -> Option<Space> {
+fn bytes_from_sysinfo(device: u64) -> Option<Space> {
     let mut disks = Disks::new_with_refreshed_list_specifics(DiskRefreshKind::nothing()).ok()?;
     let disk = disks.iter_mut().find(|disk| disk.id() == Some(device))?;
     disk.refresh_specifics(DiskRefreshKind::nothing().with_storage());

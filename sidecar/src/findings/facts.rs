@@ -26,6 +26,7 @@ const THROTTLED_PERMILLE: u64 = 500;
 pub struct Facts<'a> {
     pub observation: &'a Observation,
     pub verdict: &'a Verdict,
+    /// The settings that can be reloaded.
     pub tunable: &'a Tunable,
     pub disk: &'a DiskState,
     pub compaction: &'a CompactionState,
@@ -68,6 +69,7 @@ impl<'a> Facts<'a> {
         self.current().is_some_and(|response| response.standby.is_some())
     }
 
+    /// The state of consensus in core's newest response, however old that response is.
     fn consensus(&self) -> Option<&'a Consensus> {
         self.observation.response()?.consensus.as_ref()
     }

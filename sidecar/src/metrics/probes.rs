@@ -23,6 +23,7 @@ impl Default for ProbeCounts {
     fn default() -> Self {
         let opts = |name: &str, help: &str| Opts::new(format!("{PREFIX}{name}"), help);
         let counter = |name, help| IntCounter::with_opts(opts(name, help)).expect(VALID);
+        // etcd's names are `etcd_server_healthcheck` and `etcd_server_healthchecks_total`.
         let newest = opts("check", "The newest result of a check that a probe asked for.");
         let total = opts("checks_total", "Checks that probes asked for, by result.");
         Self {
@@ -51,9 +52,9 @@ impl ProbeCounts {
             Probe::Health => return,
         };
         for check in checks {
-            let holds = check.failure().is_none();
-            let status = if holds { "success" } else { "error" };
-            self.newest.with_label_values(&[kind, check.name]).set(holds.into());
+            let passes = check.failure().is_none();
+            let status = if passes { "success" } else { "error" };
+            self.newest.with_label_values(&[kind, check.name]).set(passes.into());
             self.total.with_label_values(&[kind, check.name, status]).inc();
         }
     }

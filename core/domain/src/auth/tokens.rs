@@ -3,8 +3,15 @@
 //! Tokens expire by a replicated clock that the leader advances. All members therefore agree on
 //! expiry, and the clock stands still while the cluster is down or has no leader.
 //!
-//! The hard limits in this file affect the result of a log entry, so they must never change.
-//! `eviction.rs` chooses tokens to end before these limits are reached.
+//! A token becomes invalid in one of two ways:
+//! * It is *removed*: its row is deleted, for example because it has expired.
+//! * It is *ended*: it is issued again to the reserved user [`ENDED_USER`], who has no rights. Its
+//!   row stays until it expires.
+//!
+//! The number of tokens has soft and hard limits. Above a soft limit, `eviction.rs` chooses tokens
+//! to *evict*, and the member that serves the login proposes to end them. At a hard limit, the
+//! login itself removes a token. That affects the result of a log entry, so the hard limits must
+//! never change.
 //!
 //! Methods that return rows do not change the tokens. The caller passes the rows to `apply_rows`.
 
@@ -22,11 +29,13 @@ pub(super) const USER_HARD_LIMIT: usize = 10_000;
 const CLUSTER_HARD_LIMIT: usize = 100_000;
 const USER_HARD_LIMIT_WHEN_FULL: usize = 16;
 
-/// The order in which a user's tokens are evicted: tokens of short-lived clients first, and then
-/// the least recently used. The fields are compared in this order.
+/// A token's position among the tokens of its user. The fields are compared in the order of their
+/// declaration, so tokens of short-lived clients come first, and within each group the least
+/// recently used. A login at a hard limit removes the first token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Whether the token has been renewed at least [`RENEWALS_MAX`] times.
+    /// Whether the token's count of renewals has reached its cap, [`RENEWALS_MAX`]. A client that
+    /// runs a single command, such as etcdctl, does not reach it.
     is_long_lived: bool,
     used_ms: i64,
     hash: TokenHash,
@@ -38,8 +47,8 @@ pub struct Tokens {
     now_ms: i64,
     by_hash: BTreeMap<TokenHash, Token>,
     ranks_by_user: BTreeMap<Arc<str>, BTreeSet<Rank>>,
-    /// Not replicated. It affects only responses, never rows.
-    candidates: Candidates,
+    /// Chooses the tokens to evict. It is not replicated, so it must never affect a row.
+    eviction_candidates: Candidates,
 }
 
 /// Compares only the replicated state. `ranks_by_user` is derived from `by_hash`.
@@ -59,40 +68,48 @@ impl Tokens {
     /// The tokens that these stored rows describe.
     pub fn restore(rows: &[Row]) -> Self {
         let mut tokens = Self::default();
-        // The order of the logins is not stored. The time of the last use approximates it.
+        // Eviction takes the tokens of short-lived clients in the order of their logins. That order
+        // is not stored, so the time of the last use approximates it.
         let mut rows = rows.to_vec();
-        rows.sort_by_key(|row| if let Row::Token(_, Some(it)) = row { it.used_ms } else { 0 });
+        rows.sort_by_key(|row| match row {
+            Row::Token(_, Some(token)) => token.used_ms,
+            _ => 0,
+        });
         tokens.apply_rows(&rows);
         tokens
     }
 
-    /// The number of valid tokens. An evicted token belongs to [`ENDED_USER`] until its row
-    /// expires, and is not counted.
+    /// The number of valid tokens, which excludes the ended ones.
     pub fn count(&self) -> usize {
         self.by_hash.len() - self.ranks_by_user.get(ENDED_USER).map_or(0, BTreeSet::len)
     }
 
-    /// Chooses the tokens to end after the login that wrote `rows`, and remembers the choice.
+    /// Chooses the tokens to evict after the login that wrote `rows`, and remembers the choice.
     /// Returns `None` if no limit is reached.
     pub fn choose_evictions(&mut self, rows: &[Row]) -> Option<Evictions> {
         // `issue` puts the row of the new token last.
         let Some(Row::Token(_, Some(token))) = rows.last() else { return None };
-        // The command that ends a token has the form of a login, but evicts nothing.
+        // Ending a token also goes through `issue`, but it is not a login and evicts nothing.
         if token.is_ended() {
             return None;
         }
         let ranks = self.ranks_by_user.get(&token.user)?;
         let counts = TokenCounts { of_user: ranks.len(), of_cluster: self.count() };
-        let first_long_lived = Rank { is_long_lived: true, used_ms: i64::MIN, hash: [0; 32] };
-        let long_lived = ranks.range(first_long_lived..).map(|rank| rank.hash);
+        // `eviction_candidates` has its own list of the short-lived clients' tokens, so it is given
+        // only the others.
+        let lowest_long_lived = Rank { is_long_lived: true, used_ms: i64::MIN, hash: [0; 32] };
+        let long_lived = ranks.range(lowest_long_lived..).map(|rank| rank.hash);
         let by_hash = &self.by_hash;
         let now_ms = self.now_ms;
         let idle_ms =
             |hash: &TokenHash| by_hash.get(hash).map_or(0, |it| now_ms.saturating_sub(it.used_ms));
-        let due = self.candidates.choose(&token.user, counts, long_lived, idle_ms);
-        // `issue` writes a second row only if it removes a token at a hard limit.
-        let has_forced_one = rows.len() > 1;
-        (has_forced_one || !due.is_empty()).then_some(Evictions { due, has_forced_one })
+        let to_end = self.eviction_candidates.choose(&token.user, counts, long_lived, idle_ms);
+        // `issue` returns a second row only if it removes a token at a hard limit.
+        let has_reached_hard_limit = rows.len() > 1;
+        if to_end.is_empty() && !has_reached_hard_limit {
+            return None;
+        }
+        Some(Evictions { due: to_end, has_forced_one: has_reached_hard_limit })
     }
 
     pub(super) fn apply_rows(&mut self, rows: &[Row]) {
@@ -101,7 +118,7 @@ impl Tokens {
                 Row::Token(hash, token) => self.replace(*hash, token.clone()),
                 Row::Clock(now_ms) => {
                     self.now_ms = *now_ms;
-                    self.candidates.forget_overdue_evictions();
+                    self.eviction_candidates.forget_overdue_evictions();
                 }
                 Row::Switch(_) | Row::User(..) | Row::Role(..) => {}
             }
@@ -109,7 +126,7 @@ impl Tokens {
     }
 
     fn replace(&mut self, hash: TokenHash, token: Option<Token>) {
-        self.candidates.replace(hash, self.by_hash.get(&hash), token.as_ref());
+        self.eviction_candidates.replace(hash, self.by_hash.get(&hash), token.as_ref());
         if let Some(old) = self.by_hash.remove(&hash)
             && let Some(ranks) = self.ranks_by_user.get_mut(&old.user)
         {
@@ -128,7 +145,8 @@ impl Tokens {
     }
 
     /// Returns the row of a new token. If the user is at its limit, a row that removes the user's
-    /// lowest-ranked token comes first.
+    /// lowest-ranked token comes first. `issued_at` is the auth revision at which the password was
+    /// checked.
     pub(super) fn issue(&self, hash: TokenHash, user: Arc<str>, issued_at: u64) -> Vec<Row> {
         let limit = if self.by_hash.len() < CLUSTER_HARD_LIMIT {
             USER_HARD_LIMIT
@@ -145,7 +163,7 @@ impl Tokens {
         removal.into_iter().chain([Row::Token(hash, Some(token))]).collect()
     }
 
-    /// Returns the rows that record the use of these tokens. A token that has ended is not revived.
+    /// Returns the rows that record the use of these tokens. A removed token is not revived.
     pub(super) fn renew(&self, hashes: &[TokenHash]) -> Vec<Row> {
         let renewed = |hash: &TokenHash| {
             let old = self.by_hash.get(hash)?;

@@ -1,7 +1,8 @@
 //! The admin RPCs about this member's Kubernetes pod.
 //!
 //! The preStop hook calls `Drain`. It makes the member unready, and says whether the pod must keep
-//! running because the quorum still needs it (`metastore_domain::cluster::rollout`).
+//! running because the quorum still needs it (`metastore_domain::cluster::rollout`). Only an
+//! *outdated* pod waits, which is a pod that a rollout replaces.
 //!
 //! The sidecar calls `Scale` and `RemoveMember` to keep the member list equal to the pods of its
 //! StatefulSet. The sidecar decides which member to remove
@@ -27,6 +28,10 @@ use crate::api::worker::state::Worker;
 use crate::clock;
 use crate::replica::{Drain, MemberStatus, Phase, Role};
 
+/// A peer counts as connected if it was heard from within this time. Followers exchange no Raft
+/// messages with each other, and only measure their round trip every 2 s.
+const CONTACT_MS: i64 = 5000;
+
 /// Serves `Drain`, which the hook repeats until `waits_for` in the response is empty. An empty
 /// response therefore lets the pod stop. `context` is `None` before the store is open.
 pub(super) fn drain(
@@ -37,26 +42,31 @@ pub(super) fn drain(
     if status.phase() == Phase::Serving {
         status.update(|state| state.phase = Phase::Draining);
     }
-    let Some(context) = context else { return pb::DrainResponse::default() };
+    // A member that has no open store, or is not draining, does not delay its pod.
+    let lets_pod_stop = pb::DrainResponse::default;
+    let Some(context) = context else { return lets_pod_stop() };
     if status.phase() != Phase::Draining {
-        return pb::DrainResponse::default();
+        return lets_pod_stop();
     }
     let settings = context.settings();
     let now_ms = clock::monotonic_ms();
-    let Some(pod) = &settings.pod else { return pb::DrainResponse::default() };
-    let scale = status.scale.get();
-    let mut drain =
-        scale.drain.unwrap_or(Drain { began_at: now_ms, leader_at: now_ms, decision: None });
+    // Without the settings of a pod, the member is not part of a StatefulSet's rollout.
+    let Some(pod) = &settings.pod else { return lets_pod_stop() };
+
+    // `status.scale` keeps the sidecar's last report, and the hook's progress between its calls.
+    let recorded = status.scale.get();
+    let first_call = Drain { began_at: now_ms, had_leader_at: now_ms, decision: None };
+    let mut drain = recorded.drain.unwrap_or(first_call);
     if context.reaches_leader() {
-        drain.leader_at = now_ms;
+        drain.had_leader_at = now_ms;
     }
     let decision = decide(&Facts {
         elapsed: between(drain.began_at, now_ms),
         limit: Duration::from_secs(request.wait_seconds),
-        is_outdated: scale.is_outdated,
+        is_outdated: recorded.is_outdated,
         is_scaled_away: status.scale.is_scaled_away(pod.ordinal),
         is_voter: is_voter(context),
-        leaderless_for: between(drain.leader_at, now_ms),
+        leaderless_for: between(drain.had_leader_at, now_ms),
         others: other_voters(context, now_ms),
     });
     let waits_for = waits_for(&decision);
@@ -90,13 +100,9 @@ fn log_decision(decision: &Decision, waits_for: &str, was_waiting: bool) {
     }
 }
 
-/// A peer counts as connected if it was heard from within this time. Followers exchange no Raft
-/// messages with each other, and only measure their round trip every 2 s.
-const CONTACT_MS: i64 = 5000;
-
 /// Serves `Scale`: records what the sidecar knows about the StatefulSet, and returns what core
 /// knows about the members. `context` is `None` before the store is open.
-pub(super) fn exchange(
+pub(super) fn scale(
     status: &MemberStatus,
     context: Option<&Context>,
     request: &pb::ScaleRequest,
@@ -106,14 +112,16 @@ pub(super) fn exchange(
             Some(replicas) => Replicas::Known(replicas),
             None => Replicas::Unknown(harmless(&request.unknown_because)),
         });
+        // The sidecar sets this if the pod stops but its member stays in the cluster.
         scale.may_stop = request.may_stop;
         // Once the pod is outdated, it stays so even if the rollout is reverted, because the pod is
-        // deleted in either case.
+        // deleted in either case. The order is `None` (unknown), `Some(false)`, `Some(true)`.
         scale.is_outdated = scale.is_outdated.max(request.is_outdated);
     });
+    // Core sets this once its clients are gone, so that removing the member fails no request.
     let may_leave = status.scale.get().may_leave;
     pb::ScaleResponse {
-        members: context.map(pods).unwrap_or_default(),
+        members: context.map(pod_members).unwrap_or_default(),
         is_leader: status.role() == Role::Leader,
         has_leader: status.leader() != 0,
         is_stopping: may_leave || status.phase() == Phase::Draining,
@@ -122,7 +130,7 @@ pub(super) fn exchange(
 }
 
 /// Returns the members whose peer URLs belong to a pod of this StatefulSet.
-fn pods(context: &Context) -> Vec<pb::PodMember> {
+fn pod_members(context: &Context) -> Vec<pb::PodMember> {
     let settings = context.settings();
     let now_ms = clock::monotonic_ms();
     let pod = |member: &Member| {
@@ -136,9 +144,13 @@ fn pods(context: &Context) -> Vec<pb::PodMember> {
     context.replica.status.members().iter().filter_map(pod).collect()
 }
 
-pub(super) async fn remove(worker: &Worker, id: u64) -> Result<pb::RemoveMemberResponse, Status> {
+/// Serves `RemoveMember`, and records the change in the audit log.
+pub(super) async fn remove_member(
+    worker: &Worker,
+    id: u64,
+) -> Result<pb::RemoveMemberResponse, Status> {
     let request = MembersRequest { kind: Kind::Remove.into(), id, ..MembersRequest::default() };
-    let line = Actor::local("RemoveMember").begin_change(members::subject(&request));
-    line.finish(members::change(worker, request, None).await)?;
+    let audit_line = Actor::local("RemoveMember").begin_change(members::subject(&request));
+    audit_line.finish(members::change(worker, request, None).await)?;
     Ok(pb::RemoveMemberResponse {})
 }

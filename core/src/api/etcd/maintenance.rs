@@ -52,13 +52,13 @@ pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedRe
 fn status_errors(context: &Context, leader: u64) -> Vec<String> {
     let member_status = &context.replica.status;
     let mut errors = Vec::new();
-    // `unfit` says why this member turns its clients away, if it does. That reason is reported
-    // instead of a failure to read.
     if leader == 0 {
         errors.push(status::NO_LEADER.text.to_owned());
     } else if member_status.unfit().is_none()
         && let Some(why) = context.read_failure()
     {
+        // A member that is *unfit* turns its clients away. Its reason for that is reported below,
+        // instead of the failure to read.
         errors.push(format!("metastore: {why}"));
     }
     if let Some(why) = member_status.unfit() {
@@ -74,6 +74,7 @@ fn status_errors(context: &Context, leader: u64) -> Vec<String> {
             AlarmKind::NoSpace => "NOSPACE",
             AlarmKind::Corrupt => "CORRUPT",
         };
+        // This is the text that etcd reports, including the space at its end.
         errors.push(format!("memberID:{} alarm:{kind} ", alarm.member));
     }
     errors
@@ -179,10 +180,10 @@ pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedRespon
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
     let pool = &context.admission.read_pools.hashes;
-    let header_at = header::before_read(context);
+    let header_for_revision = header::before_read(context);
     // The revision 0 stands for the newest one.
     let (hashed, revision) = pool.read(call.record.deadline, move || reader.hash_kv(0)).await?;
-    let header = Some(header_at(revision));
+    let header = Some(header_for_revision(revision));
     Ok(EncodedResponse::of(&pb::HashResponse { header, hash: hashed.hash }))
 }
 
@@ -191,11 +192,11 @@ pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<EncodedRe
     let reader = context.replica.reader.clone();
     let requested_revision = request.revision;
     let pool = &context.admission.read_pools.hashes;
-    let header_at = header::before_read(context);
+    let header_for_revision = header::before_read(context);
     let hashing = pool.read(call.record.deadline, move || reader.hash_kv(requested_revision));
     let (hashed, revision) = hashing.await?;
     Ok(EncodedResponse::of(&pb::HashKvResponse {
-        header: Some(header_at(revision)),
+        header: Some(header_for_revision(revision)),
         hash: hashed.hash,
         compact_revision: hashed.compacted,
         hash_revision: hashed.revision,

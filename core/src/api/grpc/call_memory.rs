@@ -89,7 +89,7 @@ impl CallMemory {
         let fits = if is_among_first && (is_urgent || !is_long_lived) {
             share.grow_essential(bytes)
         } else if is_among_first {
-            share.grow_beyond_share(bytes)
+            share.grow_ignoring_holdings(bytes)
         } else {
             share.grow(bytes)
         };
@@ -119,7 +119,7 @@ impl CallMemory {
         }
         let refusal = status::TOO_MANY_REQUESTS;
         let share = context.admission.memory.share(Held::Calls, &remote.connection.client.memory);
-        let share = share.take(CALL_BYTES + metadata_bytes(head)).ok_or(refusal)?;
+        let share = share.try_with_bytes(CALL_BYTES + metadata_bytes(head)).ok_or(refusal)?;
         Ok(Some(Arc::new(Self { account: Account::Client { _share: share }, refusal })))
     }
 

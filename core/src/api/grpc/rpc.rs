@@ -36,7 +36,7 @@ where
 {
     let record = Arc::clone(&call.record);
     let handling = async move {
-        let (message, admission, _charged_bytes) = only_message(&call, body).await?;
+        let (message, admission, _charged_bytes) = admit_request(&call, body).await?;
         Ok::<_, Status>((handler(call, message).await?, admission))
     };
     handling.map(move |handled| {
@@ -58,7 +58,7 @@ where
 {
     let record = Arc::clone(&call.record);
     let responding = async {
-        let (message, admission, _) = only_message(&call, body).await?;
+        let (message, admission, _) = admit_request(&call, body).await?;
         let responses = handler(call, message).await?;
         let count = move |messages, bytes| count_sent(&record, &admission, messages, bytes);
         Ok(StreamBody::new(responses, Box::new(count)))
@@ -67,7 +67,7 @@ where
 }
 
 /// Serves a call with a stream of requests and a stream of responses.
-pub async fn streams<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
+pub async fn bidirectional<M, F, W>(call: Call, body: RequestBody, handler: F) -> Response<Body>
 where
     M: FromWire,
     F: Fn(Call, Messages<M>) -> W + Send,
@@ -112,7 +112,7 @@ fn grpc_response(body: Body) -> Response<Body> {
 /// services copy their fields instead of referring to those bytes. For a long request of these
 /// services, the bytes are therefore returned too, and the request stays charged while the caller
 /// keeps them.
-async fn only_message<M: FromWire>(
+async fn admit_request<M: FromWire>(
     call: &Call,
     body: RequestBody,
 ) -> Result<(M, Admission, Option<Bytes>), Status> {

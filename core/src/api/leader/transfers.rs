@@ -58,6 +58,7 @@ pub async fn transfer_on_request(context: &Context, to: u64) -> Result<(), Reque
 /// Transfers the leadership, and concurrently sends the backoff to the other voters. It is not left
 /// to the regular pings, because this member may stop right after the transfer.
 pub async fn transfer_with_backoff(context: &Context, to: u64) -> Result<(), RequestError> {
+    // `refresh` pings the voters at once, and each ping carries the backoff.
     let (transferred, ()) = tokio::join!(transfer(context, to), candidates::refresh(context));
     transferred
 }

@@ -67,7 +67,7 @@ impl Rates {
     /// Registers a connection from `address` whose calls count for the client `name`.
     pub fn connect_as(&self, name: ClientName, address: SocketAddr) -> Connection {
         let rules = self.rules.load();
-        let forget = |slot_index: usize| rules.every().for_each(|rate| rate.forget(slot_index));
+        let forget = |slot_index: usize| rules.all_rates().for_each(|rate| rate.forget(slot_index));
         self.clients.connect_as(name, address, forget)
     }
 
@@ -175,13 +175,13 @@ impl Rates {
         let rules = self.rules.load();
         let now = limiter::now();
         self.clients
-            .tidy(|slot_index| rules.every().all(|rate| rate.has_recovered(slot_index, now)));
+            .tidy(|slot_index| rules.all_rates().all(|rate| rate.has_recovered(slot_index, now)));
     }
 
     /// Measures how much of each rule was used in `elapsed`, the time since the previous
     /// measurement.
     pub fn measure(&self, elapsed: Duration) {
-        self.rules.load().every().for_each(|rate| rate.measure(elapsed));
+        self.rules.load().all_rates().for_each(|rate| rate.measure(elapsed));
     }
 
     /// Reports the counts and the use of each rule. The trial rules come last.

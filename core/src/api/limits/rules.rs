@@ -1,7 +1,11 @@
 //! Selects the rate limits (*rules*) that apply to a call, and combines their decisions.
 //!
 //! A rule limits calls or bytes, for each client separately or for all clients together. An
-//! enforced rule delays or refuses calls. A trial rule only counts what it would have done.
+//! enforced rule delays or refuses calls. A trial rule only counts what it would have done. A
+//! [`Rate`] is a rule together with its state, in which each client has a numbered slot.
+//!
+//! The *call type* selects the rules for a call. For an RPC, it is the RPC's index in [`RPCS`]. Two
+//! more call types, [`READING_TXN`] and [`PLAIN_HTTP`], have the numbers after the last RPC.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,8 +19,7 @@ use super::admission::{Admission, Reservation, TooMany};
 use super::clients::Connection;
 use super::limiter::{Counts, Rate, Verdict};
 
-/// The call type of transactions that only read. A call type selects the rules for a call. The call
-/// type of an RPC is its index in [`RPCS`], and this type and the next follow those indexes.
+/// The call type of transactions that only read.
 pub const READING_TXN: usize = RPCS.len();
 /// The call type of plain HTTP requests.
 pub(super) const PLAIN_HTTP: usize = READING_TXN + 1;
@@ -137,7 +140,7 @@ impl Rules {
         Self { by_call_type: by_call_type.collect(), enforced, trial, wait: settings.wait }
     }
 
-    pub(super) fn every(&self) -> impl Iterator<Item = &Arc<Rate>> {
+    pub(super) fn all_rates(&self) -> impl Iterator<Item = &Arc<Rate>> {
         self.enforced.iter().chain(&self.trial)
     }
 

@@ -22,17 +22,20 @@ use crate::api::worker::proposals::AS_MEMBER;
 use crate::api::worker::state::Worker;
 use crate::replica::Role;
 
+/// The boot id of a process that has not been identified.
+const UNKNOWN_BOOT: u64 = 0;
 /// At most this many URLs of a claim are tried.
 const URLS_MAX: usize = 8;
-/// The timeout for both steps of [`reach_at`] together: connecting, and the call of `Meet`.
+/// The timeout for both steps of [`reach_at`] together: connecting, and the handshake.
 const REACH_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 
 /// Counts the failed attempts of one link to reach a process that has called this member.
 #[derive(Debug, Default)]
 pub(super) struct MoveDetector {
-    /// The claim to which `failures` refers. A different claim resets the count.
+    /// The claim of a process that the link has not reached.
     claim: Option<Claim>,
-    failures: usize,
+    /// The attempts that have ended since `claim` was first seen.
+    failed_attempts: usize,
     /// The last reason for a refusal that was logged. It is not logged again.
     logged_refusal: String,
 }
@@ -43,18 +46,15 @@ impl MoveDetector {
     /// not take part in committing its own move.
     pub(super) async fn after_attempt(&mut self, worker: &Worker, peer: &Peer) {
         let context = &worker.context;
+        // The view is a copy of what this member knows about the others.
         let mut view = context.view();
-        // A claim matters only if it comes from a process other than the one that the link knows.
-        let is_unreached = |claim: &Claim| claim.boot != 0 && claim.boot != peer.boot();
-        let claim = view.claims.remove(&peer.id).filter(is_unreached);
-        // The attempt after which a claim is first seen does not count for that claim.
-        self.failures = if claim == self.claim { self.failures + 1 } else { 0 };
-        self.claim = claim;
+        self.count_attempt(peer, view.claims.remove(&peer.id));
         let listed_urls = view.own.list.urls_of(peer.id);
         let Some(claim) = &self.claim else { return };
-        let has_tried_all = self.failures >= peer.urls.len();
+        let has_tried_all = self.failed_attempts >= peer.urls.len();
         let claims_new_urls = !listed_urls.is_empty() && claim.urls != listed_urls;
-        if !has_tried_all || !claims_new_urls || context.replica.status.role() != Role::Leader {
+        let seems_moved = has_tried_all && claims_new_urls;
+        if !seems_moved || context.replica.status.role() != Role::Leader {
             return;
         }
         let name = context.replica.status.name_of(peer.id);
@@ -78,6 +78,16 @@ impl MoveDetector {
             Err(_logged) => {}
         }
     }
+
+    /// Counts the attempt as failed if the link has still not reached the process that made
+    /// `claim`.
+    fn count_attempt(&mut self, peer: &Peer, claim: Option<Claim>) {
+        let is_unreached = |claim: &Claim| claim.boot != UNKNOWN_BOOT && claim.boot != peer.boot();
+        let claim = claim.filter(is_unreached);
+        // The attempt after which a claim is first seen does not count for that claim.
+        self.failed_attempts = if claim == self.claim { self.failed_attempts + 1 } else { 0 };
+        self.claim = claim;
+    }
 }
 
 /// Verifies that the claimed URLs lead to member `id`, and replicates them as its new peer URLs.
@@ -94,15 +104,19 @@ async fn admit(worker: &Worker, id: u64, claim: &Claim) -> Result<Vec<String>, S
     }
     let found = found.ok_or("it does not respond there; check its peer URLs and the firewall")?;
     // Propose only if the other members form a quorum. Otherwise the entry would stay in the log,
-    // and the original member could commit it when it returns.
+    // and the original member could commit it when it returns. A ReadIndex request succeeds only
+    // with a quorum, and the link to the moved member is closed.
     worker.read_index().await.map_err(|_late| "the other members have no quorum")?;
     let view = context.view();
-    let first_urls = context.peers.first_urls.get().map_or(&[][..], Vec::as_slice);
+    let bootstrap_urls = context.peers.first_urls.get().map_or(&[][..], Vec::as_slice);
     let acknowledged_index =
         context.replica.status.followers().iter().find(|it| it.id == id).map_or(0, |it| it.matched);
-    view.check_move(&found, first_urls, acknowledged_index)
+    view.check_move(&found, bootstrap_urls, acknowledged_index)
         .map_err(|refusal| refusal.to_string())?;
-    if context.replica.status.role() != Role::Leader || view.own.list.urls_of(id) == peer_urls {
+    // During the waits above, this member may have lost the leadership, or the URLs may have been
+    // updated already.
+    let is_leader = context.replica.status.role() == Role::Leader;
+    if !is_leader || view.own.list.urls_of(id) == peer_urls {
         return Err("the leader or the member list has changed".to_owned());
     }
     let update = Command::ChangeMember(MemberChange::Update { id, peer_urls: peer_urls.clone() });

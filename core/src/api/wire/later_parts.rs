@@ -15,7 +15,7 @@ use futures_util::stream::try_unfold;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::response::{Later, Next};
+use super::response::{Later, ReadNextPart};
 use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply, Turn};
 use crate::api::read_pool::{PendingRead, ReadPool};
 use crate::api::status;
@@ -36,55 +36,69 @@ type Part = (Bytes, Option<Share>);
 
 pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + Send>>;
 
-/// Returns the stream of the parts of `later`. Each part is charged to the same client as `memory`.
+/// Returns the stream of the parts of `later`, the portion of a response that is still in the
+/// store. Each part is charged to the same client as `memory`. Without `memory`, nothing is
+/// charged.
 pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
     let Later { len, longest, next } = later;
-    let memory = memory.map(|memory| memory.for_message(len));
-    let rest = Rest { remaining_len: len, longest, memory, turn_began: None };
-    Box::pin(try_unfold((rest, PartSource::Idle(next)), |(rest, source)| rest.next_part(source)))
+    let empty_share = memory.map(|memory| memory.for_message(len));
+    let remainder =
+        Remainder { remaining_len: len, longest_row_len: longest, empty_share, turn_began: None };
+    Box::pin(try_unfold((remainder, PartSource::NotStarted(next)), |(remainder, source)| {
+        remainder.next_part(source)
+    }))
 }
 
 /// The remainder of a message that has not been passed to the connection yet.
-struct Rest {
+struct Remainder {
     remaining_len: usize,
-    /// The length of the longest row, by which a part may exceed the requested length.
-    longest: usize,
-    memory: Option<Share>,
+    /// A part may exceed the requested length by this much.
+    longest_row_len: usize,
+    /// Identifies the client and the kind of memory. Each part gets a share like this one.
+    empty_share: Option<Share>,
     /// When the current [`TURN`] began.
     turn_began: Option<Instant>,
 }
 
 /// Whether the next part is already being read ahead.
 enum PartSource {
-    Idle(Next),
-    Reading(Reading),
+    NotStarted(ReadNextPart),
+    ReadAhead(PartRead),
 }
 
 /// A read of one part.
-struct Reading {
-    read: PendingRead<Read>,
+struct PartRead {
+    read: PendingRead<ReadOutcome>,
+    /// The charge for the part.
     memory: Option<Share>,
 }
 
-/// The part that was read, and the function that makes the next one.
-type Read = (Result<Option<Bytes>, Status>, Next);
+struct ReadOutcome {
+    /// `None` at the end of the message.
+    part: Result<Option<Bytes>, Status>,
+    /// The function that has read this part, and that reads the following one.
+    read_next: ReadNextPart,
+}
 
-impl Rest {
+/// The state of the stream between two parts.
+type StreamState = (Remainder, PartSource);
+
+impl Remainder {
     /// Returns the next part together with the state for the following call, as `try_unfold`
     /// expects. Returns `None` at the end of the message.
     async fn next_part(
         mut self,
         source: PartSource,
-    ) -> Result<Option<(Part, (Self, PartSource))>, Status> {
-        let Reading { read, memory } = match source {
-            PartSource::Reading(reading) => reading,
-            PartSource::Idle(next) => {
+    ) -> Result<Option<(Part, StreamState)>, Status> {
+        let PartRead { read, memory } = match source {
+            PartSource::ReadAhead(read) => read,
+            PartSource::NotStarted(read_next) => {
                 let bytes = self.part_bytes();
                 let memory = self.wait_for_memory(bytes).await?;
-                Reading::start(next, bytes, memory)
+                PartRead::start(read_next, bytes, memory)
             }
         };
-        let (part, next) = read.finish().await?;
+        let ReadOutcome { part, read_next } = read.finish().await?;
         let part = match part? {
             Some(part) if part.len() <= self.remaining_len => part,
             None if self.remaining_len == 0 => return Ok(None),
@@ -95,16 +109,19 @@ impl Rest {
         };
         self.remaining_len -= part.len();
         let source = match self.try_reserve_ahead() {
-            Some(share) => PartSource::Reading(Reading::start(next, LONG_PART_BYTES, Some(share))),
-            None => PartSource::Idle(next),
+            Some(share) => {
+                PartSource::ReadAhead(PartRead::start(read_next, LONG_PART_BYTES, Some(share)))
+            }
+            None => PartSource::NotStarted(read_next),
         };
-        Ok(Some(((part, memory), (self, source))))
+        let charged_part = (part, memory);
+        Ok(Some((charged_part, (self, source))))
     }
 
     /// Reserves the memory for reading the next part ahead. Returns `None` if there is no next
     /// part, or if the memory is not available without waiting.
     fn try_reserve_ahead(&self) -> Option<Share> {
-        let mut share = self.memory.as_ref().filter(|it| it.is_ample())?.another();
+        let mut share = self.empty_share.as_ref().filter(|it| it.is_ample())?.another();
         if self.remaining_len == 0 {
             return None;
         }
@@ -115,7 +132,7 @@ impl Rest {
     /// The length to request for a part that was not read ahead. It is never a long part, and it
     /// shrinks when memory is scarce, unless the remainder is small anyway.
     fn part_bytes(&self) -> usize {
-        let supply = match &self.memory {
+        let supply = match &self.empty_share {
             Some(memory) if self.remaining_len > SMALL_MESSAGE_BYTES => {
                 memory.supply().min(Supply::Moderate)
             }
@@ -126,7 +143,7 @@ impl Rest {
 
     /// Waits for the memory of a part.
     async fn wait_for_memory(&mut self, bytes: usize) -> Result<Option<Share>, Status> {
-        let Some(memory) = &self.memory else { return Ok(None) };
+        let Some(memory) = &self.empty_share else { return Ok(None) };
         if self.turn_began.is_some_and(|began| began.elapsed() >= TURN) {
             self.turn_began = None;
         }
@@ -140,13 +157,15 @@ impl Rest {
 
     /// The memory to charge for a part that is requested with the length `bytes`.
     fn charge_for(&self, bytes: usize) -> usize {
-        self.remaining_len.min(bytes + self.longest)
+        self.remaining_len.min(bytes + self.longest_row_len)
     }
 }
 
-impl Reading {
-    fn start(mut next: Next, bytes: usize, memory: Option<Share>) -> Self {
-        Self { read: READERS.start(None, move || (next(bytes), next)), memory }
+impl PartRead {
+    fn start(mut read_next: ReadNextPart, bytes: usize, memory: Option<Share>) -> Self {
+        let deadline = None;
+        let read_part = move || ReadOutcome { part: read_next(bytes), read_next };
+        Self { read: READERS.start(deadline, read_part), memory }
     }
 }
 
@@ -169,7 +188,7 @@ mod tests {
         let budget = Budget::new(1 << 30);
         let held = [(1, own), (2, others), (3, others)].map(|(last, bytes)| {
             let connection = clients.connect(([10, 0, 0, last], 1).into(), drop);
-            budget.share(Held::Responses, &connection.client.memory).take(bytes).unwrap()
+            budget.share(Held::Responses, &connection.client.memory).try_with_bytes(bytes).unwrap()
         });
         let (note, noted) = mpsc::sync_channel(16);
         let next = Box::new(move |bytes| Ok(note.send(bytes).ok().map(|()| Bytes::from("a"))));

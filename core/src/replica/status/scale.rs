@@ -32,7 +32,7 @@ pub struct ScaleState {
 pub struct Drain {
     pub began_at: i64,
     /// When the member last had a leader.
-    pub leader_at: i64,
+    pub had_leader_at: i64,
     pub decision: Option<Decision>,
 }
 

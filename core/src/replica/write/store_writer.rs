@@ -4,6 +4,8 @@
 //! is a large change, such as a delete of many keys, which would not fit into memory. Some of its
 //! rows are *spilled*, that is, written earlier in batches of their own. Readers ignore these rows
 //! until their revision is visible, and after a crash the entry is applied again.
+//!
+//! "I3" in the assertions is the invariant "One write" of ARCHITECTURE.md.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use crate::store::snapshot::entry_revisions::EntryRevisions;
 use crate::store::{Applied, Batch, Column, Store};
 
 /// The sizes of the parts into which a large change is divided, so that it never has to fit into
-/// memory or into one write.
+/// memory or into one write, and the size from which a value is stored apart from its row.
 #[derive(Debug, Clone, Copy)]
 pub struct PartSizes {
     /// The number of keys that a delete reads at once.
@@ -39,7 +41,8 @@ impl PartSizes {
 }
 
 /// Collects the rows of the next write. It records each call to the store in `status`
-/// (`enter_apply` and `leave_apply`), so that a call that hangs can be detected.
+/// (`enter_apply` and `leave_apply`), so that a call that hangs can be detected. Each `enter_apply`
+/// replaces the previous record, so consecutive calls need no `leave_apply` between them.
 #[derive(Debug)]
 pub(crate) struct StoreWriter {
     store: Store,
@@ -81,8 +84,8 @@ impl StoreWriter {
         }
     }
 
-    /// Resumes recording revisions and keeping the log for backups, if the previous process did so
-    /// up to the entry `applied`.
+    /// Called at the start. If the store contains the recorded revisions up to the entry `applied`,
+    /// the previous process was keeping the log for backups, and this process continues to do so.
     pub(crate) fn resume_revisions(&mut self, applied: u64) -> Result<(), Fault> {
         if let Some(revisions) = EntryRevisions::resume(self.store.engine().newest(), applied)? {
             self.revisions = revisions;
@@ -137,12 +140,19 @@ impl StoreWriter {
         status.leave_apply();
         batch.clear();
 
-        if let Some(changes) = self.quota_changes.take() {
+        self.update_counts(machine.revision)
+    }
+
+    /// Updates what is kept in memory about the store's keys, after the write of `revision`.
+    fn update_counts(&mut self, revision: i64) -> Result<(), Fault> {
+        let Self { store, status, count_changes, quota_changes, .. } = self;
+        if let Some(changes) = quota_changes.take() {
             changes.publish();
         }
-        store.counts().apply_changes(&std::mem::take(count_changes), machine.revision);
+        store.counts().apply_changes(&std::mem::take(count_changes), revision);
+        // Gaps are ranges of deleted keys that scans can skip. Finding them may read the store.
         status.enter_apply(Operation::StoreRead);
-        store.counts().settle_gaps(store.engine().newest(), machine.revision)?;
+        store.counts().settle_gaps(store.engine().newest(), revision)?;
         status.leave_apply();
         Ok(())
     }
@@ -167,7 +177,8 @@ impl StoreWriter {
             }
             self.account_for(mutation)?;
             self.to_spill.add(mutation);
-            // A batch must end with a row that is written only once; see `spill`.
+            // A batch must end with a row that is written only once; see `spill`. These mutations
+            // end with a row of `events`, `garbage` or `births`.
             let may_end_batch =
                 matches!(mutation, Mutation::LogEvent(_) | Mutation::LogBirth { .. });
             if may_end_batch && self.to_spill.encoded_bytes() > self.sizes.bytes {

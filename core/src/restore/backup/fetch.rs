@@ -133,13 +133,21 @@ impl Fetch<'_> {
         };
 
         let holder = writes_lock.then(|| Id(rand::random()));
-        let avoids_damage = matches!(goal, Goal::Restore(_));
+        let may_replace_damaged = matches!(goal, Goal::Restore(_));
         let command = &|source: &str, revision| match goal {
             Goal::Restore(command) => command.of(source, revision),
             Goal::Verification => String::new(),
         };
-        let restore =
-            Restore { archive, identities, until, since_ms, avoids_damage, holder, retry, command };
+        let restore = Restore {
+            archive,
+            identities,
+            until,
+            since_ms,
+            may_replace_damaged,
+            holder,
+            retry,
+            command,
+        };
         let outcome = match restore.run(&mut target) {
             Ok(outcome) => outcome,
             Err(error) => return Err(target.local_fault.unwrap_or_else(|| fault(error))),
@@ -239,7 +247,7 @@ impl NewStore<'_, '_> {
         } else {
             Budget::fixed(CACHE_BYTES + filter_bytes)
         };
-        let engine = RocksEngine::open_within(self.state, OpenMode::Existing, budget)?;
+        let engine = RocksEngine::open_with_budget(self.state, OpenMode::Existing, budget)?;
         let store = Store::new(Arc::new(engine));
         verify_against_manifest(&store, manifest)?;
         self.log = Some(LogReplay::open(store, self.state)?);

@@ -166,7 +166,7 @@ impl ConnectionLimit {
     /// Charges a new connection to the memory budget. Returns `None` if there is no memory for it.
     fn charge(&self, has_tls: bool, connection: &Arc<ConnectionMemory>) -> Option<Share> {
         let share = self.context.admission.memory.common_share(Held::Connections);
-        let share = share.take(connection_bytes(has_tls))?;
+        let share = share.try_with_bytes(connection_bytes(has_tls))?;
         match self.overcommit() {
             Overcommit::None => {}
             Overcommit::Fits => self.add_overcommitted(connection),

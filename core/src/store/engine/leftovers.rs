@@ -8,7 +8,7 @@ use std::path::Path;
 use metastore_domain::Fault;
 use rocksdb::DB;
 
-use super::rocks::fault;
+use super::rocks_errors::fault;
 use super::rocks_options::for_reading;
 use crate::disk::faults::io_fault;
 

@@ -9,6 +9,8 @@ pub mod memory;
 mod read_ahead;
 pub mod rocks;
 mod rocks_calls;
+mod rocks_columns;
+pub(crate) mod rocks_errors;
 mod rocks_flush;
 pub(super) mod rocks_options;
 mod rocks_rows;

@@ -3,7 +3,6 @@
 //! RocksDB's write-ahead log is off. All columns are flushed atomically, so the files always show
 //! one moment, and the raft log contains all later writes.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,8 +16,8 @@ use rocksdb::properties::{
     PropName, TOTAL_SST_FILES_SIZE,
 };
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, LiveFile,
-    Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, LiveFile, ReadOptions, ReadTier,
+    WriteBatch, WriteOptions,
 };
 
 use super::budget::{Budget, DataBytes};
@@ -27,23 +26,19 @@ use super::level_zero::{FILES_FOR_READS, LevelZero};
 use super::manifest;
 use super::read_ahead::ReadAhead;
 use super::rocks_calls::compact_files;
+use super::rocks_columns::open_columns;
+use super::rocks_errors::fault;
 use super::rocks_flush;
-use super::rocks_options::{Memory, Removals, of_column, of_database};
+use super::rocks_options::{Memory, Removals, column_options};
 use super::rocks_rows::FileRows;
 use super::rocks_verify::{verify_files, verify_open};
 use super::small_files;
 use super::warm_order::{self, Table};
 use super::write_load::WriteLoad;
-use crate::disk::faults::{damaged, disk_fault, newer};
+use crate::disk::faults::damaged;
 use crate::disk::volume::volume_bytes;
 use crate::store::batch::{Batch, WriteRef};
 use crate::store::columns::Column;
-
-/// Every directory of this format has the first 12 columns. A column that a later version adds may
-/// be missing.
-const FIRST_COLUMNS: usize = 12;
-/// RocksDB creates this column family in each database. It stays empty.
-const DEFAULT_COLUMN: &str = "default";
 
 /// Whether a missing database is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,10 +51,13 @@ pub enum OpenMode {
 
 pub struct RocksEngine {
     db: Arc<DB>,
+    /// The rows that the compaction filters are to remove.
     removals: Removals,
     file_rows: FileRows,
     read_ahead: ReadAhead,
+    /// Decides how many files of the column `latest` may wait in level 0.
     level_zero: LevelZero,
+    /// Measures whether the store is too busy for optional compactions.
     write_load: WriteLoad,
     /// `compact_tombstones` has made its first, more thorough pass.
     has_compacted_tombstones: AtomicBool,
@@ -74,13 +72,14 @@ impl std::fmt::Debug for RocksEngine {
 }
 
 impl RocksEngine {
-    /// As [`Self::open_within`], with a block cache of a fixed size.
+    /// As [`Self::open_with_budget`], with a block cache of a fixed size.
     pub fn open(path: &Path, mode: OpenMode, cache_bytes: usize) -> Result<Self, Fault> {
-        Self::open_within(path, mode, Budget::fixed(cache_bytes as u64))
+        Self::open_with_budget(path, mode, Budget::fixed(cache_bytes as u64))
     }
 
-    /// Opens the database at `path`, or creates it when the data directory is new.
-    pub fn open_within(path: &Path, mode: OpenMode, budget: Budget) -> Result<Self, Fault> {
+    /// Opens the database at `path`, or creates it when the data directory is new. `budget`
+    /// limits its memory and its open files.
+    pub fn open_with_budget(path: &Path, mode: OpenMode, budget: Budget) -> Result<Self, Fault> {
         // The directory itself may not exist yet.
         let volume = path.parent().map_or(0, volume_bytes);
         let removals = Removals::default();
@@ -88,13 +87,12 @@ impl RocksEngine {
         let mut columns = Vec::new();
         for column in Column::ALL {
             let options =
-                of_column(column, &memory, &removals).map_err(|error| fault(path, &error))?;
+                column_options(column, &memory, &removals).map_err(|error| fault(path, &error))?;
             columns.push((column.name(), options));
         }
         let is_new = mode == OpenMode::Create;
         let db = open_columns(path, is_new, &memory, columns)?;
-        // `read_only` supplies the initial values of the other fields. The database is writable.
-        let mut engine = Self { removals, memory: Some(memory), ..Self::read_only(db) };
+        let mut engine = Self::new(db, removals, Some(memory));
         let db = Arc::clone(&engine.db);
         engine.read_ahead.start(move |key| reads::load_value(&db, key));
         engine.tune();
@@ -104,15 +102,19 @@ impl RocksEngine {
     /// Wraps a database that was opened read-only. It may lack the columns that the caller does not
     /// read.
     pub(crate) fn read_only(db: DB) -> Self {
+        Self::new(db, Removals::default(), None)
+    }
+
+    fn new(db: DB, removals: Removals, memory: Option<Memory>) -> Self {
         Self {
             db: Arc::new(db),
-            removals: Removals::default(),
+            removals,
             file_rows: FileRows::default(),
             read_ahead: ReadAhead::default(),
             level_zero: LevelZero::default(),
             write_load: WriteLoad::default(),
             has_compacted_tombstones: AtomicBool::new(false),
-            memory: None,
+            memory,
         }
     }
 
@@ -141,15 +143,15 @@ impl RocksEngine {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         let mut rows = self.db.raw_iterator_cf_opt(self.family(column)?, options);
-        let mut left = keys;
-        while let Some(next) = left.first() {
+        let mut remaining = keys;
+        while let Some(next) = remaining.first() {
             rows.seek(next);
             let Some(found) = rows.key() else { break };
             if found == next {
                 return Ok(true);
             }
-            let missing_count = left.partition_point(|key| key[..] < *found);
-            left = left.get(missing_count..).unwrap_or_default();
+            let missing_count = remaining.partition_point(|key| key[..] < *found);
+            remaining = remaining.get(missing_count..).unwrap_or_default();
         }
         rows.status().map_err(|error| self.fault(&error))?;
         Ok(false)
@@ -181,66 +183,6 @@ fn family_of<'f>(families: &[&'f ColumnFamily], column: Column) -> &'f ColumnFam
 pub fn verify_closed(path: &Path) -> Result<(), Fault> {
     manifest::warn_if_too_large(path);
     verify_files(path).map_err(|error| fault(path, &error))
-}
-
-/// Opens a database. `known` are the columns of this program, in the order of their numbers.
-fn open_columns(
-    path: &Path,
-    is_new: bool,
-    memory: &Memory,
-    known: Vec<(&'static str, Options)>,
-) -> Result<DB, Fault> {
-    let options = of_database(path, is_new, memory).map_err(|error| fault(path, &error))?;
-    if !is_new {
-        manifest::warn_if_too_large(path);
-        let found = DB::list_cf(&options, path).map_err(|error| fault(path, &error))?;
-        let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
-        check_columns(path, &found, &names)?;
-    }
-    let families =
-        known.into_iter().map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
-    DB::open_cf_descriptors(&options, path, families).map_err(|error| fault(path, &error))
-}
-
-/// Refuses a database with the wrong columns.
-///
-/// A column that a later version has added may be missing, and RocksDB creates it. The first
-/// [`FIRST_COLUMNS`] columns must exist, because a lost column must not come back empty. An unknown
-/// column belongs to a newer version, and this version would not keep it up to date.
-fn check_columns(path: &Path, found: &[String], known: &[&str]) -> Result<(), Fault> {
-    let path = path.display();
-    let is_known = |name: &String| name == DEFAULT_COLUMN || known.contains(&name.as_str());
-    if let Some(unknown) = found.iter().find(|name| !is_known(name)) {
-        return Err(newer(format!("{path}: the column {unknown} is unknown")));
-    }
-    match known.iter().take(FIRST_COLUMNS).find(|name| !found.iter().any(|it| it == *name)) {
-        Some(lost) => Err(damaged(format!("{path}: the column {lost} is missing")).of_rows()),
-        None => Ok(()),
-    }
-}
-
-/// RocksDB returns errors of the operating system as text.
-const IO_ERRORS: [(&str, ErrorKind); 5] = [
-    // A missing file counts as damage to the data, and not as a failure of the disk.
-    ("No such file or directory", ErrorKind::NotFound),
-    ("Permission denied", ErrorKind::PermissionDenied),
-    ("Read-only file system", ErrorKind::ReadOnlyFilesystem),
-    ("No space left on device", ErrorKind::StorageFull),
-    ("Disk quota exceeded", ErrorKind::QuotaExceeded),
-];
-
-/// The kinds of RocksDB's errors that mean damage. The text of an error begins with its kind.
-const DAMAGE: [&str; 3] = ["Corruption:", "Invalid argument:", "NotFound:"];
-
-/// Turns an error of RocksDB into a fault. `path` is the directory of the database.
-pub(crate) fn fault(path: &Path, error: &impl AsRef<str>) -> Fault {
-    let error = error.as_ref();
-    let what = format!("{}: {error}", path.display());
-    if DAMAGE.iter().any(|kind| error.starts_with(kind)) {
-        return damaged(what).of_rows();
-    }
-    let known = IO_ERRORS.iter().find(|(text, _)| what.contains(text));
-    disk_fault(what, known.map_or(ErrorKind::Other, |(_, kind)| *kind)).of_rows()
 }
 
 impl Engine for RocksEngine {
@@ -301,13 +243,13 @@ impl Engine for RocksEngine {
         // Only a compaction drops rows, so they must be in files first.
         self.flush()?;
         // One file at a time, so that other disk work can run in between.
-        let mut left = self.files(Column::History)?;
-        while let Some(file) = left.pop() {
+        let mut remaining = self.files(Column::History)?;
+        while let Some(file) = remaining.pop() {
             self.rewrite(Column::History, &file.first, &file.last)?;
             // The rewrite has also replaced the files that overlap this file, which are often all
             // the others.
             let live = self.files(Column::History)?;
-            left.retain(|file| live.contains(file));
+            remaining.retain(|file| live.contains(file));
         }
         Ok(())
     }
@@ -372,15 +314,18 @@ impl Engine for RocksEngine {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         let files = self.db.live_files().map_err(|error| self.fault(&error))?;
-        let awaits_compaction =
+        let is_level_zero_of_latest =
             |file: &LiveFile| file.level == 0 && file.column_family_name == Column::Latest.name();
-        // While writes prevail, more files than usual wait in level 0 (`level_zero.rs`).
-        let waiting = files.iter().filter(|file| awaits_compaction(file)).count();
-        let are_deferred = waiting > FILES_FOR_READS.into();
+        // If the load consists mostly of writes, the compaction of these files is deferred, so
+        // there are more of them than usual (`level_zero.rs`).
+        let level_zero_count = files.iter().filter(|file| is_level_zero_of_latest(file)).count();
+        let is_level_zero_deferred = level_zero_count > FILES_FOR_READS.into();
         for file in files {
-            let has_obsolete_rows =
-                file.num_deletions > 0 || (are_deferred && awaits_compaction(&file));
-            if has_obsolete_rows && let Some(family) = self.db.cf_handle(&file.column_family_name) {
+            let has_tombstones = file.num_deletions > 0;
+            let is_deferred = is_level_zero_deferred && is_level_zero_of_latest(&file);
+            if (has_tombstones || is_deferred)
+                && let Some(family) = self.db.cf_handle(&file.column_family_name)
+            {
                 self.db.compact_range_cf_opt(family, file.start_key, file.end_key, &options);
             }
         }
@@ -397,8 +342,9 @@ impl Engine for RocksEngine {
         chosen.retain(|file| {
             file.column_family_name == column.name() && file.num_deletions >= TOMBSTONES_MIN
         });
-        // The first call rewrites every chosen file, because scans can skip most tombstones that
-        // this process has written, but none from before its start.
+        // The first call rewrites every chosen file. Scans can skip most tombstones that this
+        // process has written, because it tracks its deletes in memory, but none from before its
+        // start.
         let is_first = !self.has_compacted_tombstones.swap(true, Ordering::Relaxed);
         if !is_first && !chosen.is_empty() {
             // Later calls wait until the tombstones amount to a quarter of the rows. Even a small
@@ -422,27 +368,33 @@ impl Engine for RocksEngine {
     }
 
     fn merge_small_files(&self) -> bool {
-        fn level(file: &LiveFile) -> (&str, i32) {
+        fn column_and_level(file: &LiveFile) -> (&str, i32) {
             (&file.column_family_name, file.level)
         }
         let mut files = self.db.live_files().unwrap_or_default();
         // RocksDB itself bounds the number of files in level 0.
         files.retain(|file| file.level > 0);
-        files.sort_by(|a, b| (level(a), &a.start_key).cmp(&(level(b), &b.start_key)));
-        let rules = small_files::rules(self.write_load.measure_is_busy(Instant::now()));
-        for of_level in files.chunk_by(|a, b| level(a) == level(b)) {
-            let sizes: Vec<_> = of_level.iter().map(|file| file.size as u64).collect();
+        files.sort_by(|a, b| {
+            column_and_level(a)
+                .cmp(&column_and_level(b))
+                .then_with(|| a.start_key.cmp(&b.start_key))
+        });
+        let is_busy = self.write_load.measure_is_busy(Instant::now());
+        let rules = small_files::rules(is_busy);
+        for level_files in files.chunk_by(|a, b| column_and_level(a) == column_and_level(b)) {
+            let sizes: Vec<_> = level_files.iter().map(|file| file.size as u64).collect();
             let chosen = rules.iter().find_map(|rule| rule.choose(&sizes, self.file_bytes_max()));
-            let Some(run) = chosen.and_then(|range| of_level.get(range)) else { continue };
-            let family =
-                of_level.first().and_then(|file| self.db.cf_handle(&file.column_family_name));
-            let Some(family) = family else { continue };
-            // An error is ignored, because another compaction may have taken one of the files. If
-            // the cause is damage or the disk, RocksDB reports it at the next write, as it does for
-            // its own compactions.
-            let merged = compact_files(&self.db, family, run);
-            if merged.is_ok() {
-                return true;
+            // A run is a sequence of files that are adjacent in the order of keys.
+            if let Some(run) = chosen.and_then(|range| level_files.get(range))
+                && let Some(first) = level_files.first()
+                && let Some(family) = self.db.cf_handle(&first.column_family_name)
+            {
+                // An error is ignored, because another compaction may have taken one of the files.
+                // If the cause is damage or the disk, RocksDB reports it at the next write, as it
+                // does for its own compactions.
+                if compact_files(&self.db, family, run).is_ok() {
+                    return true;
+                }
             }
         }
         false
@@ -466,8 +418,9 @@ impl Engine for RocksEngine {
         let latest = self.db.property_int_value_cf(family, ESTIMATE_LIVE_DATA_SIZE);
         let latest = latest.ok().flatten().unwrap_or_default();
         memory.fit(DataBytes { latest, all: self.sum_of_property(TOTAL_SST_FILES_SIZE) });
-        if let Some(files) = self.level_zero.update_choice() {
-            let trigger = [("level0_file_num_compaction_trigger", &*files.to_string())];
+        if let Some(file_count) = self.level_zero.update_choice() {
+            let file_count = file_count.to_string();
+            let trigger = [("level0_file_num_compaction_trigger", file_count.as_str())];
             // RocksDB applies the option even if it cannot write its `OPTIONS` file, which core
             // never reads.
             if let Err(error) = self.db.set_options_cf(family, &trigger) {

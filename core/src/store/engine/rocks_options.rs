@@ -1,8 +1,8 @@
 //! The options of RocksDB: memory, files, and which rows its compactions remove.
 //!
 //! The column family `latest` contains the live version of each key, and `history` indexes the
-//! older versions. `events`, `births` and `values` (the large values) are keyed by revision, so new
-//! rows are added at their end.
+//! older versions. `events`, `births` (the creations and deletions of keys) and `values` (the large
+//! values) are keyed by revision, so new rows are added at their end.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,10 +21,12 @@ use crate::store::codec;
 use crate::store::columns::Column;
 
 const MIB: usize = 1 << 20;
-/// RocksDB fixes the number of the block cache's shards at creation. A cache created at its maximum
+/// The factor by which the block cache may grow after its creation.
+///
+/// RocksDB derives the number of shards from the size at creation. A cache created at its maximum
 /// size would have so many shards that, while it is small, a shard could not hold a file's Bloom
-/// filter. So the cache is created smaller, and may later grow by up to this factor. Its hash table
-/// is sized for entries of 450 bytes, so it has room for that growth.
+/// filter. So the cache is created smaller. Its hash table is sized for entries of only 450 bytes,
+/// and therefore has room for the growth.
 const CACHE_GROWTH: u64 = 16;
 /// Four times RocksDB's default, so that a scan looks up only a quarter as many blocks.
 const BLOCK_BYTES: usize = 16 << 10;
@@ -36,8 +38,8 @@ const INDEX_RESTART_INTERVAL: i32 = 16;
 /// The size of a memtable's Bloom filter, which saves the search for a key that is absent.
 const MEMTABLE_BLOOM_BYTES: f64 = MIB as f64;
 /// Removes the blocks of a deleted file from the cache, which would otherwise fill up with them.
-/// RocksDB gives up on a file when it expects less than 5 % of its blocks there. The crate has no
-/// function for this option.
+/// With the value 300, RocksDB gives up on a file when it expects less than 5 % of its blocks
+/// there. The crate has no function for this option.
 const UNCACHE_DELETED: &str = "uncache_aggressiveness=300";
 /// Lets a sorted read of many keys continue from the position of the last one. The crate has no
 /// function for this option.
@@ -94,11 +96,14 @@ impl Memory {
         const AUTOMATIC_ENTRY_SIZE: usize = 0;
         let empty = DataBytes::default();
         let created_bytes = budget.cache_bytes(empty).max(budget.cache_bytes_max / CACHE_GROWTH);
-        let memtable_bytes = size(budget.memtable_bytes(empty));
+        let memtable_bytes = saturating_usize(budget.memtable_bytes(empty));
         let memory = Self {
             budget,
             compactions: budget.compactions(volume_bytes),
-            cache: Cache::new_hyper_clock_cache(size(created_bytes), AUTOMATIC_ENTRY_SIZE),
+            cache: Cache::new_hyper_clock_cache(
+                saturating_usize(created_bytes),
+                AUTOMATIC_ENTRY_SIZE,
+            ),
             memtables: WriteBufferManager::new_write_buffer_manager(memtable_bytes, ALLOW_STALL),
         };
         memory.fit(empty);
@@ -108,17 +113,17 @@ impl Memory {
     /// Sets the sizes for this much data. A cache that is too large shrinks as blocks are added.
     pub(super) fn fit(&self, data: DataBytes) {
         // The clone is another handle of the same cache.
-        self.cache.clone().set_capacity(size(self.budget.cache_bytes(data)));
-        self.memtables.set_buffer_size(size(self.budget.memtable_bytes(data)));
+        self.cache.clone().set_capacity(saturating_usize(self.budget.cache_bytes(data)));
+        self.memtables.set_buffer_size(saturating_usize(self.budget.memtable_bytes(data)));
     }
 }
 
-fn size(bytes: u64) -> usize {
+fn saturating_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 /// Options of the database at `path`.
-pub(super) fn of_database(
+pub(super) fn database_options(
     path: &Path,
     is_new: bool,
     memory: &Memory,
@@ -168,13 +173,13 @@ pub(in crate::store) fn for_reading() -> Options {
 }
 
 /// Options of a column.
-pub(super) fn of_column(
+pub(super) fn column_options(
     column: Column,
     memory: &Memory,
     removals: &Removals,
 ) -> Result<Options, rocksdb::Error> {
     const MEMTABLES_MAX: i32 = 3;
-    let memtable_bytes = size(memory.budget.memtable_bytes_max);
+    let memtable_bytes = saturating_usize(memory.budget.memtable_bytes_max);
     let mut options = Options::default().get_options_from_string(UNCACHE_DELETED)?;
     if column == Column::Latest {
         options = with_options_of_latest(options, memtable_bytes)?;

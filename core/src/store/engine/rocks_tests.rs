@@ -3,8 +3,10 @@
 use metastore_domain::Order;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rocksdb::Options;
 
 use super::*;
+use crate::store::engine::rocks_columns::check_columns;
 
 #[test]
 fn a_program_with_one_column_more_keeps_the_data_and_this_one_refuses_that_column() {
@@ -332,7 +334,7 @@ fn flushed_files_wait_for_a_compaction_until_they_are_scanned_often_or_space_is_
 fn the_cache_grows_with_the_live_rows() {
     let dir = tempfile::tempdir().unwrap();
     let budget = Budget::of_process(64 << 30, 16);
-    let engine = RocksEngine::open_within(dir.path(), OpenMode::Create, budget).unwrap();
+    let engine = RocksEngine::open_with_budget(dir.path(), OpenMode::Create, budget).unwrap();
     let capacity_mib = |engine: &RocksEngine| {
         let bytes = engine.db.property_int_value_cf(
             engine.family(Column::Latest).unwrap(),
@@ -345,7 +347,9 @@ fn the_cache_grows_with_the_live_rows() {
     assert_eq!(capacity_mib(&engine), 40);
     drop(engine);
     assert_eq!(
-        capacity_mib(&RocksEngine::open_within(dir.path(), OpenMode::Existing, budget).unwrap()),
+        capacity_mib(
+            &RocksEngine::open_with_budget(dir.path(), OpenMode::Existing, budget).unwrap()
+        ),
         40
     );
 }

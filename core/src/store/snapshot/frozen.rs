@@ -12,7 +12,8 @@ use rocksdb::{BlockBasedOptions, Cache, DB};
 
 use super::checkpoint::Checkpoint;
 use crate::store::columns::Column;
-use crate::store::engine::rocks::{RocksEngine, fault};
+use crate::store::engine::rocks::RocksEngine;
+use crate::store::engine::rocks_errors::fault;
 use crate::store::engine::rocks_options::for_reading;
 use crate::store::engine::{Reads, manifest};
 use crate::store::read::hash::{KvHash, hash_kv};

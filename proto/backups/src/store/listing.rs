@@ -98,7 +98,8 @@ impl PageRequest {
         let page: Page = quick_xml::de::from_str(&text).map_err(|_malformed| BadPage::NoListing)?;
         let next = if self.is_azure { &page.next_marker } else { &page.next_continuation_token };
         // For S3, `NextMarker` shows that more pages follow, but cannot be used to request them.
-        let has_more = page.is_truncated.unwrap_or(!page.next_marker.trim().is_empty());
+        let has_marker = !page.next_marker.trim().is_empty();
+        let has_more = page.is_truncated.unwrap_or(has_marker);
         if has_more && next.trim().is_empty() {
             return Err(BadPage::NoToken);
         }
@@ -159,7 +160,8 @@ fn without_invalid_elements(listing: &str, element: &str, child: &str) -> String
             Some((name, _)) => is_invalid_name(name),
             None => inside.contains(AZURE_ENCODED),
         };
-        kept += if is_invalid && part.ends_with(&close) { before } else { part };
+        let is_complete_element = part.ends_with(&close);
+        kept += if is_invalid && is_complete_element { before } else { part };
     }
     kept
 }

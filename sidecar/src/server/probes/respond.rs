@@ -25,7 +25,7 @@ use crate::health::verdict::{Check, Part, Probe, Status};
 use crate::server::json;
 use crate::wall_clock::rfc3339;
 
-fn code(passes: bool) -> StatusCode {
+fn status_code(passes: bool) -> StatusCode {
     if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
@@ -34,12 +34,13 @@ fn as_json(code: StatusCode, body: &impl Serialize) -> Response {
 }
 
 /// Responds with `ok` if no check fails, and otherwise with 503 and the list of checks. The query
-/// can ask for the list in both cases, or for JSON.
+/// can ask for the list in both cases, or for JSON. `unmatched_exclude` contains the names that the
+/// query excludes although no check has them.
 pub(super) fn probe(
     probe: Probe,
     checks: &[&Check],
     parameters: &Parameters,
-    unmatched: Vec<&str>,
+    unmatched_exclude: Vec<&str>,
     now: SystemTime,
 ) -> Response {
     let failure = checks.iter().find_map(|check| check.failure());
@@ -51,15 +52,15 @@ pub(super) fn probe(
             reason: failure.unwrap_or_default(),
             timestamp: rfc3339(now),
             checks: checks.iter().map(|check| Detail::of(check)).collect(),
-            unmatched_exclude: unmatched,
+            unmatched_exclude,
         };
-        return as_json(code(passes), &body);
+        return as_json(status_code(passes), &body);
     }
     let mut text = if passes && !parameters.verbose { String::new() } else { list(checks) };
     if passes {
         text.push_str("ok\n");
     }
-    (code(passes), text).into_response()
+    (status_code(passes), text).into_response()
 }
 
 fn list(checks: &[&Check]) -> String {
@@ -174,9 +175,9 @@ pub(super) fn health(
         status: if healthy { "healthy" } else { "unhealthy" },
         timestamp: rfc3339(now),
         checks: Parts {
-            store: part(checks, Part::Store, None),
-            raft: part(checks, Part::Raft, remarks.role.as_deref()),
-            disk: part(checks, Part::Disk, used.as_deref()),
+            store: summarize_part(checks, Part::Store, None),
+            raft: summarize_part(checks, Part::Raft, remarks.role.as_deref()),
+            disk: summarize_part(checks, Part::Disk, used.as_deref()),
             // Low memory fails no probe: a restart would end all calls, and memory may be free
             // soon.
             memory: remarks.memory.map(|MemoryUse { text, is_near_limit }| {
@@ -189,12 +190,12 @@ pub(super) fn health(
         advice,
         warnings,
     };
-    as_json(code(healthy), &body)
+    as_json(status_code(healthy), &body)
 }
 
 /// Summarizes the checks of one part: the first failure, or `ok`, followed by the remark. If no
 /// check has a result, the summary is only `unknown`.
-fn part(checks: &[&Check], part: Part, remark: Option<&str>) -> String {
+fn summarize_part(checks: &[&Check], part: Part, remark: Option<&str>) -> String {
     let of_part = || checks.iter().filter(|check| check.part == part);
     let failure = of_part().find_map(|check| check.failure());
     let word = match failure {
@@ -240,12 +241,12 @@ pub(super) fn version(core: Option<String>) -> Response {
 
 /// The sidecar's metrics, then core's.
 pub(super) fn metrics(own: String, core: Bytes, accepts_gzip: bool) -> Response {
-    let kind =
+    let headers =
         [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8"), (VARY, "Accept-Encoding")];
     if accepts_gzip && let Ok(gzip) = web::gzip(&[own.as_bytes(), &core[..]]) {
-        return (kind, [(CONTENT_ENCODING, "gzip")], gzip).into_response();
+        return (headers, [(CONTENT_ENCODING, "gzip")], gzip).into_response();
     }
-    (kind, Body::new(Pieces([own.into(), core].into()))).into_response()
+    (headers, Body::new(Pieces([own.into(), core].into()))).into_response()
 }
 
 /// A response body that consists of several buffers, so that core's metrics are sent without being

@@ -163,7 +163,7 @@ async fn read_version(call: &Call, place: &Place) -> Result<Option<LeaderVersion
         let (Some(version), revision) = calls::read_place(context, place)? else { return Ok(None) };
         let kv = KeyValue { key: place.key.clone(), version };
         let bytes = counted_bytes(&kv);
-        if memory.reach(bytes) {
+        if memory.grow_to(bytes) {
             return Ok(Some(LeaderVersion { kv, revision, memory }));
         }
         drop((kv, memory));

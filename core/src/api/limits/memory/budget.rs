@@ -4,6 +4,10 @@
 //! The budget is divided into kinds ([`Held`]), each with its own limit (`rules.rs`). A [`Share`]
 //! holds bytes of one kind, usually for one client, and frees them when it is dropped. Small
 //! messages may use a reserve beyond the limit of their kind.
+//!
+//! A client gets more memory of a kind only while it holds less of it than is free, so some is
+//! always left for the next client. [`Supply`] grades what is left for a client, in ascending order
+//! from `Exhausted` through `Scarce`, `Moderate` and `Ample` to `Abundant`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -15,18 +19,19 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use super::guard::guarded;
 use super::queue::{Queue, Turn};
 use super::rules::{
     ByKind, CALL_BYTES, Held, Overcommit, SMALL_MESSAGE_BYTES, Supply, Usage, connection_bytes,
 };
 
-/// A call waits for memory at most this long. It may have to outlast the resets of thousands of
-/// clients that do not read (docs/design/memory.md).
+/// A call waits for memory at most this long. The time is long because thousands of clients that do
+/// not read may have to be reset before the call's turn comes (docs/design/memory.md).
 const WAIT_MAX: Duration = Duration::from_secs(120);
 /// A kind stays contended for this time after a call has begun to wait.
 const CONTENDED_FOR: Duration = Duration::from_secs(1);
-/// [`Share::reach`] grows a share in multiples of this length.
-const STEP: usize = 16 << 10;
+/// [`Share::grow_to`] grows a share in multiples of this length.
+const GROWTH_STEP_BYTES: usize = 16 << 10;
 
 /// The bytes that one client holds.
 #[derive(Debug, Default)]
@@ -93,7 +98,7 @@ impl Budget {
             kind,
             client: None,
             is_small: false,
-            is_for_watch: false,
+            waits_without_timeout: false,
             bytes: 0,
         }
     }
@@ -181,7 +186,8 @@ impl Budget {
             let has_reserve = usage.admits_small(kind, self.small[kind].load(SeqCst));
             // This is `Usage::admits`, without computing the limit for each waiter.
             let fits = |Waiter { share, .. }: &Waiter| {
-                (share.is_small && has_reserve) || (free > 0 && share.held_by_client(kind) < free)
+                let fits_reserve = share.is_small && has_reserve;
+                fits_reserve || (free > 0 && share.held_by_client(kind) < free)
             };
             let Some(Waiter { mut share, bytes, sender }) = queue.pop(fits) else { return };
             share.add(bytes);
@@ -202,8 +208,7 @@ pub struct Share {
     client: Option<Arc<Holdings>>,
     /// It may use the reserve for small messages.
     is_small: bool,
-    /// It waits for memory without a timeout.
-    is_for_watch: bool,
+    waits_without_timeout: bool,
     bytes: usize,
 }
 
@@ -231,7 +236,7 @@ impl Share {
     /// Makes this share wait for memory without a timeout. A watch does not fail for lack of
     /// memory, but lags until it gets some.
     pub fn for_watch(mut self) -> Self {
-        self.is_for_watch = true;
+        self.waits_without_timeout = true;
         self
     }
 
@@ -272,7 +277,7 @@ impl Share {
     }
 
     /// Like [`Self::grow`], but ignores how much the client already holds.
-    pub fn grow_beyond_share(&mut self, bytes: usize) -> bool {
+    pub fn grow_ignoring_holdings(&mut self, bytes: usize) -> bool {
         self.add_if(self.budget.usage().admits(self.kind, 0, bytes), bytes)
     }
 
@@ -282,20 +287,21 @@ impl Share {
     }
 
     /// This share with `bytes` more, if they fit.
-    pub fn take(mut self, bytes: usize) -> Option<Self> {
+    pub fn try_with_bytes(mut self, bytes: usize) -> Option<Self> {
         self.grow(bytes).then_some(self)
     }
 
-    /// Grows this share to at least `bytes`, and returns whether that succeeded. Once the share
-    /// holds one part of a response ([`Supply::part_bytes`]), it grows only while memory is ample.
-    pub fn reach(&mut self, bytes: usize) -> bool {
+    /// Grows this share to at least `bytes`, and returns whether that succeeded. Beyond the length
+    /// of the parts in which long responses are read ([`Supply::part_bytes`]), the share grows only
+    /// while memory is ample.
+    pub fn grow_to(&mut self, bytes: usize) -> bool {
         let missing = bytes.saturating_sub(self.bytes);
         if missing == 0 {
             return true;
         }
         let supply = self.supply();
         let may_grow = supply >= Supply::Ample || self.bytes < supply.part_bytes();
-        may_grow && self.grow(missing.next_multiple_of(STEP))
+        may_grow && self.grow(missing.next_multiple_of(GROWTH_STEP_BYTES))
     }
 
     /// Gives this share exactly `bytes`, even beyond the limit: the memory is in use already.
@@ -309,8 +315,11 @@ impl Share {
         }
     }
 
-    /// Waits for a share like this one with `bytes`. Returns `None` after [`WAIT_MAX`]. The caller
-    /// must not keep memory of the same kind meanwhile, or all holders could wait for each other.
+    /// Waits for a share like this one with `bytes`. `turn` says whether the call goes ahead of
+    /// others in the queue. Returns `None` after [`WAIT_MAX`], unless the share is for a watch.
+    ///
+    /// The caller must not keep memory of the same kind meanwhile, or all holders could wait for
+    /// each other.
     pub async fn wait_for(mut self, bytes: usize, turn: Turn) -> Option<Self> {
         if bytes == 0 || self.grow(bytes) {
             return Some(self);
@@ -326,7 +335,7 @@ impl Share {
         if self.can_grow(bytes) {
             self.budget.grant_to_waiting(self.kind);
         }
-        if self.is_for_watch {
+        if self.waits_without_timeout {
             return receiver.await.ok();
         }
         timeout(WAIT_MAX, receiver).await.ok()?.ok()
@@ -377,18 +386,4 @@ impl Drop for Share {
     fn drop(&mut self) {
         self.resize(0);
     }
-}
-
-/// Wraps `bytes` so that `guard` is dropped when the last slice of them is dropped.
-pub fn guarded(bytes: impl AsRef<[u8]> + Send + 'static, guard: impl Send + 'static) -> Bytes {
-    struct Guarded<B, G> {
-        bytes: B,
-        _guard: G,
-    }
-    impl<B: AsRef<[u8]>, G> AsRef<[u8]> for Guarded<B, G> {
-        fn as_ref(&self) -> &[u8] {
-            self.bytes.as_ref()
-        }
-    }
-    Bytes::from_owner(Guarded { bytes, _guard: guard })
 }

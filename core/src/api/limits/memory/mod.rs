@@ -4,13 +4,15 @@
 //! wait. `stall.rs` decides when a client that makes no progress loses its memory.
 
 mod budget;
+mod guard;
 mod queue;
 mod rules;
 mod stall;
 #[cfg(test)]
 mod tests;
 
-pub use budget::{Budget, Holdings, Share, guarded};
+pub use budget::{Budget, Holdings, Share};
+pub use guard::guarded;
 pub use queue::Turn;
 pub use rules::{
     CALL_BYTES, Held, Overcommit, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Supply,

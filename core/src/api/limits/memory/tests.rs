@@ -31,7 +31,7 @@ fn filled(mut share: Share) -> Share {
 fn all_kinds_together_stay_within_the_budget() {
     for connections in [0, 100 * MIB, 280 * MIB] {
         let budget = Budget::new(TOTAL);
-        let _open = budget.common_share(Held::Connections).take(connections).unwrap();
+        let _open = budget.common_share(Held::Connections).try_with_bytes(connections).unwrap();
         let _long = MESSAGES.map(|kind| filled(budget.common_share(kind)));
         let _small = MESSAGES.map(|kind| filled(budget.common_share(kind).for_message(1)));
         let _calls = [Held::Streams, Held::Calls].map(|kind| filled(budget.common_share(kind)));
@@ -56,7 +56,8 @@ fn long_lived_holders_leave_memory_for_calls_and_each_kind_of_message() {
 #[test]
 fn on_a_large_machine_the_cap_of_events_grows_with_the_streams() {
     for (streams, events) in [(0, 64 * MIB), (50 * MIB, 164 * MIB)] {
-        let open = Budget::new(4096 * MIB).common_share(Held::Streams).take(streams).unwrap();
+        let open =
+            Budget::new(4096 * MIB).common_share(Held::Streams).try_with_bytes(streams).unwrap();
         assert_eq!(filled(open.of_kind(Held::Events)).bytes(), events);
     }
 }
@@ -73,7 +74,8 @@ fn a_client_gets_half_and_leaves_memory_for_others() {
 
 #[test]
 fn a_message_beyond_the_limit_is_admitted_and_leaves_the_reserve_for_small_ones() {
-    let huge = Budget::new(TOTAL).share(Held::Responses, &client()).take(2 * RESPONSES).unwrap();
+    let huge =
+        Budget::new(TOTAL).share(Held::Responses, &client()).try_with_bytes(2 * RESPONSES).unwrap();
     assert!(!huge.for_message(SMALL_MESSAGE_BYTES + 1).grow(1));
     assert_eq!(filled(huge.for_message(SMALL_MESSAGE_BYTES)).bytes(), RESPONSES / 8);
 }
@@ -81,8 +83,15 @@ fn a_message_beyond_the_limit_is_admitted_and_leaves_the_reserve_for_small_ones(
 #[test]
 fn shared_bytes_count_once_until_their_last_slice_is_dropped() {
     let budget = Budget::new(TOTAL);
-    let mut slices =
-        vec![budget.common_share(Held::Events).take(100).unwrap().attach([0; 100]).slice(..1); 9];
+    let mut slices = vec![
+        budget
+            .common_share(Held::Events)
+            .try_with_bytes(100)
+            .unwrap()
+            .attach([0; 100])
+            .slice(..1);
+        9
+    ];
     while !slices.is_empty() {
         assert_eq!(budget.used(Held::Events), 100);
         slices.pop();
@@ -165,7 +174,7 @@ async fn a_delay_of_core_does_not_count_as_a_stall_of_its_client() {
 #[test]
 fn connections_beyond_a_quarter_of_the_budget_depend_on_free_memory() {
     let budget = Budget::new(TOTAL);
-    let mut connections = budget.common_share(Held::Connections).take(80 * MIB).unwrap();
+    let mut connections = budget.common_share(Held::Connections).try_with_bytes(80 * MIB).unwrap();
     assert_eq!(budget.overcommit(|| 0), Overcommit::None);
     assert!(connections.grow(1));
     assert_eq!(budget.overcommit(|| 0), Overcommit::Excess(1));

@@ -34,8 +34,8 @@ impl At {
 /// How much of each row to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Omits large values, which are stored apart. This is enough to read keys, revisions and
-    /// leases.
+    /// Reads only the *head* of each row, which lacks a value that is stored apart. This is enough
+    /// to read keys, revisions and leases.
     Heads,
     Whole,
 }
@@ -107,6 +107,7 @@ pub trait Timeline {
 /// therefore writes the batch before it applies a command that needs such a read.
 pub struct Overlay<'v, V> {
     base: &'v V,
+    /// Writes the parts of a large change early. See [`Self::with_spill`].
     spill: Option<&'v dyn Spill>,
     /// The pending version of each written key, or `None` if the key was deleted.
     written: BTreeMap<Bytes, Option<Version>>,
@@ -148,7 +149,7 @@ impl<'v, V: View> Overlay<'v, V> {
         Self { spill: Some(spill), ..self }
     }
 
-    /// Puts values of `apart_bytes` and more apart from their rows.
+    /// Sets the length from which a value is stored apart from its row.
     pub fn with_values_apart(self, apart_bytes: usize) -> Self {
         Self { apart_bytes, ..self }
     }

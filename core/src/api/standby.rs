@@ -1,31 +1,28 @@
 //! The state that a standby's background tasks (`server/standby/`) share with the request handlers.
 //!
 //! A standby is a live copy of another cluster, its *source*, and may forward its clients' requests
-//! there. [`Following`] records the lag and the failures of the copying. A *take-over* fences the
-//! source and makes the standby writable in its place. [`TakeOverCalls`] carries the operator's
-//! requests for a take-over, and the progress notes of the newest attempt.
+//! there. [`Following`] records the lag and the failures of the copying. `standby_metrics.rs`
+//! renders them as metrics, and `take_over_calls.rs` contains the state of a take-over.
 
 use std::collections::BTreeMap;
 
-use metastore_domain::role::{Cause, Phase, SourceKind, Stop};
+use metastore_domain::role::{Phase, Stop};
 use metastore_domain::standby::{Forwarded, Lag};
 use metastore_messages::admin as pb;
 use metastore_settings::FollowSettings;
 use parking_lot::Mutex;
-use pb::take_over_state::Phase as WirePhase;
-use prometheus::core::Collector;
-use prometheus::{Gauge, GaugeVec, Opts, TextEncoder};
-use tokio::sync::{mpsc, oneshot, watch};
-use tonic::Status;
+use tokio::sync::watch;
 
 use crate::clock;
 use crate::replica::MemberStatus;
 use crate::source::{Link, Token};
 
+/// The remedy in messages about a standby that can no longer follow its source.
 pub const NEW_COPY: &str = "to make a new copy, stop all members, move their data away, and start \
                             them with the same member list and with \
                             METASTORE_INITIAL_CLUSTER_STATE=new";
 
+/// The message for a standby that does not know where its source is.
 pub const NO_URLS: &str = "METASTORE_FOLLOW is not set; list the source's client URLs in it";
 
 /// A forwarding member counts as stuck if it lags by more than this and has applied no revision in
@@ -36,17 +33,24 @@ const LAG_MAX_MS: i64 = 3000;
 /// checks of `TakeOver`. Only the leader runs the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
+    /// Asks the source for its revision.
     Lag,
+    /// Maintains the connection over which requests are forwarded.
     Forwarding,
+    /// Copies the changes of keys.
     Revisions,
+    /// Copies the leases.
     Leases,
+    /// Copies the users and roles.
     Users,
+    /// Compares the hash of the data with the source's hash.
     Hashes,
+    /// Fences the source, and makes the standby writable in its place.
     TakeOver,
 }
 
 impl Task {
-    const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 7] = [
         Self::Lag,
         Self::Forwarding,
         Self::Revisions,
@@ -57,7 +61,7 @@ impl Task {
     ];
 
     /// The name in metrics and logs.
-    const fn name(self) -> &'static str {
+    pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Lag => "lag",
             Self::Forwarding => "forwarding",
@@ -78,6 +82,7 @@ pub struct Following {
     /// The source's auth token from the last connection that worked.
     pub token: Mutex<Option<Token>>,
     lag: Mutex<Lag>,
+    /// The revisions of the writes that this member has forwarded.
     pub forwarded: Mutex<Forwarded>,
     /// The warning to show if this cluster is a primary and `METASTORE_FOLLOW` names another
     /// primary.
@@ -122,7 +127,8 @@ impl Following {
         drop(failures.wait_for(|failures| !failures.contains_key(&task)).await);
     }
 
-    /// How often [`Self::succeed`] has been called for the task.
+    /// How often [`Self::succeed`] has been called for the task. A caller that retries the task
+    /// compares two counts to learn whether the task has worked in between.
     pub fn successes(&self, task: Task) -> u64 {
         self.successes.lock().get(&task).copied().unwrap_or_default()
     }
@@ -190,7 +196,10 @@ impl Following {
             source_revision: lag.source_revision(),
             lag_revisions: lag.source_revision().map_or(0, behind),
             lag_ms: lag.ms(clock::monotonic_ms(), applied),
-            stopped: standby.stopped.map(|reason| stopped(reason, applied)).unwrap_or_default(),
+            stopped: standby
+                .stopped
+                .map(|reason| explain_stop(reason, applied))
+                .unwrap_or_default(),
             failures,
             compared_revision: standby.comparison.map_or(0, |comparison| comparison.revision),
             hashes_agree: standby.comparison.map(|comparison| comparison.is_equal),
@@ -201,7 +210,7 @@ impl Following {
 }
 
 /// Why a standby at `revision` has stopped following, and what to do.
-pub fn stopped(reason: Stop, revision: i64) -> String {
+pub fn explain_stop(reason: Stop, revision: i64) -> String {
     let why = match reason {
         Stop::Compacted => {
             "the source has compacted later revisions before they were copied, or was restored"
@@ -209,188 +218,4 @@ pub fn stopped(reason: Stop, revision: i64) -> String {
         Stop::Diverged => "the source has another history, so it was probably restored",
     };
     format!("following has stopped at revision {revision}: {why}; {NEW_COPY}")
-}
-
-/// Renders the report as metrics in the Prometheus text format.
-pub(crate) fn metrics_text(report: &pb::Standby) -> prometheus::Result<String> {
-    let mut families = Vec::new();
-    for (name, help, value) in [
-        (
-            "metastore_standby_lag_seconds",
-            "For how long the source has had a revision that this member lacks, or has not responded.",
-            Some(report.lag_ms as f64 / 1000.0),
-        ),
-        (
-            "metastore_standby_lag_revisions",
-            "Revisions of the source that this member lacks, as of the source's last response.",
-            Some(report.lag_revisions as f64),
-        ),
-        (
-            "metastore_standby_stopped",
-            "1 if only a new copy can follow the source.",
-            Some((!report.stopped.is_empty()).into()),
-        ),
-        (
-            "metastore_standby_hashes_agree",
-            "1 if HashKV was equal to the source's at the last comparison.",
-            report.hashes_agree.map(f64::from),
-        ),
-        (
-            "metastore_standby_compared_revision",
-            "The revision of the last comparison of HashKV.",
-            report.hashes_agree.is_some().then_some(report.compared_revision as f64),
-        ),
-    ] {
-        let Some(value) = value else { continue };
-        let gauge = Gauge::new(name, help)?;
-        gauge.set(value);
-        families.extend(gauge.collect());
-    }
-    let help = "1 while a task of the standby fails at this member.";
-    let failing = GaugeVec::new(Opts::new("metastore_standby_task_failing", help), &["task"])?;
-    for task in Task::ALL.map(Task::name) {
-        let fails = report.failures.iter().any(|failure| failure.task == task);
-        failing.with_label_values(&[task]).set(fails.into());
-    }
-    families.extend(failing.collect());
-    TextEncoder::new().encode_to_string(&families)
-}
-
-/// The number of notes that one attempt keeps. Later ones are only logged.
-const NOTES_MAX: usize = 100;
-/// The number of requests that may wait for an earlier one. Further ones are refused.
-const WAITING_REQUESTS_MAX: usize = 8;
-const BUSY: &str = "this member is carrying out another take-over or check; run the command again";
-
-/// What the operator's `take-over` command asks of the standby's task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Request {
-    Check {
-        is_thorough: bool,
-    },
-    /// Begins a take-over. The request has no effect if the attempt with this number has already
-    /// begun.
-    Begin {
-        attempt: u64,
-    },
-}
-
-/// Receives the result of a [`Request`]. The error is a sentence for the operator.
-pub type Reply = oneshot::Sender<Result<pb::TakeOverPlan, String>>;
-
-#[derive(Debug)]
-pub struct TakeOverCalls {
-    sender: mpsc::Sender<(Request, Reply)>,
-    pub requests: tokio::sync::Mutex<mpsc::Receiver<(Request, Reply)>>,
-    /// Held from the command that begins an attempt until the end of that attempt.
-    pub beginning: tokio::sync::Mutex<()>,
-    notes: Mutex<Notes>,
-}
-
-/// The progress messages of one attempt, which the `take-over` command prints.
-#[derive(Debug, Default)]
-struct Notes {
-    attempt: u64,
-    sentences: Vec<String>,
-}
-
-impl Default for TakeOverCalls {
-    fn default() -> Self {
-        let (sender, requests) = mpsc::channel(WAITING_REQUESTS_MAX);
-        Self {
-            sender,
-            requests: tokio::sync::Mutex::new(requests),
-            beginning: <_>::default(),
-            notes: <_>::default(),
-        }
-    }
-}
-
-impl TakeOverCalls {
-    /// Sends a request to the standby's task, and waits for the reply. Dropping the future cancels
-    /// the request, unless its attempt has begun.
-    pub(crate) async fn ask(&self, request: Request) -> Result<pb::TakeOverPlan, Status> {
-        let (reply, replied) = oneshot::channel();
-        self.sender.try_send((request, reply)).map_err(|_full| Status::unavailable(BUSY))?;
-        let replied = replied.await.map_err(|_dropped| Status::unavailable("core is stopping"))?;
-        replied.map_err(Status::failed_precondition)
-    }
-
-    /// Records a progress message of `attempt`. Returns `false` if it repeats the previous message.
-    pub fn note(&self, attempt: u64, sentence: &str) -> bool {
-        let mut notes = self.notes.lock();
-        if notes.attempt != attempt {
-            *notes = Notes { attempt, sentences: Vec::new() };
-        }
-        let is_new = notes.sentences.last().is_none_or(|last| last != sentence);
-        if is_new && notes.sentences.len() < NOTES_MAX {
-            notes.sentences.push(sentence.to_owned());
-        }
-        is_new
-    }
-
-    /// Returns the state of the newest take-over, with its progress messages.
-    pub(crate) fn state(&self, status: &MemberStatus) -> pb::TakeOverState {
-        // A successful take-over is not reported if this cluster has since become a standby again.
-        let newest =
-            status.state().take_over.filter(|newest| !newest.serves() || !status.is_standby());
-        let Some(take_over) = newest else { return pb::TakeOverState::default() };
-        let (phase, cause) = match take_over.phase {
-            Phase::Fencing => (WirePhase::Fencing, ""),
-            Phase::Undone(cause) => (WirePhase::Undone, explain(cause)),
-            Phase::Settling => (WirePhase::Settling, ""),
-            Phase::Finished => (WirePhase::Finished, ""),
-        };
-        let notes = self.notes.lock();
-        pb::TakeOverState {
-            phase: phase.into(),
-            attempt: take_over.attempt,
-            source_cluster_id: take_over.source_cluster_id,
-            revision: take_over.revision,
-            is_metastore: take_over.source_kind == SourceKind::Metastore,
-            cause: cause.to_owned(),
-            notes: if notes.attempt == take_over.attempt {
-                notes.sentences.clone()
-            } else {
-                Vec::new()
-            },
-        }
-    }
-}
-
-/// Why an attempt was undone, and what to do.
-pub const fn explain(cause: Cause) -> &'static str {
-    match cause {
-        Cause::NoAlarm => {
-            "the source's alarm CORRUPT was cleared, or the attempt was interrupted before it was \
-             raised; run the command again"
-        }
-        Cause::OtherAlarm => {
-            "the source has another alarm CORRUPT, so it is damaged, or another standby is taking \
-             over; run the command again on only one standby"
-        }
-        Cause::OtherTakeOver => {
-            "another standby has taken over from the source; point the clients at that cluster"
-        }
-        Cause::Stopped => {
-            "the source has compacted revisions that the standby lacks; make a new copy, after \
-             starting etcd with --force-new-cluster if it has no quorum"
-        }
-        Cause::Refused => {
-            "the source has refused the first change, as it does without the role root, or within 5 \
-             seconds after a member has reconnected; run the command again"
-        }
-        Cause::NotHandedOver => {
-            "the source has not handed over, as happens if its users have just changed, or if a \
-             leader has failed; run the command again"
-        }
-        Cause::Stranded => {
-            "the source has handed over, but its history differs from this standby's; promote the \
-             source, and make a new copy"
-        }
-        Cause::TimedOut => {
-            "the source was not fenced within 10 seconds; see the log of the standby's leader, and \
-             run the command again"
-        }
-    }
 }

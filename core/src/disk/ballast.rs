@@ -33,7 +33,7 @@ pub struct Ballast {
     held_bytes: AtomicU64,
     changing: Mutex<()>,
     /// Whether the next write deletes the ballast.
-    is_due: AtomicBool,
+    is_release_due: AtomicBool,
     /// Whether the file system cannot allocate files without writing them.
     is_impossible: AtomicBool,
 }
@@ -48,7 +48,7 @@ impl Ballast {
             path,
             file_bytes: wanted.div_ceil(FILES),
             changing: Mutex::default(),
-            is_due: AtomicBool::new(false),
+            is_release_due: AtomicBool::new(false),
             is_impossible: AtomicBool::new(false),
         }
     }
@@ -67,14 +67,14 @@ impl Ballast {
     }
 
     /// Records whether the disk is so full that the next write needs the space of the ballast.
-    pub fn set_due(&self, is_due: bool) {
-        self.is_due.store(is_due, Ordering::Relaxed);
+    pub fn set_release_due(&self, is_release_due: bool) {
+        self.is_release_due.store(is_release_due, Ordering::Relaxed);
     }
 
     /// To be called before each write. Deletes the ballast when the disk is full; otherwise it
     /// costs nothing.
     pub fn before_write(&self) {
-        if !self.is_due.load(Ordering::Relaxed) || self.bytes() == 0 {
+        if !self.is_release_due.load(Ordering::Relaxed) || self.bytes() == 0 {
             return;
         }
         match self.release() {
@@ -138,7 +138,8 @@ impl Ballast {
 
 /// The total size of the files in a directory. A missing or unreadable directory counts as empty.
 fn directory_bytes(path: &Path) -> u64 {
-    let files = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let Ok(entries) = std::fs::read_dir(path) else { return 0 };
+    let files = entries.filter_map(Result::ok);
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
@@ -159,12 +160,12 @@ mod tests {
 
         ballast.before_write();
         assert_eq!(ballast.bytes(), BYTES, "there is space");
-        ballast.set_due(true);
+        ballast.set_release_due(true);
         ballast.before_write();
         assert_eq!(ballast.bytes(), 0);
         assert!(!dir.path().join("ballast").exists());
 
-        ballast.set_due(false);
+        ballast.set_release_due(false);
         ballast.fill();
         assert!(ballast.release().unwrap());
         assert!(!ballast.release().unwrap(), "it is gone");

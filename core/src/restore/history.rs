@@ -110,15 +110,15 @@ pub fn list_deletions(
     let oldest = oldest_revision(&copy);
     // Undoing a deletion needs the revision before it, so the scan starts after `oldest`.
     let mut next = Some(Revision::start_of(oldest + 1));
-    let mut done = 0;
+    let mut read_bytes = 0;
     while let Some(from) = next.filter(|from| from.main <= revision) {
-        progress(Progress { stage: Stage::Scanning, done, total: 0 });
+        progress(Progress { stage: Stage::Scanning, done: read_bytes, total: 0 });
         let page = undo::deletions(&copy.store.newest(), scope, from);
         let page = page.map_err(|fault| copy.blame_source(fault))?;
         for deletion in page.deletions.iter().filter(|deletion| deletion.revision <= revision) {
             bursts.add(deletion, None);
         }
-        done += page.read_bytes as u64;
+        read_bytes += page.read_bytes as u64;
         next = page.next;
     }
     let untimed = |revision| Moment { revision, time_ms: None };
@@ -139,7 +139,8 @@ impl LogDeletions<'_> {
         let RestoreSource { location, until, identity_file, command, .. } = source;
         let backups =
             BackupSource { location: location.clone(), identity_file: identity_file.clone() };
-        let mode = Mode::ReadOnly(Some(self));
+        let observer: &mut dyn Observer = self;
+        let mode = Mode::ReadOnly(Some(observer));
         let fetched =
             backup::fetch(&backups, *until, command, mode, &scratch.state(), scratch.progress)
                 .map_err(|fault| explain_for_source(fault, scratch.path, location))?;
@@ -160,6 +161,7 @@ impl Observer for LogDeletions<'_> {
     }
 
     fn begin(&mut self, backup: &BackupName) {
+        // The replay may start again from another backup, which invalidates earlier findings.
         self.bursts.clear();
         self.read_revision = backup.revision;
     }

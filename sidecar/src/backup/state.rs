@@ -50,7 +50,7 @@ impl BackupStep {
     }
 }
 
-/// Times are milliseconds since the epoch.
+/// What this sidecar knows about the cluster's backups. Times are milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupState {
     /// `None`: backups are off.
@@ -66,6 +66,8 @@ pub struct BackupState {
     pub is_mixed: bool,
     /// Whether the object store was read. Until then the times are not known.
     pub is_listed: bool,
+    /// Whether this member is the *uploader*: the one that has most recently uploaded the log or a
+    /// backup.
     pub is_uploader: bool,
     /// The uploader's name.
     pub uploader: Option<String>,
@@ -75,6 +77,7 @@ pub struct BackupState {
     pub backup_ms: Option<i64>,
     /// Every write until this time is stored.
     pub log_ms: Option<i64>,
+    /// The time of the last verification of the backups.
     pub verified_ms: Option<i64>,
     /// The damage that `metastore-core verify` has found, if any.
     pub damage: Option<Damage>,
@@ -135,7 +138,7 @@ impl BackupState {
     }
 
     /// The age of the last backup, if it is late.
-    pub fn late(&self, now_ms: i64) -> Option<Duration> {
+    pub fn age_if_late(&self, now_ms: i64) -> Option<Duration> {
         let age = self.age(self.backup_ms?, now_ms);
         (age > self.interval.saturating_mul(2).saturating_add(LATE_AFTER)).then_some(age)
     }

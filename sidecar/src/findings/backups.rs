@@ -33,7 +33,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
         let level = if is_problem { Severity::Warning } else { Severity::Notice };
         found.push(finding.about(facts.own_name()).at(level));
     }
-    if let Some(age) = state.late(now_ms) {
+    if let Some(age) = state.age_if_late(now_ms) {
         found.push(failing(format!("the last backup is {} old", duration(age)), FAILING));
     }
     if let Some(Damage { found_ms, has_full_backup }) = state.damage {

@@ -117,7 +117,7 @@ fn backup(state: &BackupState, now_ms: i64) -> Option<Backup> {
         is_uploader: state.is_uploader,
         uploader: state.uploader.clone(),
         is_running: state.is_running,
-        is_late: state.late(now_ms).is_some(),
+        is_late: state.age_if_late(now_ms).is_some(),
         backup_age_ms: age_ms(state.backup_ms),
         log_age_ms: age_ms(state.log_ms),
         verified_age_ms: age_ms(state.verified_ms),

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::api::etcd::convert;
 use metastore_core::raft::log::files::compression::Compressor;
-use metastore_core::raft::log::files::record::{Head, Header, Link, Record};
+use metastore_core::raft::log::files::record::{Header, Link, Record, RecordHead};
 use metastore_core::raft::members::{self, Members};
 use metastore_core::raft::{HardState, LogEntry, LogPosition, Proposal, ProposalId, payload};
 use metastore_core::store::codec::{encode_position, escape_key};
@@ -204,7 +204,7 @@ fn log_records() -> Vec<Vec<u8>> {
         let record = Record { is_last, hard_state, entries: entries.into() };
         let link = Link { previous: 1, salt: 2, durable_end: 72 };
         let (head, mut bytes) = record.encode(link, Some(&mut Compressor::default()));
-        bytes.truncate(Head::BYTES + head.length as usize);
+        bytes.truncate(RecordHead::BYTES + head.length as usize);
         bytes
     };
     let large = LogEntry { data: "large data".repeat(300).into(), ..entry(3) };

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::raft::log::files::compression::{Compressor, RECORD_BYTES_MAX};
-use metastore_core::raft::log::files::record::{Head, Header, Record};
+use metastore_core::raft::log::files::record::{Header, Record, RecordHead};
 
 fuzz_target!(|data: &[u8]| {
     if let Some(bytes) = data.first_chunk() {
@@ -27,7 +27,7 @@ fn header(mut bytes: [u8; Header::BYTES]) {
     }
 }
 
-fn record(mut head: [u8; Head::BYTES], content: &[u8]) {
+fn record(mut head: [u8; RecordHead::BYTES], content: &[u8]) {
     if let Some(length) = head.last_chunk_mut() {
         *length = (content.len() as u64).to_be_bytes();
     }
@@ -35,12 +35,12 @@ fn record(mut head: [u8; Head::BYTES], content: &[u8]) {
         *checksum = crc32c::crc32c_append(crc32c::crc32c(rest), content).to_be_bytes();
     }
     let Some(record) = Record::decode(&head, Bytes::copy_from_slice(content)) else { return };
-    let link = Head::decode(&head).expect("a head has every number").link;
+    let link = RecordHead::decode(&head).expect("a head has every number").link;
     assert!(record.plain_length() <= content.len() + RECORD_BYTES_MAX);
     // Different blocks decompress to the same data, so the records are compared, not their bytes.
     for compressor in [None, Some(&mut Compressor::default())] {
         let (written, mut bytes) = record.encode(link, compressor);
-        let padding = bytes.split_off(Head::BYTES + written.length as usize);
+        let padding = bytes.split_off(RecordHead::BYTES + written.length as usize);
         assert!(padding.len() < 8 && padding.iter().all(|byte| *byte == 0));
         let (head, content) = bytes.split_first_chunk().expect("a record has a head");
         assert_eq!(Record::decode(head, Bytes::copy_from_slice(content)).as_ref(), Some(&record));

@@ -1,12 +1,18 @@
-//! The bytes by which existing keys may grow above a limit (`docs/operations/quotas.md`).
+//! A quota limits the bytes under a key prefix. The *allowance* is the margin by which existing
+//! keys may grow above that limit (`docs/operations/quotas.md`).
 //!
-//! Kubernetes enlarges an object before it deletes it, and a renewal may enlarge a Lease. Without
-//! an allowance, a full tenant could not clean up, and would lose its controllers.
+//! Kubernetes adds a `deletionTimestamp` to an object before it deletes it, and a controller's
+//! Lease object may grow when it is renewed. Without an allowance, a Kubernetes cluster whose quota
+//! is full could not clean up, and would lose its controllers.
 //!
 //! The *ceiling* is the size up to which the existing keys of a prefix may grow. It is normally the
 //! limit plus the allowance. A prefix can also exceed its limit without using the allowance, for
 //! example if the limit is lowered. The size that it has reached in this way is its *base*, and the
 //! ceiling is always at least half an allowance above the base.
+//!
+//! Writes that members admitted while the prefix was below its limit may be applied at any later
+//! time. The resulting growth is an *overshoot*. It must not use up the allowance, so it raises the
+//! base. Growth counts as an overshoot if the allowance could not have admitted it.
 
 use super::amount::Amount;
 
@@ -17,11 +23,14 @@ const BYTES_MIN: i64 = 64 << 10;
 /// are therefore refused long before small ones, and all members together stay below the ceiling.
 const REMAINDER_DIVISOR: i64 = 16;
 
-/// This member's observations of a prefix that exceeds its limit. It contains `None` while the
-/// prefix is within the limit.
+/// Tracks how much of its allowance one prefix has used, as this member observes it.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Allowance(Option<Excess>);
+pub struct Allowance {
+    /// `None` while the prefix is within its limit.
+    excess: Option<Excess>,
+}
 
+/// The observations of a prefix that exceeds its limit.
 #[derive(Debug, Clone, Copy)]
 struct Excess {
     /// The size of the prefix at the last observation.
@@ -37,7 +46,9 @@ struct Excess {
 /// The size up to which existing keys may grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ceiling {
+    /// The quota's limit of bytes.
     limit: i64,
+    /// The ceiling itself, which is above `limit`.
     bytes: i64,
 }
 
@@ -47,49 +58,61 @@ impl Allowance {
     pub fn record_usage(&mut self, limit: i64, used: Amount) -> Ceiling {
         let Amount { keys, bytes } = used;
         if bytes <= limit {
-            self.0 = None;
-            return Ceiling::above(limit, limit);
+            self.excess = None;
+            let base_bytes = limit;
+            return Ceiling::new(limit, base_bytes);
         }
-        let excess = match self.0 {
+        let excess = match self.excess {
             Some(excess) => excess.after(limit, used),
             None => Excess { bytes, base_bytes: bytes, most_keys: keys, freed_bytes: 0 },
         };
-        self.0 = Some(excess);
-        Ceiling::above(limit, excess.base_bytes)
+        self.excess = Some(excess);
+        Ceiling::new(limit, excess.base_bytes)
     }
 }
 
 impl Excess {
     /// The state after the prefix has changed to `used`.
-    ///
-    /// Writes that other members admitted while the prefix was below its limit may be applied at
-    /// any later time. This overshoot must not use up the allowance, so it raises the base. Growth
-    /// counts as overshoot if the allowance could not have admitted it.
     fn after(self, limit: i64, used: Amount) -> Self {
-        let Amount { keys, bytes } = used;
-        let growth = bytes - self.bytes;
+        let growth = used.bytes - self.bytes;
         let shrinkage = (-growth).max(0);
-        let freed_bytes = self.freed_bytes + shrinkage;
-        // The allowance admits no new key, although a racing put may recreate a deleted one. A new
-        // highest number of keys therefore proves an overshoot.
-        let overshoot = if keys > self.most_keys { growth.max(0) } else { 0 };
-        // The base is a part of the size, so it falls when the prefix shrinks below it.
-        let mut base_bytes = (self.base_bytes + overshoot).min(bytes);
-        // A write that the allowance has admitted can pass the ceiling only by reusing freed bytes,
-        // or by the few bytes of a longer revision number. Any other large step is an overshoot.
-        let is_large = growth > allowance_bytes(limit) / REMAINDER_DIVISOR;
-        let ceiling = Ceiling::above(limit, base_bytes);
-        if is_large && bytes - freed_bytes > ceiling.bytes {
-            base_bytes = bytes;
+        let mut next = Self {
+            bytes: used.bytes,
+            // The base is a part of the size, so it falls when the prefix shrinks below it.
+            base_bytes: (self.base_bytes + self.overshoot_by_new_keys(used)).min(used.bytes),
+            most_keys: self.most_keys.max(used.keys),
+            freed_bytes: self.freed_bytes + shrinkage,
+        };
+        if next.has_overshot_ceiling(limit, growth) {
+            next.base_bytes = next.bytes;
         }
-        Self { bytes, base_bytes, most_keys: self.most_keys.max(keys), freed_bytes }
+        next
+    }
+
+    /// Returns the growth up to `used` if it came with a new highest number of keys, and otherwise
+    /// 0. The allowance admits no new key, so such growth is an overshoot. The highest number is
+    /// compared, and not the last one, because a racing put may recreate a deleted key.
+    fn overshoot_by_new_keys(self, used: Amount) -> i64 {
+        if used.keys > self.most_keys { (used.bytes - self.bytes).max(0) } else { 0 }
+    }
+
+    /// Whether the `growth` that led to this state has passed the ceiling in a way that the
+    /// allowance cannot explain. A write that the allowance has admitted can pass the ceiling in
+    /// only two ways, and neither counts:
+    ///
+    /// * By a few bytes, because the revision number that is stored with the key has become longer.
+    /// * By restoring bytes that were freed while the write was in flight.
+    fn has_overshot_ceiling(self, limit: i64, growth: i64) -> bool {
+        let admissible_growth_max = allowance_bytes(limit) / REMAINDER_DIVISOR;
+        let ceiling = Ceiling::new(limit, self.base_bytes);
+        growth > admissible_growth_max && self.bytes - self.freed_bytes > ceiling.bytes
     }
 }
 
 impl Ceiling {
     /// The ceiling is the higher of two sizes: the limit plus the allowance, and the base plus half
     /// of the allowance.
-    fn above(limit: i64, base_bytes: i64) -> Self {
+    fn new(limit: i64, base_bytes: i64) -> Self {
         let allowance = allowance_bytes(limit);
         let bytes = limit.saturating_add(allowance).max(base_bytes.saturating_add(allowance / 2));
         Self { limit, bytes }

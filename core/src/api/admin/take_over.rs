@@ -8,7 +8,7 @@ use metastore_messages::admin as pb;
 use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
-use crate::api::standby;
+use crate::api::take_over_calls;
 use crate::api::worker::context::Context;
 
 const NO_STANDBY: &str = "this cluster is not a standby, so it has no source to take over from; \
@@ -42,7 +42,11 @@ impl pb::take_over_server::TakeOver for AdminService {
         let context = self.linearized_context().await?;
         let is_thorough = request.get_ref().is_thorough;
         self.require_source()?;
-        context.take_over.ask(standby::Request::Check { is_thorough }).await.map(Response::new)
+        context
+            .take_over
+            .ask(take_over_calls::Request::Check { is_thorough })
+            .await
+            .map(Response::new)
     }
 
     /// Begins a new attempt, unless an attempt is already fencing the source. The request must name
@@ -58,7 +62,7 @@ impl pb::take_over_server::TakeOver for AdminService {
         }
         if !self.status.state().take_over_is(Phase::Fencing) {
             let attempt = TakeOver::next_attempt(self.status.state().take_over);
-            let asked = context.take_over.ask(standby::Request::Begin { attempt }).await;
+            let asked = context.take_over.ask(take_over_calls::Request::Begin { attempt }).await;
             // An error is ignored if the attempt has begun anyway, for example through a concurrent
             // command.
             if self.status.state().take_over.is_none_or(|it| it.attempt < attempt) {

@@ -130,6 +130,7 @@ struct Written {
 /// them is executed.
 fn check_writes(operations: &[pb::RequestOp]) -> Result<Written, StaticStatus> {
     let mut branch = Written::default();
+    // The deletes are collected first, so that a put also collides with a delete that follows it.
     for operation in operations {
         if let Some(Request::RequestDeleteRange(delete)) = &operation.request {
             // A `range_end` of `\0` means all keys from `key` on. etcd overlooks such a range in
@@ -177,19 +178,21 @@ fn merge(branch: &mut Written, success: Written, failure: Written) -> Result<(),
 /// second.
 const KEYS_MAX: i64 = 2_000_000;
 /// The keys are not counted if a transaction has fewer expensive compares than this, and each of
-/// them reads a single key.
-const COUNTED_MIN: usize = 16;
+/// them reads a single key. A compare is expensive if it may read many keys or a large value.
+const COMPARES_COUNTED_MIN: usize = 16;
 
 /// Refuses a transaction whose compares would read more than `KEYS_MAX` keys. This is checked
 /// before the proposal, because all other writes wait while a transaction is evaluated.
 pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
-    let mut long = Vec::new();
+    let mut expensive = Vec::new();
     txn.visit_compares(&mut |compare| {
         if compare.may_be_long() {
-            long.push(compare.clone());
+            expensive.push(compare.clone());
         }
     });
-    if long.len() < COUNTED_MIN && long.iter().all(|compare| compare.range.as_single().is_some()) {
+    if expensive.len() < COMPARES_COUNTED_MIN
+        && expensive.iter().all(|compare| compare.range.as_single().is_some())
+    {
         return Ok(());
     }
     // Check the caller's rights first: counting is expensive, and a refusal reveals something about
@@ -197,7 +200,7 @@ pub async fn check_cost(call: &Call, txn: &Txn) -> Result<(), Status> {
     call.authorize(txn).await?;
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
-    let counting = move || Ok(reader.rows_compared(&long, KEYS_MAX)?);
+    let counting = move || Ok(reader.rows_compared(&expensive, KEYS_MAX)?);
     let keys = context.admission.read_pools.compares.read(call.record.deadline, counting).await?;
     if keys > KEYS_MAX { Err(status::TOO_MUCH_COMPARED.into()) } else { Ok(()) }
 }

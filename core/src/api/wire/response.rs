@@ -9,6 +9,13 @@ use tonic::Status;
 
 use crate::api::limits::Share;
 
+/// A response of up to this length is not charged to the budget: the call itself takes
+/// about as much memory.
+pub const UNCOUNTED_BYTES: usize = 4 << 10;
+/// The most bytes of events or keys that are batched into one message of a stream. gRPC clients
+/// accept 4 MiB by default, including the other fields.
+pub const BATCH_BYTES_MAX: usize = (4 << 20) - 1024;
+
 /// An encoded message, which is the concatenation of `head`, `body`, `rest` and `later`. The
 /// division lets several responses share one `body`, and lets a long message grow without being
 /// copied.
@@ -24,25 +31,18 @@ pub struct EncodedResponse {
     pub memory: Option<Share>,
 }
 
-/// A response of up to this length is not charged to the budget: the call itself takes
-/// about as much memory.
-pub const UNCOUNTED_BYTES: usize = 4 << 10;
-/// The most bytes of events or keys that are batched into one message of a stream. gRPC clients
-/// accept 4 MiB by default, including the other fields.
-pub const BATCH_BYTES_MAX: usize = (4 << 20) - 1024;
-
 /// Parts that are read from the store while the client takes the message. Their length must be
 /// known in advance, because gRPC sends it first.
 pub struct Later {
     pub len: usize,
     /// The length of the longest row.
     pub longest: usize,
-    pub next: Next,
+    pub next: ReadNextPart,
 }
 
 /// Reads the next part, of about the given length, or returns `None` at the end. It may block on
 /// the disk.
-pub type Next = Box<dyn FnMut(usize) -> Result<Option<Bytes>, Status> + Send>;
+pub type ReadNextPart = Box<dyn FnMut(usize) -> Result<Option<Bytes>, Status> + Send>;
 
 impl fmt::Debug for Later {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -28,14 +28,13 @@ impl Context {
         let has_file = self.settings().env_file.is_some();
         let variables =
             if variables.is_none() && !has_file { last_sent.clone() } else { variables };
-        let (new_settings, warnings) = (self.hooks.read)(variables.clone())?;
+        let read_settings = &self.hooks.read;
+        let (new_settings, warnings) = read_settings(variables.clone())?;
         *last_sent = variables;
         let mut change = self.settings().change_to(&new_settings);
-        // `now` lists the changed variables that take effect at once, and `later` those that take
-        // effect at the next start.
-        //
         // The sidecar sends only the variables that concern core, so the sidecar's own variables
-        // would wrongly be reported as changed.
+        // would wrongly be reported as changed. They are removed from all three lists: the changes
+        // that apply now, those that apply at the next start, and the variables no longer set.
         change.now.retain(|name| concerns_core(name));
         change.later.retain(|name| concerns_core(name));
         change.lost.retain(|warning| concerns_core(&warning.variable));

@@ -1,7 +1,7 @@
 //! The log as the raft library reads it: the newest entries from memory, older ones from the disk.
 //!
 //! The library panics when its storage returns an error. So a read that fails returns no entries,
-//! and [`CachedLog::check_reads`] returns the fault to the driver.
+//! and [`CachedLog::take_read_fault`] returns the fault to the driver.
 //!
 //! An *iteration* is the driver's handling of one `Ready`. The labels I4 and I7 in assertions name
 //! invariants in ARCHITECTURE.md: "durable before visible" and "bounded".
@@ -51,13 +51,13 @@ pub(crate) struct CachedLog {
     committed_entries_kept: u64,
     /// Bytes that were read for other members since the iteration began.
     bytes_read_for_followers: Cell<u64>,
-    /// The first read that failed since the last [`Self::check_reads`].
+    /// The first read that failed since the last [`Self::take_read_fault`].
     read_fault: RefCell<Option<Fault>>,
     /// Members that need entries which are not in the log any more.
     behind: RefCell<BTreeSet<u64>>,
     /// While this is set, reads return no entries. This is the only way to stop the library from
     /// returning committed entries.
-    pub(crate) reads_nothing: bool,
+    pub(crate) hides_entries: bool,
 }
 
 impl CachedLog {
@@ -101,7 +101,7 @@ impl CachedLog {
             bytes_read_for_followers: Cell::new(0),
             read_fault: RefCell::new(None),
             behind: RefCell::default(),
-            reads_nothing: false,
+            hides_entries: false,
         })
     }
 
@@ -192,7 +192,7 @@ impl CachedLog {
     }
 
     /// Returns the fault of a read that has failed since the last call.
-    pub(crate) fn check_reads(&mut self) -> Result<(), Fault> {
+    pub(crate) fn take_read_fault(&mut self) -> Result<(), Fault> {
         match self.read_fault.get_mut().take() {
             Some(fault) => Err(fault),
             None => Ok(()),
@@ -238,7 +238,7 @@ impl CachedLog {
     }
 
     /// Reads entries from the disk. If that fails, returns no entries, and saves the fault for
-    /// [`Self::check_reads`].
+    /// [`Self::take_read_fault`].
     fn read_from_disk(&self, low: u64, high: u64, bytes_max: u64) -> Vec<Entry> {
         match self.store.read(low, high, bytes_max) {
             Ok(entries) => entries.into_iter().map(to_raft).collect(),
@@ -284,7 +284,7 @@ impl Storage for CachedLog {
         if low <= self.terms.base().index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        if self.reads_nothing {
+        if self.hides_entries {
             return Ok(Vec::new());
         }
         let max_size = max_size.into().unwrap_or(UNLIMITED_BYTES_MAX);

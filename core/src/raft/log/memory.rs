@@ -52,7 +52,7 @@ struct Contents {
 enum Write {
     /// A hard state and the first entry of its write. They survive a crash together, because the
     /// commit index may refer to that entry.
-    RecordHead(HardState, Option<LogEntry>),
+    Head(HardState, Option<LogEntry>),
     Entry(LogEntry),
     Truncate {
         index: u64,
@@ -159,7 +159,7 @@ impl Disk {
 impl Contents {
     fn apply(&mut self, write: Write) {
         match write {
-            Write::RecordHead(state, first) => {
+            Write::Head(state, first) => {
                 self.start.hard_state = state;
                 if let Some(entry) = first {
                     self.apply(Write::Entry(entry));
@@ -186,7 +186,7 @@ impl LogStore for MemoryLog {
     fn append(&mut self, write: &LogWrite) -> Result<(), Fault> {
         let mut disk = self.disk.lock();
         let mut entries = write.entries.iter().cloned();
-        disk.write(Write::RecordHead(write.hard_state, entries.next()));
+        disk.write(Write::Head(write.hard_state, entries.next()));
         for entry in entries {
             disk.write(Write::Entry(entry));
         }

@@ -35,7 +35,7 @@ impl Quota {
         let is_writable = is_writable(&limits.disk.directory);
         self.status.update(|state| state.is_writable = is_writable);
         // Ballast that is due is deleted before the next write.
-        self.ballast.set_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
+        self.ballast.set_release_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
         if inodes == Inodes::Enough && self.has_space_for_ballast(free, store_file_bytes) {
             self.ballast.fill();
         }
@@ -53,7 +53,7 @@ impl Quota {
         // measurement would find enough space, and the alarm would not be raised.
         let free = self.refresh_free_space().bytes;
         if free < self.limits.load().ballast_threshold_for_flush() {
-            self.ballast.set_due(true);
+            self.ballast.set_release_due(true);
         }
         // This deletes the ballast if it is due.
         self.ballast.before_write();

@@ -196,7 +196,7 @@ impl Quota {
         }
         let free_beside_ballast = space.free().saturating_sub(self.ballast.bytes());
         if self.is_nearly_full(free_beside_ballast) {
-            self.ballast.set_due(true);
+            self.ballast.set_release_due(true);
         }
         true
     }

@@ -126,7 +126,7 @@ fn near_the_end_a_write_frees_the_ballast() {
     quota.check_disk();
     ballast.before_write();
     assert_eq!(ballast.bytes(), MIB);
-    ballast.set_due(true);
+    ballast.set_release_due(true);
     ballast.before_write();
     assert_eq!(ballast.bytes(), 0);
     keep_free(&quota, u64::MAX / 2);

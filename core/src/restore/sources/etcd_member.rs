@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use metastore_domain::Fault;
 
-use super::etcd_requests::{Revocations, always_changes, reconcile};
+use super::etcd_requests::{Completeness, Revocations, always_changes, reconcile};
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use super::snapshot;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
@@ -76,8 +76,8 @@ pub(super) fn load(
     };
     let entries = entries_to_reconcile(&tail, applied, last).ok_or_else(incomplete_database)?;
     let store = snapshot::write(&bolt, &contents, purpose, scratch)?;
-    let lacks_writes = reconcile(entries, &store, contents.compacted, Revocations::Apply)?;
-    if lacks_writes {
+    let completeness = reconcile(entries, &store, contents.compacted, Revocations::Apply)?;
+    if completeness == Completeness::LacksChanges {
         return Err(incomplete_database());
     }
 
@@ -149,12 +149,12 @@ fn load_for_inspection(
     {
         entries = entries_to_reconcile(tail, applied, last);
     }
-    let lacks_writes = match entries {
+    let completeness = match entries {
         Some(entries) => reconcile(entries, &store, contents.compacted, Revocations::Report)?,
-        None => true,
+        None => Completeness::LacksChanges,
     };
     let mut warnings = Vec::new();
-    if lacks_writes {
+    if completeness == Completeness::LacksChanges {
         warnings
             .push("only etcd's database is shown, and its log may contain later writes".to_owned());
     }

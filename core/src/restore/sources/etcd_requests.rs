@@ -26,6 +26,7 @@ use crate::store::etcd::read::wal::Entry;
 
 // Field numbers of etcd's InternalRaftRequest. The other fields are reads, or change state that a
 // restore drops.
+
 /// Marks a request of the v2 API, with which etcd 3.4 publishes its members. It is ignored.
 const V2: u32 = 2;
 const PUT: u32 = 4;
@@ -36,6 +37,11 @@ const LEASE_REVOKE: u32 = 9;
 const AUTH_ENABLE: u32 = 1000;
 const AUTH_DISABLE: u32 = 1011;
 const USERS_AND_ROLES: [u32; 9] = [1100, 1102, 1103, 1104, 1105, 1200, 1201, 1203, 1204];
+
+/// The kind of a log entry that contains a request. The other kinds are membership changes.
+const NORMAL_ENTRY: i32 = 0;
+/// The `limit` with which a revocation deletes all keys of its lease.
+const ALL_KEYS: i64 = 0;
 
 /// What an entry of etcd's log would do to the data.
 enum Effect {
@@ -68,64 +74,84 @@ pub(super) enum Revocations {
     Report,
 }
 
-/// Compares `store` with the changes of keys, leases and users that `entries` make, and returns
-/// `true` if the store still lacks any of them. With [`Revocations::Apply`], missing revocations
-/// are written to `store`, and so do not count. `compacted` is etcd's compacted revision.
+/// Whether the store contains all changes of the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Completeness {
+    Complete,
+    LacksChanges,
+}
+
+/// Compares `store` with the changes of keys, leases and users that `entries` make. With
+/// [`Revocations::Apply`], missing revocations are written to `store`, and so do not count as
+/// lacking. `compacted` is etcd's compacted revision.
 pub(super) fn reconcile(
     entries: &[Entry],
     store: &Store,
     compacted: i64,
     revocations: Revocations,
-) -> Result<bool, Fault> {
+) -> Result<Completeness, Fault> {
     if entries.is_empty() {
-        return Ok(false);
+        return Ok(Completeness::Complete);
     }
-    // `stored` writes to the store. `dry_run` is a copy of its state, whose rows are discarded.
-    let mut stored = Replay::open(store)?;
-    let mut dry_run = Machine { compacted, ..stored.machine().clone() };
+    // `writer` changes the store. `dry_run` is a copy of its state, whose rows are discarded.
+    let mut writer = Replay::open(store)?;
+    let mut dry_run = Machine { compacted, ..writer.machine().clone() };
     let had_auth = dry_run.auth.tables.is_enabled();
     let mut has_auth = had_auth;
-    let mut revoked = BTreeSet::new();
+    let mut revocable_leases = BTreeSet::new();
     for entry in entries {
-        let mut lease_to_revoke = None;
-        let command = match effect(entry) {
-            Effect::Nothing => continue,
-            Effect::Change => return Ok(true),
-            Effect::Auth { is_enabled } => {
-                has_auth = is_enabled;
-                continue;
-            }
-            Effect::Command(command) => command,
-            Effect::Revocation { id, is_by_root } => {
-                if revocations == Revocations::Apply && (is_by_root || !has_auth) {
-                    lease_to_revoke = Some(id);
-                    revoked.insert(id);
+        match effect(entry) {
+            Effect::Nothing => {}
+            Effect::Change => return Ok(Completeness::LacksChanges),
+            Effect::Auth { is_enabled } => has_auth = is_enabled,
+            Effect::Command(command) => {
+                apply_without_writing(&mut dry_run, store, command)?;
+                let changes_keys = dry_run.revision != writer.machine().revision;
+                if changes_keys {
+                    return Ok(Completeness::LacksChanges);
                 }
-                Command::LeaseRevoke { id, limit: 0 }
             }
-        };
-        let rows = store.newest();
-        let mut overlay = Overlay::new(&rows).with_spill(&Discard);
-        let proposed_at = 0;
-        dry_run.apply(&mut overlay, proposed_at, &Caller::Member, command)?;
-        if dry_run.revision != stored.machine().revision {
-            // The command would change keys. That is acceptable only for a revocation, which is
-            // applied at once, because later entries must not find the deleted keys.
-            let Some(id) = lease_to_revoke else { return Ok(true) };
-            revoke(&mut stored, id)?;
+            Effect::Revocation { id, is_by_root } => {
+                let may_revoke = revocations == Revocations::Apply && (is_by_root || !has_auth);
+                if may_revoke {
+                    revocable_leases.insert(id);
+                }
+                let command = Command::LeaseRevoke { id, limit: ALL_KEYS };
+                apply_without_writing(&mut dry_run, store, command)?;
+                let deletes_keys = dry_run.revision != writer.machine().revision;
+                if deletes_keys {
+                    if !may_revoke {
+                        return Ok(Completeness::LacksChanges);
+                    }
+                    // This cannot wait, because later entries must not find the deleted keys.
+                    revoke(&mut writer, id)?;
+                }
+            }
         }
     }
     // Leases without keys are revoked only now, because a later entry may have granted the same id
     // again.
     let expected_leases = lease_ids(&dry_run);
-    for id in lease_ids(stored.machine()).intersection(&revoked) {
+    for id in lease_ids(writer.machine()).intersection(&revocable_leases) {
         if !expected_leases.contains(id) {
-            revoke(&mut stored, *id)?;
+            revoke(&mut writer, *id)?;
         }
     }
-    let lacks_lease_changes = expected_leases != lease_ids(stored.machine());
-    let lacks_auth_change = has_auth != had_auth;
-    Ok(lacks_lease_changes || lacks_auth_change)
+    let is_complete = expected_leases == lease_ids(writer.machine()) && has_auth == had_auth;
+    Ok(if is_complete { Completeness::Complete } else { Completeness::LacksChanges })
+}
+
+/// Runs `command` against the rows of `store`. Only `dry_run` changes.
+fn apply_without_writing(
+    dry_run: &mut Machine,
+    store: &Store,
+    command: Command,
+) -> Result<(), Fault> {
+    let rows = store.newest();
+    let mut overlay = Overlay::new(&rows).with_spill(&Discard);
+    let proposed_at = 0;
+    dry_run.apply(&mut overlay, proposed_at, &Caller::Member, command)?;
+    Ok(())
 }
 
 fn lease_ids(machine: &Machine) -> BTreeSet<i64> {
@@ -133,17 +159,17 @@ fn lease_ids(machine: &Machine) -> BTreeSet<i64> {
 }
 
 /// Revokes a lease in the store, as if by the next log entry.
-fn revoke(stored: &mut Replay, id: i64) -> Result<(), Fault> {
+fn revoke(writer: &mut Replay, id: i64) -> Result<(), Fault> {
     let proposal = Proposal {
         id: ProposalId::default(),
         proposed_at: 0,
         trace: None,
         caller: Caller::Member,
-        command: Command::LeaseRevoke { id, limit: 0 },
+        command: Command::LeaseRevoke { id, limit: ALL_KEYS },
     };
-    let applied = stored.applied();
+    let applied = writer.applied();
     let payload = payload::encode(&proposal).into();
-    stored.apply(vec![Committed { index: applied.index + 1, term: applied.term, payload }])
+    writer.apply(vec![Committed { index: applied.index + 1, term: applied.term, payload }])
 }
 
 /// Discards the parts of a large delete during the dry run, so that they do not fill the memory.
@@ -159,10 +185,9 @@ impl Spill for Discard {
     }
 }
 
-/// Classifies an entry. Kind 0 is a normal entry, and the other kinds are membership changes. A
-/// request that cannot be decoded counts as a change.
+/// Classifies an entry. A request that cannot be decoded counts as a change.
 fn effect(entry: &Entry) -> Effect {
-    if entry.kind == 0 {
+    if entry.kind == NORMAL_ENTRY {
         decode(entry.data.clone()).unwrap_or(Effect::Change)
     } else {
         Effect::Nothing

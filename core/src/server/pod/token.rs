@@ -27,11 +27,11 @@ use crate::store::directory::{Directory, Name};
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-const NO_EFFECT: &str = "METASTORE_RESTORE_FROM has no further effect, because this pod has data; \
+const OBSOLETE_SETTING_WARNING: &str = "METASTORE_RESTORE_FROM has no further effect, because this pod has data; \
     remove it";
 
-/// Claims the token for a restore into `directory`. The error says why the restore must not happen.
-/// This function blocks.
+/// Claims the token for a restore into `directory`. The error says why the restore must not happen,
+/// and the pod shows it as its reason for waiting. This function blocks.
 pub(crate) fn claim<'s>(
     settings: &'s Settings,
     directory: &Directory,
@@ -46,8 +46,8 @@ pub(crate) fn claim<'s>(
 /// lost later.
 pub(crate) fn use_up(settings: &Arc<Settings>, status: &MemberStatus) {
     if Token::of(settings).is_some() {
-        tracing::warn!("{NO_EFFECT}");
-        status.warn(NO_EFFECT.to_owned());
+        tracing::warn!("{OBSOLETE_SETTING_WARNING}");
+        status.warn(OBSOLETE_SETTING_WARNING.to_owned());
         tokio::spawn(record_with_retries(Arc::clone(settings)));
     }
 }
@@ -133,7 +133,8 @@ impl<'a> Token<'a> {
             return Repository::open(backups);
         }
         let source = Repository::open(&self.restore.location)?;
-        let is_prefix = source.object_bytes()?.is_none()
+        let is_single_object = source.object_bytes()?.is_some();
+        let is_prefix = !is_single_object
             && source
                 .archives()?
                 .iter()

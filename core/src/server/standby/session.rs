@@ -32,7 +32,7 @@ pub(super) enum Failure {
     #[error(transparent)]
     Source(#[from] SourceError),
     /// The revision after `revision` can never be applied.
-    #[error("{}", crate::api::standby::stopped(*.reason, *.revision))]
+    #[error("{}", crate::api::standby::explain_stop(*.reason, *.revision))]
     Stop { revision: i64, reason: Stop },
     /// An earlier proposal, or one of another leader, has changed the standby meanwhile.
     /// [`Retry`] neither counts nor reports this failure.

@@ -282,6 +282,6 @@ async fn log_stop(context: &Context) {
     let reason = |state: &MemberState| state.standby.and_then(|standby| standby.stopped);
     context.until(|state| reason(state).is_some()).await;
     if let Some(reason) = reason(&status.state()) {
-        tracing::error!("{}", standby::stopped(reason, status.visible_revision()));
+        tracing::error!("{}", standby::explain_stop(reason, status.visible_revision()));
     }
 }

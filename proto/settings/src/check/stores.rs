@@ -14,7 +14,7 @@ use metastore_messages::data_dir::Name;
 
 use super::first_start;
 use crate::file::legacy;
-use crate::file::syntax::word;
+use crate::file::syntax::quoted;
 use crate::finding::{ConfigError, Finding};
 use crate::settings::Settings;
 use crate::table::DATA_DIR;
@@ -191,5 +191,5 @@ fn misplaced_store_error(found: &Path, meant: Option<&Path>) -> ConfigError {
 
 /// Formats a path for a message: in quotes, and without any credentials.
 fn quoted_path(path: &Path) -> String {
-    word(&crate::shown::without_url_users(&path.to_string_lossy()))
+    quoted(&crate::shown::without_url_users(&path.to_string_lossy()))
 }

@@ -94,7 +94,7 @@ fn decode_utf8(content: &[u8]) -> Result<String, usize> {
     if valid.len() == content.len() {
         Ok(valid.to_owned())
     } else {
-        let lines = syntax::split(valid);
+        let lines = syntax::split_lines(valid);
         Err(lines.count())
     }
 }

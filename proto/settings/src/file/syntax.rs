@@ -27,7 +27,7 @@ const IN_SINGLE_QUOTES: &str = "write the value itself; in single quotes each ch
 
 /// The lines with their numbers, from 1.
 pub(crate) fn lines(content: &str) -> impl Iterator<Item = (usize, Line<'_>)> {
-    let mut rest = (1..).zip(split(content)).peekable();
+    let mut rest = (1..).zip(split_lines(content)).peekable();
     std::iter::from_fn(move || next_line(&mut rest))
 }
 
@@ -47,7 +47,7 @@ fn next_line<'t>(
 }
 
 /// LF, CRLF and CR each end a line.
-pub(crate) fn split(content: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn split_lines(content: &str) -> impl Iterator<Item = &str> {
     content.split('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
@@ -161,8 +161,8 @@ fn split_at_closing_quote(text: &str, quote: char) -> Option<(&str, &str)> {
 /// Removes the comment and surrounding whitespace. A comment begins at a `#` that follows
 /// whitespace.
 pub(crate) fn without_comment(text: &str) -> &str {
-    let mut before = text.match_indices('#').filter_map(|(at, _)| text.get(..at));
-    before.find(|it| it.ends_with(char::is_whitespace)).unwrap_or(text).trim()
+    let mut before_each_hash = text.match_indices('#').filter_map(|(at, _)| text.get(..at));
+    before_each_hash.find(|it| it.ends_with(char::is_whitespace)).unwrap_or(text).trim()
 }
 
 /// Resolves the escapes in a value that was written in double quotes.
@@ -232,7 +232,7 @@ fn begins_expansion(text: &str) -> bool {
 }
 
 /// Quotes the text so that both the settings file and a shell read it literally.
-pub(crate) fn word(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     if !text.contains('\'') {
         return format!("'{text}'");
     }

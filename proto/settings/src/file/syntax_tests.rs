@@ -78,13 +78,13 @@ fn a_value_of_several_lines_is_one_error() {
 
 #[test]
 fn a_word_for_a_shell_means_the_text_itself() {
-    assert_eq!(value(&word("/srv/store  # on the SSD")).unwrap(), "/srv/store  # on the SSD");
-    assert_eq!(word("it's $5"), r#""it's \$5""#);
+    assert_eq!(value(&quoted("/srv/store  # on the SSD")).unwrap(), "/srv/store  # on the SSD");
+    assert_eq!(quoted("it's $5"), r#""it's \$5""#);
 }
 
 proptest! {
     #[test]
     fn every_text_can_be_written(text in r#"[a '"$`\\#~;]{0,12}"#) {
-        prop_assert_eq!(read(&format!("A={} # c", word(&text))), [(1, Ok(text))]);
+        prop_assert_eq!(read(&format!("A={} # c", quoted(&text))), [(1, Ok(text))]);
     }
 }

@@ -52,12 +52,12 @@ impl FollowSettings {
         };
 
         let urls = fields.follow.take_optional(errors, parse_urls).unwrap_or_default();
-        let given = [cert, &fields.follow_trusted_ca_file].into_iter().find(|it| it.is_given());
-        if let Some(given) = given
+        let tls_field = [cert, &fields.follow_trusted_ca_file].into_iter().find(|it| it.is_given());
+        if let Some(tls_field) = tls_field
             && urls.iter().any(|it| it.starts_with("http://"))
         {
             let reason = "METASTORE_FOLLOW has a URL without TLS";
-            errors.push(given.finding(reason, "begin every URL with https://"));
+            errors.push(tls_field.finding(reason, "begin every URL with https://"));
         }
         Self {
             urls,
@@ -92,15 +92,15 @@ fn parse_promote(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<u64> 
 
 fn parse_login(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<Login> {
     let user = &fields.follow_user;
-    let text = &fields.follow_password;
-    let file = &fields.follow_password_file;
-    let password = password_of(text, file, errors);
+    let inline_password = &fields.follow_password;
+    let password_file = &fields.follow_password_file;
+    let password = password_of(inline_password, password_file, errors);
     if user.text().contains(':') {
         let remedy = "write only the name, and set METASTORE_FOLLOW_PASSWORD_FILE";
         errors.push(user.finding("it contains a colon", remedy));
         return None;
     }
-    match [text, file].into_iter().find(|it| it.is_given()) {
+    match [inline_password, password_file].into_iter().find(|it| it.is_given()) {
         None if user.is_given() => errors.push(user.finding(
             "the user has no password",
             "set METASTORE_FOLLOW_PASSWORD_FILE or METASTORE_FOLLOW_PASSWORD",

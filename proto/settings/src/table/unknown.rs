@@ -16,6 +16,7 @@ use crate::variable::Variable;
 /// The reason why an `ETCD_` variable has no effect in a pod. The chart's values replace these
 /// variables.
 pub(crate) const UNREAD: &str = "variables of etcd are not read in a pod of the chart";
+const NO_SUCH_VARIABLE: &str = "there is no such variable";
 /// The prefix of etcd's former experimental flags.
 const EXPERIMENTAL: &str = "EXPERIMENTAL_";
 
@@ -31,7 +32,8 @@ pub(crate) enum Verdict {
     /// No message: Kubernetes set the variable for a Service.
     Silence,
     Warning(Warning),
-    /// An error for a member without data, and otherwise a warning.
+    /// A setting of etcd's discovery service, which metastore lacks. It is an error for a member
+    /// without data, and otherwise a warning.
     Discovery(Finding),
     ConfigError(ConfigError),
 }
@@ -39,12 +41,11 @@ pub(crate) enum Verdict {
 /// Decides whether a variable that is not in the table is an error, a warning, or ignored. No
 /// message contains the value, which may be a secret.
 pub(crate) fn classify(name: &str, text: &str) -> Verdict {
-    let unknown = "there is no such variable";
     if name.chars().count() > NAME_MAX {
         let beginning: String = name.chars().take(NAME_MAX).collect();
         return Verdict::ConfigError(Finding::of_name(
             format!("{beginning}…"),
-            unknown,
+            NO_SUCH_VARIABLE,
             "remove it",
         ));
     }
@@ -61,44 +62,58 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
         return Verdict::Warning(Finding::of_name(name, "only the build reads it", remedy));
     }
 
-    let of_etcd = name.strip_prefix(ETCD_PREFIX);
-    let setting = match of_etcd {
-        Some(setting) => setting.strip_prefix(EXPERIMENTAL).unwrap_or(setting),
-        None => name.strip_prefix(PREFIX).unwrap_or(name),
-    };
-    if of_etcd.is_some()
-        && let Some(ours) = Variable::find(&format!("{PREFIX}{setting}"))
-    {
+    match name.strip_prefix(ETCD_PREFIX) {
+        Some(setting) => classify_etcd_variable(name, setting, text),
+        None => classify_own_variable(name, text),
+    }
+}
+
+/// Classifies the variable `name`, which consists of `ETCD_` and `setting`.
+fn classify_etcd_variable(name: &str, setting: &str, text: &str) -> Verdict {
+    let setting = setting.strip_prefix(EXPERIMENTAL).unwrap_or(setting);
+    if let Some(ours) = Variable::find(&format!("{PREFIX}{setting}")) {
         let is_known_to_etcd = Flag::of_etcd_variable(name).is_some();
         let reason = if is_known_to_etcd { UNREAD } else { "etcd has no such variable" };
         return Verdict::Warning(Finding::of_name(name, reason, format!("set {}", ours.name)));
     }
+    classify_unsupported_setting(name, setting, text).unwrap_or_else(|| {
+        let similar = Flag::nearest(setting).map(|it| it.with_prefix(ETCD_PREFIX));
+        let remedy = remedy_for_typo(similar.as_deref());
+        Verdict::Warning(Finding::of_name(name, "metastore has no such setting", remedy))
+    })
+}
 
-    let (reason, remedy) = match etcd::fate(setting) {
-        Some(Fate::Ignored(reason)) => (reason, "remove it".to_owned()),
-        Some(Fate::Moved(to, reason)) => (reason, format!("set {to} instead")),
-        Some(_) if parse::boolean(text) == Ok(false) => {
-            ("this is off in any case", "remove it".to_owned())
+/// Classifies a `METASTORE_` variable.
+fn classify_own_variable(name: &str, text: &str) -> Verdict {
+    let setting = name.strip_prefix(PREFIX).unwrap_or(name);
+    classify_unsupported_setting(name, setting, text).unwrap_or_else(|| {
+        let remedy = remedy_for_typo(nearest(name));
+        Verdict::ConfigError(Finding::of_name(name, NO_SUCH_VARIABLE, remedy))
+    })
+}
+
+/// Classifies a setting that etcd supports and metastore does not. Returns `None` if `setting` is
+/// not one of those.
+fn classify_unsupported_setting(name: &str, setting: &str, text: &str) -> Option<Verdict> {
+    let warning = |reason, remedy: &str| Verdict::Warning(Finding::of_name(name, reason, remedy));
+    Some(match etcd::fate(setting)? {
+        Fate::Ignored(reason) => warning(reason, "remove it"),
+        Fate::Moved(to, reason) => warning(reason, &format!("set {to} instead")),
+        Fate::Discovery | Fate::Missing(..) if parse::boolean(text) == Ok(false) => {
+            warning("this is off in any case", "remove it")
         }
-        Some(Fate::Discovery) => {
+        Fate::Discovery => {
             let (reason, remedy) = etcd::NO_DISCOVERY;
-            return Verdict::Discovery(Finding::of_name(name, reason, remedy));
+            Verdict::Discovery(Finding::of_name(name, reason, remedy))
         }
-        Some(Fate::Missing(reason, remedy)) => {
-            return Verdict::ConfigError(Finding::of_name(name, reason, remedy));
+        Fate::Missing(reason, remedy) => {
+            Verdict::ConfigError(Finding::of_name(name, reason, remedy))
         }
-        None if of_etcd.is_some() => {
-            let nearest = Flag::nearest(setting).map(|it| it.with_prefix(ETCD_PREFIX));
-            let remedy = nearest.map(|nearest| format!("did you mean {nearest}?"));
-            ("metastore has no such setting", remedy.unwrap_or_else(|| "remove it".to_owned()))
-        }
-        None => {
-            let remedy = nearest(name).map(|nearest| format!("did you mean {nearest}?"));
-            let remedy = remedy.unwrap_or_else(|| "remove it".to_owned());
-            return Verdict::ConfigError(Finding::of_name(name, unknown, remedy));
-        }
-    };
-    Verdict::Warning(Finding::of_name(name, reason, remedy))
+    })
+}
+
+fn remedy_for_typo(similar_name: Option<&str>) -> String {
+    similar_name.map_or_else(|| "remove it".to_owned(), |name| format!("did you mean {name}?"))
 }
 
 /// Returns an error for an ignored `ETCD_` variable which says that the member belongs to a larger
@@ -132,20 +147,21 @@ pub(crate) fn unread_cluster(
 pub(crate) fn unread_password(name: &str, is_set: impl Fn(&str) -> bool) -> Option<ConfigError> {
     const ROOT: &str = "ROOT_PASSWORD";
     let setting = name.strip_prefix(ETCD_PREFIX).or_else(|| name.strip_prefix(PREFIX))?;
-    let password = [ROOT, "FOLLOW_PASSWORD"].into_iter().find(|it| setting.starts_with(it))?;
-    let rest = setting.strip_prefix(password)?;
-    let ours = |end: &str| format!("{PREFIX}{password}{end}");
-    if !matches!(rest, "" | "_FILE") {
-        // In a line that lacks its first `=`, the rest of the name is a part of the password.
-        let beginning = format!("{}…", name.strip_suffix(rest)?);
-        let remedy = format!("write {}=VALUE or {}=PATH", ours(""), ours("_FILE"));
-        return Some(Finding::of_name(beginning, "there is no such variable", remedy));
+    let stem = [ROOT, "FOLLOW_PASSWORD"].into_iter().find(|it| setting.starts_with(it))?;
+    let suffix = setting.strip_prefix(stem)?;
+    let our_name = |suffix: &str| format!("{PREFIX}{stem}{suffix}");
+    if !matches!(suffix, "" | "_FILE") {
+        // If the `=` after the name was forgotten, the suffix is a part of the password, and must
+        // not be shown.
+        let beginning = format!("{}…", name.strip_suffix(suffix)?);
+        let remedy = format!("write {}=VALUE or {}=PATH", our_name(""), our_name("_FILE"));
+        return Some(Finding::of_name(beginning, NO_SUCH_VARIABLE, remedy));
     }
-    if password != ROOT || is_set(&ours("")) || is_set(&ours("_FILE")) {
+    if stem != ROOT || is_set(&our_name("")) || is_set(&our_name("_FILE")) {
         return None;
     }
     let reason = format!("{UNREAD}, so every client could read and write all keys");
-    Some(Finding::of_name(name, reason, format!("set {}", ours(rest))))
+    Some(Finding::of_name(name, reason, format!("set {}", our_name(suffix))))
 }
 
 /// Returns an error for an ignored `ETCD_` variable that was meant to protect a port with TLS,
@@ -163,8 +179,9 @@ pub(crate) fn unread_tls(
     let ours = Variable::find(&format!("{PREFIX}{setting}"))?.name;
     let protects_port =
         TLS_SUFFIXES.iter().any(|end| setting.ends_with(end)) || setting.contains("CERT_ALLOWED");
-    let is_on = parse::boolean(text) != Ok(false) && (has_peers || !setting.starts_with("PEER_"));
-    if !protects_port || !is_on || is_set(ours) {
+    let is_turned_off = parse::boolean(text) == Ok(false);
+    let is_port_closed = !has_peers && setting.starts_with("PEER_");
+    if !protects_port || is_turned_off || is_port_closed || is_set(ours) {
         return None;
     }
     let reason = format!("{UNREAD}, so the port would lack this protection");
@@ -175,7 +192,8 @@ pub(crate) fn unread_tls(
 ///
 /// For a Service `metastore`: METASTORE_SERVICE_HOST, METASTORE_SERVICE_PORT,
 /// METASTORE_SERVICE_PORT_CLIENT, METASTORE_PORT, METASTORE_PORT_2379_TCP and
-/// METASTORE_PORT_2379_TCP_ADDR (_PORT, _PROTO); for `metastore-client` the same, longer.
+/// METASTORE_PORT_2379_TCP_ADDR (_PORT, _PROTO). For a Service `metastore-client`, the names
+/// begin with METASTORE_CLIENT instead.
 fn is_service_link(name: &str, text: &str) -> bool {
     let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| text.starts_with(scheme));
     name.ends_with("_SERVICE_HOST")
@@ -199,7 +217,8 @@ fn is_numbered_port(tail: &str) -> bool {
         && words.next().is_none()
 }
 
-/// The variable that differs least from a misspelt name, by at most a quarter of its letters.
+/// The variable that differs least from a misspelt name, by at most a quarter of its letters. If
+/// there is none, this returns the variable whose name has the additional suffix `_FILE`.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     let typed = name.to_uppercase().replace(EXPERIMENTAL, "");
     let distance_max = (typed.len().saturating_sub(PREFIX.len()) / 4).max(1);

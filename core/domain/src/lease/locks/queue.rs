@@ -41,9 +41,9 @@ impl Queue {
         let precedes_new_key = |last: &Place| (last.create, last.key.as_ref()) < (create, key);
         // Once keys were dropped, a key that sorts after the last place is not added, because a
         // dropped key may be ahead of it.
-        let is_beyond_cut =
+        let may_follow_dropped_key =
             self.has_dropped_keys && self.places.last().is_none_or(precedes_new_key);
-        if is_beyond_cut || self.create_revisions.contains_key(key) {
+        if may_follow_dropped_key || self.create_revisions.contains_key(key) {
             return;
         }
         let key = Bytes::copy_from_slice(key);

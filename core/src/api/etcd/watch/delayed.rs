@@ -30,18 +30,18 @@ impl DelayedCreates {
         Self { creates: BTreeMap::new(), chosen: BTreeSet::new(), arrivals: 0, memory }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.creates.is_empty()
     }
 
     /// Whether the stream may be read further. An empty queue always accepts a request.
-    pub(crate) fn has_space(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         self.is_empty() || (self.memory.bytes() < BYTES_MAX && self.memory.is_ample())
     }
 
     /// Appends a request. Its keys are copied, because they are slices of a receive buffer and
     /// would keep that whole buffer in memory.
-    pub(crate) fn push(&mut self, mut create: pb::WatchCreateRequest) {
+    pub(super) fn push(&mut self, mut create: pb::WatchCreateRequest) {
         create.key = detached(&create.key);
         create.range_end = detached(&create.range_end);
         self.memory.resize(self.memory.bytes() + estimated_bytes(&create));
@@ -57,7 +57,7 @@ impl DelayedCreates {
     }
 
     /// Removes and returns the waiting request with this client-chosen id. The id 0 never matches.
-    pub(crate) fn take(&mut self, watch_id: i64) -> Option<pb::WatchCreateRequest> {
+    pub(super) fn take(&mut self, watch_id: i64) -> Option<pb::WatchCreateRequest> {
         let (_, arrival) = *self.chosen.range((watch_id, 0)..=(watch_id, u64::MAX)).next()?;
         self.remove(arrival)
     }

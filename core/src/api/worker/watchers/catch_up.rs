@@ -1,32 +1,31 @@
 //! The task that reads events from the store for lagging watchers, which cannot get them from
 //! memory.
 //!
-//! The task works in *passes*. In each pass, the hub (the index of the worker's watchers) reads the
-//! next part of its scan of the event log. A *long revision* has too many events for memory: it is
-//! first measured, and then read again while it is sent (`long.rs`). *Gathered* events are held
-//! back so that a watcher gets them in one response (`owner.rs`).
+//! The hub, which is the index of the worker's watchers, scans the event log for all lagging
+//! watchers together. The task drives that scan in short *passes*, and gives the events of each
+//! pass to the watchers' *owners*, which form the responses (`owner.rs`). An owner may hold events
+//! back to send them in one response. Such events are called *gathered*.
+//!
+//! A pass does not deliver a *long revision*, which has too many events for memory. It leaves that
+//! revision to `long_delivery.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Fault;
 use metastore_domain::watch::{StreamId, WatcherId};
-use tokio::sync::oneshot;
-use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout_at};
 
-use super::long::{self, Fragments, Measured, Measuring, Step};
-use super::pacing::in_turn;
+use super::long::Measuring;
+use super::pacing::run_then_yield;
 use super::round::Origin;
-use super::watching::{InFragments, Inner, Watching};
+use super::watching::{Inner, Watching};
 use super::{encode, outbox};
-use crate::api::limits::{Share, Supply, Turn};
+use crate::api::limits::{Supply, Turn};
 use crate::api::status;
-use crate::api::worker::context::Context;
 use crate::api::worker::header;
-use crate::replica::Unreadable;
 use crate::replica::read::preloads::PassPlan;
-use crate::replica::read::watch_hub::WatchHub;
+use crate::replica::read::watch_hub::{CaughtUp, WatchHub};
 
 /// How often passes look for gathered events that are due although their watcher still lags.
 const GATHERED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,19 +34,16 @@ impl Watching {
     /// Catches up lagging watchers, and never returns. Requests are served between two passes.
     pub async fn catch_up(&self) {
         loop {
-            let pause_end = self.inner.lock().pacing.pause_end();
-            match pause_end {
-                // The end of the pause starts a pass too, so the timeout is no error.
-                Some(until) => timeout_at(until, self.lagging.notified()).await.unwrap_or_default(),
-                None => self.lagging.notified().await,
-            }
+            self.wait_for_lag_or_end_of_pause().await;
             loop {
                 self.wait_for_memory().await;
-                let measures_more = self.measure_long().await;
+                let measures_more = self.measure_long_revision().await;
+                // If reads have recently missed the page cache, another thread reads the events
+                // first, so that the pass does not block the worker on the disk.
                 if self.read_pools().misses.are_recent() {
                     self.preload_pass().await;
                 }
-                let reads_more = in_turn(|| self.pass_or_end_streams()).await;
+                let reads_more = run_then_yield(|| self.pass_or_end_streams()).await;
                 if !reads_more && !measures_more {
                     break;
                 }
@@ -55,41 +51,38 @@ impl Watching {
         }
     }
 
-    /// Pauses the scan while there is no memory for its events. It then continues at the same
-    /// revision, so each lagging watcher gets its turn.
-    async fn wait_for_memory(&self) {
-        let share_to_wait_with = self.inner.lock().prepare_wait_for_memory();
-        if let Some(memory) = share_to_wait_with {
-            // One free byte is enough, because the pass itself reserves the memory for what it
-            // encodes. If this wait times out, the pass encodes nothing.
-            memory.wait_for(1, Turn::Begins).await;
+    /// Waits until a pass may have work. After a scan, some watchers wait during a pause, so that
+    /// they can share the next scan (`pacing.rs`). The end of that pause therefore ends this wait.
+    async fn wait_for_lag_or_end_of_pause(&self) {
+        let pause_end = self.inner.lock().pacing.pause_end();
+        match pause_end {
+            Some(until) => {
+                let _notified_or_timed_out = timeout_at(until, self.lagging.notified()).await;
+            }
+            None => self.lagging.notified().await,
         }
     }
 
-    /// Reads one slice of a long revision. Returns whether there is more to read at once.
-    async fn measure_long(&self) -> bool {
-        let Some(mut measuring) = self.inner.lock().measuring.pop_front() else { return false };
-        // The read may run on another thread, so it takes `measuring` and gives it back.
-        let read_slice = move || (measuring.step(), measuring);
-        let Some((step, mut measuring)) = self.read_pools().read_events(read_slice).await else {
-            return false;
-        };
-        let mut inner = self.inner.lock();
-        match step {
-            Ok(Step::MoreSlices) => inner.measuring.push_front(measuring),
-            Ok(Step::Finished) => inner.send_measured(&mut measuring),
-            Err(error) => {
-                for id in &measuring.watchers {
-                    inner.hub.long_revision_failed(*id, measuring.revision());
-                }
-                // If the revision was compacted instead, the next pass tells the clients.
-                if let Unreadable::Fault(fault) = error {
-                    inner.end_all(&fault);
-                    return false;
-                }
+    /// Suspends the scan while there is no memory for its events. The scan then continues at the
+    /// same revision, so each lagging watcher gets its turn.
+    async fn wait_for_memory(&self) {
+        // A share is an account with the memory budget. This one is empty, and is used only to wait
+        // without holding the lock.
+        let empty_share = {
+            let mut inner = self.inner.lock();
+            if inner.memory.supply() != Supply::Exhausted {
+                return;
             }
-        }
-        true
+            // Gathered events would otherwise hold the memory that their own watcher waits for.
+            inner.send_all_gathered();
+            if !inner.is_any_stream_blocked_only_by_memory() {
+                return;
+            }
+            inner.memory.another()
+        };
+        // One free byte is enough, because the pass itself reserves the memory for what it encodes.
+        // If this wait times out, the pass encodes nothing.
+        empty_share.wait_for(1, Turn::Begins).await;
     }
 
     /// Reads events for the lagging watchers once. Returns whether there is more to read at once.
@@ -99,7 +92,7 @@ impl Watching {
         match inner.pass() {
             Ok(reads_more) => reads_more,
             Err(fault) => {
-                inner.end_all(&fault);
+                inner.end_all_streams(&fault);
                 false
             }
         }
@@ -107,82 +100,47 @@ impl Watching {
 }
 
 impl Inner {
-    /// If the memory for events is exhausted, sends all gathered events. Then returns an empty
-    /// share of that memory to wait with, if a lagging watcher lacks nothing but memory to
-    /// continue.
-    fn prepare_wait_for_memory(&mut self) -> Option<Share> {
-        if self.memory.supply() > Supply::Exhausted {
-            return None;
-        }
-        // Gathered events would otherwise hold the memory that their own watcher is waiting for.
-        for id in self.gathering.clone() {
-            if let Some(reached) = self.hub.reached(id)
-                && let Some((owner, now)) = self.owner(id)
-            {
-                owner.send_gathered(now, reached);
-                self.gathering.remove(&id);
-            }
-        }
+    /// Whether the stream of a lagging watcher has space in its outbox, even under the limit that
+    /// applies while memory is exhausted.
+    fn is_any_stream_blocked_only_by_memory(&self) -> bool {
         let mut lagging = self.hub.lagging_streams().filter_map(|id| self.streams.get(&id));
-        let has_space = lagging.any(|stream| stream.outbox.has_space(Supply::Exhausted));
-        has_space.then(|| self.memory.another())
+        lagging.any(|stream| stream.outbox.has_space(Supply::Exhausted))
     }
 
-    fn end_all(&self, fault: &Fault) {
-        let status = status::fault(fault);
-        for owner in self.owners.values() {
-            owner.outbox.end(Some(status.clone()));
-        }
+    /// Describes what the next pass will read, so that `preload.rs` can read it first.
+    pub(super) fn plan_pass(&mut self) -> Option<PassPlan> {
+        let (hub, takes_part) = self.prepare_pass();
+        hub.plan(&takes_part)
     }
 
-    /// Prepares the hub and the pacing for the next pass. Then calls `then` with the hub, and with
-    /// a predicate that says whether a stream takes part in that pass.
-    fn prepare_pass<T>(
-        &mut self,
-        then: impl FnOnce(&mut WatchHub, &dyn Fn(StreamId) -> bool) -> T,
-    ) -> T {
+    /// Prepares the hub and the pacing for the next pass. Returns the hub, and a predicate that
+    /// says whether a stream takes part in that pass.
+    fn prepare_pass(&mut self) -> (&mut WatchHub, impl Fn(StreamId) -> bool) {
         let Self { hub, streams, pacing, memory, .. } = self;
         pacing.before_pass(Instant::now());
         let supply = memory.supply();
         // Even if memory is exhausted, a pass reads as much as when it is scarce.
         hub.set_pass_bytes(outbox::bytes_for(supply.max(Supply::Scarce)));
-        let has_space = |stream| streams.get(&stream).is_some_and(|it| it.outbox.has_space(supply));
-        then(hub, &|stream| has_space(stream) && !pacing.holds(stream))
-    }
-
-    pub(super) fn plan_pass(&mut self) -> Option<PassPlan> {
-        self.prepare_pass(|hub, takes_part| hub.plan(takes_part))
+        let takes_part = move |id: StreamId| {
+            let has_space = streams.get(&id).is_some_and(|it| it.outbox.has_space(supply));
+            has_space && !pacing.delays(id)
+        };
+        (hub, takes_part)
     }
 
     /// Reads and delivers the next part of the scan. Returns whether there is more to read at once.
     fn pass(&mut self) -> Result<bool, Fault> {
         self.continue_after_fragments();
-        let context = Arc::clone(&self.context);
-        let misses = &context.admission.read_pools.misses;
-        let began = Instant::now();
-        let found = self.prepare_pass(|hub, takes_part| {
-            misses.track(|| hub.catch_up(&context.replica.reader, takes_part))
-        })?;
-        let skipping_time = began.elapsed().mul_f64(found.skipping_share());
-        self.pacing.after_pass(skipping_time, self.hub.is_scanning(), Instant::now());
-        for (id, compacted) in &found.compacted {
-            // The watcher's gathered events are dropped. The header of their response would have a
-            // revision after the compacted events, so a client that resumed there would miss those.
-            let Some(owner) = self.remove(*id) else { continue };
-            let header = header::now(&self.context);
-            owner.outbox.push(encode::compacted(header, owner.watch_id, *compacted));
+        let found = self.read_next_part()?;
+        for (id, compacted_revision) in &found.compacted {
+            self.cancel_compacted(*id, *compacted_revision);
         }
         self.deliver(Origin::Pass { until: found.revision }, found.deliveries());
-        for id in &found.live {
-            self.send_gathered_if_due(*id);
-            self.notify_caught_up(*id);
+        for caught_up in &found.live {
+            self.send_gathered_if_due(*caught_up);
+            self.notify_caught_up(*caught_up);
         }
-        if self.gathering_checked.elapsed() >= GATHERED_CHECK_INTERVAL {
-            self.gathering_checked = Instant::now();
-            for id in self.gathering.clone() {
-                self.send_gathered_if_due(id);
-            }
-        }
+        self.send_due_gathered_periodically();
         self.answer_progress();
         if let Some(long_revision) = found.long {
             self.measuring.push_back(Measuring::new(long_revision));
@@ -190,107 +148,76 @@ impl Inner {
         Ok(found.again)
     }
 
-    /// Queues the responses for a long revision that has been measured. Its watchers continue with
-    /// the next revision, except those that must first get all their fragments.
-    fn send_measured(&mut self, measuring: &mut Measuring) {
+    /// Reads the next part of the scan, and tells the pacing how much time was wasted on events
+    /// that no watcher needed. That time determines the pause after the scan.
+    fn read_next_part(&mut self) -> Result<CaughtUp, Fault> {
         let context = Arc::clone(&self.context);
-        let revision = measuring.revision();
-        for group in measuring.finish(&self.memory) {
-            for id in &group.watchers {
-                self.send_long_revision(&context, *id, revision, &group);
-            }
-        }
-        for id in &measuring.watchers {
-            if !self.in_fragments.contains_key(id) {
-                self.hub.long_revision_sent(*id, revision);
-                self.notify_caught_up(*id);
-                self.send_gathered_if_due(*id);
-            }
-        }
-    }
-
-    /// Queues a long revision for one watcher of `group`. The events come from memory if they were
-    /// kept and the outbox has space. Otherwise they are read from the store again: in fragments if
-    /// the watcher accepts them, or else for one message.
-    fn send_long_revision(
-        &mut self,
-        context: &Arc<Context>,
-        id: WatcherId,
-        revision: i64,
-        group: &Measured,
-    ) {
-        let Some((owner, now)) = self.owner(id) else { return };
-        owner.got_events = true;
-        context.telemetry.metrics.events.inc_by(group.count);
-        if let Some(chunk) = &group.kept
-            && owner.outbox.has_space(now.memory.supply())
-        {
-            let is_alone = false;
-            owner.send_joined(now, chunk.clone(), revision, is_alone);
-            self.gathering.insert(id);
-            return;
-        }
-
-        owner.send_gathered(now, revision - 1);
-        let header = owner.next_header(now, revision);
-        let count = usize::try_from(group.count).unwrap_or_default();
-        let memory = owner.stream_client.memory.another();
-        if !owner.accepts_fragments {
-            owner.outbox.push_events(long::whole(header, owner.watch_id, group, memory), count);
-            return;
-        }
-        let (completed, outcome) = oneshot::channel();
-        let fragments = Fragments {
-            header,
-            watch_id: owner.watch_id,
-            spec: group.spec.clone(),
-            events: group.events.clone(),
-            unsent_bytes: group.total_bytes,
-            longest_event_bytes: group.longest_event_bytes,
-            memory,
-            context: Arc::clone(context),
-            completed,
+        let cache_misses = &context.admission.read_pools.misses;
+        let began = Instant::now();
+        let found = {
+            let (hub, takes_part) = self.prepare_pass();
+            cache_misses.track(|| hub.catch_up(&context.replica.reader, &takes_part))?
         };
-        owner.outbox.push_fragments(fragments.into_stream(), count);
-        self.in_fragments.insert(id, InFragments { revision, outcome });
+        let wasted_time = began.elapsed().mul_f64(found.skipping_share());
+        self.pacing.after_pass(wasted_time, self.hub.is_scanning(), Instant::now());
+        Ok(found)
     }
 
-    /// Resumes the watchers whose last fragment of a long revision has been sent, and removes the
-    /// watchers whose revision was compacted meanwhile.
-    fn continue_after_fragments(&mut self) {
-        for (id, mut sending) in std::mem::take(&mut self.in_fragments) {
-            match sending.outcome.try_recv() {
-                Ok(()) => {
-                    self.hub.long_revision_sent(id, sending.revision);
-                    self.notify_caught_up(id);
-                }
-                Err(TryRecvError::Empty) => {
-                    self.in_fragments.insert(id, sending);
-                }
-                Err(TryRecvError::Closed) => {
-                    self.hub.cancel(id);
-                    self.remove(id);
-                }
-            }
+    /// Removes a watcher whose next event was compacted, and tells its client.
+    ///
+    /// The watcher's gathered events are dropped. The header of their response would have a
+    /// revision after the compacted events, so a client that resumed there would miss those.
+    fn cancel_compacted(&mut self, id: WatcherId, compacted_revision: i64) {
+        let Some(owner) = self.remove(id) else { return };
+        let header = header::now(&self.context);
+        owner.outbox.push(encode::compacted(header, owner.watch_id, compacted_revision));
+    }
+
+    pub(super) fn end_all_streams(&self, fault: &Fault) {
+        let status = status::fault(fault);
+        for owner in self.owners.values() {
+            owner.outbox.end(Some(status.clone()));
         }
     }
 
-    fn notify_caught_up(&self, id: WatcherId) {
+    pub(super) fn notify_caught_up(&self, id: WatcherId) {
         if let Some(owner) = self.owners.get(&id) {
             owner.outbox.caught_up.notify_one();
         }
     }
 
-    fn send_gathered_if_due(&mut self, id: WatcherId) {
+    /// Sends the gathered events of every watcher, whether or not they are due.
+    fn send_all_gathered(&mut self) {
+        for id in self.gathering.clone() {
+            if let Some(reached) = self.hub.reached(id)
+                && let Some((owner, worker_state)) = self.owner(id)
+            {
+                owner.send_gathered(worker_state, reached);
+                self.gathering.remove(&id);
+            }
+        }
+    }
+
+    fn send_due_gathered_periodically(&mut self) {
+        if self.gathering_checked.elapsed() >= GATHERED_CHECK_INTERVAL {
+            self.gathering_checked = Instant::now();
+            for id in self.gathering.clone() {
+                self.send_gathered_if_due(id);
+            }
+        }
+    }
+
+    /// Sends a watcher's gathered events if its owner finds that they should wait no longer.
+    pub(super) fn send_gathered_if_due(&mut self, id: WatcherId) {
         if !self.gathering.contains(&id) {
             return;
         }
         let Some(reached) = self.hub.reached(id) else { return };
-        let Some((owner, now)) = self.owner(id) else { return };
+        let Some((owner, worker_state)) = self.owner(id) else { return };
         // A watcher whose events were already sent only has to leave `gathering`.
-        let is_due = owner.gathered.is_none() || owner.check_gathered_due(now, reached);
+        let is_due = owner.gathered.is_none() || owner.check_gathered_due(worker_state, reached);
         if is_due {
-            owner.send_gathered(now, reached);
+            owner.send_gathered(worker_state, reached);
             self.gathering.remove(&id);
         }
     }

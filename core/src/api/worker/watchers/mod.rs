@@ -10,7 +10,8 @@
 //! * `progress.rs` answers progress requests, and sends progress notifications.
 //! * `catch_up.rs` reads events from the store for watchers that lag, and `pacing.rs` lets watchers
 //!   that resume one after the other share those reads.
-//! * `long.rs` sends a revision that has too many events for memory.
+//! * `long.rs` sends a revision that has too many events for memory, and `long_delivery.rs` takes
+//!   the watchers through it.
 //! * `preload.rs` reads values into the page cache before the worker needs them. New events wait
 //!   for that in the queue of `waiting_events.rs`.
 
@@ -18,6 +19,8 @@ mod catch_up;
 mod chunk;
 mod encode;
 mod long;
+mod long_delivery;
+mod offer;
 pub(crate) mod outbox;
 pub(crate) mod owner;
 mod pacing;

@@ -111,9 +111,10 @@ impl Header {
     }
 }
 
-/// The first bytes of a record. They tie its content to its position in the log.
+/// The first bytes of a record, which validate and delimit its content. A segment begins with a
+/// [`Header`] instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Head {
+pub struct RecordHead {
     pub checksum: u32,
     pub link: Link,
     /// Length of the content.
@@ -131,7 +132,7 @@ pub struct Link {
     pub durable_end: u64,
 }
 
-impl Head {
+impl RecordHead {
     pub const BYTES: usize = 32;
     /// The offset of the salt in the head.
     pub const SALT_AT: u64 = 8;
@@ -182,10 +183,15 @@ impl Record<'_> {
 
     /// Returns the head of the record, and all bytes of the record, including the head and the
     /// padding.
-    pub fn encode(&self, link: Link, mut compressor: Option<&mut Compressor>) -> (Head, Vec<u8>) {
+    pub fn encode(
+        &self,
+        link: Link,
+        mut compressor: Option<&mut Compressor>,
+    ) -> (RecordHead, Vec<u8>) {
         // The capacity includes an extra page, because the caller may pad the last page with zeros.
-        let mut bytes = Vec::with_capacity(Head::BYTES + self.plain_length() + PAGE_BYTES as usize);
-        bytes.put_bytes(0, Head::BYTES);
+        let mut bytes =
+            Vec::with_capacity(RecordHead::BYTES + self.plain_length() + PAGE_BYTES as usize);
+        bytes.put_bytes(0, RecordHead::BYTES);
         bytes.put_u8(self.is_last.into());
         put_hard_state(self.hard_state, &mut bytes);
         bytes.put_u64(self.entries.first().map_or(0, |entry| entry.index));
@@ -199,7 +205,8 @@ impl Record<'_> {
             bytes.put_u64(data.len() as u64);
             bytes.put_slice(data);
         }
-        let mut head = Head { checksum: 0, link, length: (bytes.len() - Head::BYTES) as u64 };
+        let mut head =
+            RecordHead { checksum: 0, link, length: (bytes.len() - RecordHead::BYTES) as u64 };
         head.put(&mut bytes);
         if let Some((checksum, rest)) = bytes.split_first_chunk_mut() {
             head.checksum = crc32c::crc32c(rest);
@@ -211,7 +218,7 @@ impl Record<'_> {
 
     /// Decodes a record from its head and its content, without the padding. Returns `None` if the
     /// checksum is wrong or the content is invalid.
-    pub fn decode(head: &[u8; Head::BYTES], content: Bytes) -> Option<Record<'static>> {
+    pub fn decode(head: &[u8; RecordHead::BYTES], content: Bytes) -> Option<Record<'static>> {
         let (checksum, rest) = head.split_first_chunk::<4>()?;
         let found = crc32c::crc32c_append(crc32c::crc32c(rest), &content);
         if found.to_be_bytes() != *checksum {
@@ -293,7 +300,7 @@ mod tests {
 
     fn decode(bytes: &[u8]) -> Option<Record<'static>> {
         let (bytes, content) = bytes.split_first_chunk()?;
-        let length = usize::try_from(Head::decode(bytes)?.length).ok()?;
+        let length = usize::try_from(RecordHead::decode(bytes)?.length).ok()?;
         Record::decode(bytes, Bytes::copy_from_slice(content.get(..length)?))
     }
 
@@ -343,9 +350,9 @@ mod tests {
             let (head, mut bytes) = record.encode(link, Some(&mut Compressor::default()));
             assert!(bytes.len() < 200);
             assert_eq!(bytes.len() % 8, 0);
-            assert_eq!(Head::decode(bytes.first_chunk().unwrap()), Some(head));
+            assert_eq!(RecordHead::decode(bytes.first_chunk().unwrap()), Some(head));
             assert_eq!(decode(&bytes), Some(record));
-            for offset in 0..Head::BYTES + usize::try_from(head.length).unwrap() {
+            for offset in 0..RecordHead::BYTES + usize::try_from(head.length).unwrap() {
                 bytes[offset] ^= 4;
                 assert_eq!(decode(&bytes), None, "byte {offset}");
                 bytes[offset] ^= 4;

@@ -10,7 +10,7 @@ use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use super::record::{ALIGNMENT, Head, Link, PAGE_BYTES, Record};
+use super::record::{ALIGNMENT, Link, PAGE_BYTES, Record, RecordHead};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -18,7 +18,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(super) struct FoundRecord {
     pub offset: u64,
-    pub head: Head,
+    pub head: RecordHead,
     pub record: Record<'static>,
 }
 
@@ -75,11 +75,11 @@ impl RecordReader {
 
     /// Reads the record at `self.offset` and advances past it, if an intact record is there.
     fn read_at_offset(&mut self) -> io::Result<Option<FoundRecord>> {
-        let mut bytes = [0; Head::BYTES];
+        let mut bytes = [0; RecordHead::BYTES];
         if !fill(&mut self.reader, &mut bytes)? {
             return Ok(None);
         }
-        let Some(head) = Head::decode(&bytes).filter(|head| self.is_next(head)) else {
+        let Some(head) = RecordHead::decode(&bytes).filter(|head| self.is_next(head)) else {
             return Ok(None);
         };
         let Some(content) = self.read_content(head.length)? else { return Ok(None) };
@@ -90,7 +90,7 @@ impl RecordReader {
         Ok(Some(FoundRecord { offset, head, record }))
     }
 
-    fn is_next(&self, head: &Head) -> bool {
+    fn is_next(&self, head: &RecordHead) -> bool {
         let Link { previous, salt, .. } = head.link;
         salt == self.salt && self.previous_checksum.is_none_or(|expected| expected == previous)
     }
@@ -132,7 +132,7 @@ pub(super) fn find_remains(file: &Arc<File>, offset: u64, salt: u64) -> io::Resu
         if u64::from_be_bytes(word) == salt {
             // `position` is directly after the salt.
             remains.end = position;
-            let record_start = position.saturating_sub(ALIGNMENT + Head::SALT_AT);
+            let record_start = position.saturating_sub(ALIGNMENT + RecordHead::SALT_AT);
             if let Some(intact) = RecordReader::new(file, record_start, salt)?.next()? {
                 remains.durable_end = remains.durable_end.max(intact.head.link.durable_end);
             }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metastore_domain::Fault;
 
 use super::compression::Compressor;
-use super::record::{Head, Header, Link, PAGE_BYTES, Record, record_start};
+use super::record::{Header, Link, PAGE_BYTES, Record, RecordHead, record_start};
 use super::record_reader::{FoundRecord, RecordReader, Remains, fill, find_remains};
 use super::syncer::Synced;
 use crate::disk::faults::{self, io_fault};
@@ -324,7 +324,7 @@ impl Segment {
     }
 
     /// Moves the end of the segment past a record that was read or written.
-    fn advance(&mut self, offset: u64, head: &Head, record: &Record<'_>) {
+    fn advance(&mut self, offset: u64, head: &RecordHead, record: &Record<'_>) {
         self.end = head.end(offset);
         self.saved_bytes += (record.plain_length() as u64).saturating_sub(head.length);
         self.last_checksum = head.checksum;

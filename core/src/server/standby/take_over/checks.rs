@@ -157,7 +157,7 @@ async fn standby_obstacles(worker: &Worker, level: u32) -> Vec<String> {
     let stopped = status.standby().and_then(|standby| standby.stopped);
     let mut found = Vec::new();
     if let Some(stop) = stopped {
-        found.push(standby::stopped(stop, status.visible_revision()));
+        found.push(standby::explain_stop(stop, status.visible_revision()));
     }
     if status.has_alarms() {
         found.push(

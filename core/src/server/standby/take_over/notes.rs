@@ -6,7 +6,8 @@ use metastore_domain::Command;
 use metastore_domain::command::Follow;
 use metastore_domain::role::{Cause, Change, Phase};
 
-use crate::api::standby::{self, Task};
+use crate::api::standby::Task;
+use crate::api::take_over_calls::explain_undone;
 use crate::api::{AS_MEMBER, Worker};
 use crate::server::standby::session::Failure;
 
@@ -31,7 +32,7 @@ impl Notes<'_> {
 
     pub(super) async fn undo(self, cause: Cause) -> Result<(), Failure> {
         self.propose(Change::Undo(cause)).await?;
-        tracing::warn!(reason = standby::explain(cause), "the take-over was undone");
+        tracing::warn!(reason = explain_undone(cause), "the take-over was undone");
         Ok(())
     }
 

@@ -1,6 +1,10 @@
 //! The task that runs take-overs, in which a standby (a live copy of another cluster) replaces its
 //! source. It serves the operator's requests to check or to begin a take-over. If this member
 //! becomes the leader during an unfinished attempt, the task continues that attempt.
+//!
+//! [`Members`] are the connections to the source's members, and a [`Survey`] is their report of the
+//! source's state. [`Notes`] records an attempt's progress. A source that is etcd is *fenced* once
+//! an attempt has removed its quorum for good. A source that is metastore is asked to hand over.
 
 use std::time::Duration;
 
@@ -15,12 +19,20 @@ use super::notes::Notes;
 use super::{asking, checks, fence, settle, warnings};
 use crate::api::Worker;
 use crate::api::leader::transfers::ask_for_leadership;
-use crate::api::standby::{Reply, Request, Task};
+use crate::api::standby::Task;
+use crate::api::take_over_calls::{Reply, Request};
 use crate::replica::{MemberState, Role};
 use crate::server::standby::leases::Leases;
 
 /// The pause before an attempt that has not ended is continued again.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The results of [`prepare`], with which an attempt begins.
+struct Prepared<'w, 'l> {
+    leases: MutexGuard<'l, Leases>,
+    survey: Survey<'w>,
+    plan: TakeOverPlan,
+}
 
 /// Returns when the cluster is a primary, and its take-over has finished.
 pub(in crate::server::standby) async fn run(worker: &Worker, leases: &Mutex<Leases>) {
@@ -76,24 +88,12 @@ async fn serve_check(worker: &Worker, is_thorough: bool, mut reply: Reply) {
 async fn serve_begin(worker: &Worker, leases: &Mutex<Leases>, attempt: u64, mut reply: Reply) {
     let context = &worker.context;
     let mut members = Members::new(worker);
+    // While this lock is held, the leader does not transfer its leadership voluntarily
+    // (`server/cluster/leadership.rs`).
     let _keeps_leadership = context.take_over.beginning.lock().await;
     let notes = Notes { worker, attempt };
-    let beginning = async {
-        let preparing = Box::pin(prepare(&mut members, leases));
-        let (plan, survey, leases) =
-            unless_overtaken(worker, attempt, &mut reply, preparing).await?;
-        // Only the leader may begin. Any other leader would treat the attempt as interrupted, and
-        // undo it.
-        if context.replica.status.role() != Role::Leader {
-            return Err("another member has become the leader; run the command again".to_owned());
-        }
-        match notes.propose(Change::Begin(source_kind(&plan))).await {
-            Ok(()) => Ok((plan, survey, leases)),
-            Err(failure) => Err(format!("{failure}; run the command again")),
-        }
-    };
-    match beginning.await {
-        Ok((plan, survey, leases)) => {
+    match begin(&mut members, leases, notes, &mut reply).await {
+        Ok(Prepared { plan, survey, leases }) => {
             let kind = source_kind(&plan);
             notes.progress("the take-over has begun, and this cluster holds writes");
             drop(reply.send(Ok(plan)));
@@ -101,6 +101,27 @@ async fn serve_begin(worker: &Worker, leases: &Mutex<Leases>, attempt: u64, mut 
             carry_out(members, notes, leases, kind, Some(survey)).await;
         }
         Err(why) => drop(reply.send(Err(why))),
+    }
+}
+
+/// Prepares the attempt, and proposes its beginning. An error is a sentence for the operator.
+async fn begin<'w, 'l>(
+    members: &mut Members<'w>,
+    leases: &'l Mutex<Leases>,
+    notes: Notes<'w>,
+    reply: &mut Reply,
+) -> Result<Prepared<'w, 'l>, String> {
+    let Notes { worker, attempt } = notes;
+    let preparing = Box::pin(prepare(members, leases));
+    let prepared = unless_overtaken(worker, attempt, reply, preparing).await?;
+    // Only the leader may begin. Any other leader would treat the attempt as interrupted, and undo
+    // it.
+    if worker.context.replica.status.role() != Role::Leader {
+        return Err("another member has become the leader; run the command again".to_owned());
+    }
+    match notes.propose(Change::Begin(source_kind(&prepared.plan))).await {
+        Ok(()) => Ok(prepared),
+        Err(failure) => Err(format!("{failure}; run the command again")),
     }
 }
 
@@ -124,6 +145,7 @@ async fn unless_overtaken<T>(
     reply: &mut Reply,
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
+    // Another attempt has taken this attempt's number, or an earlier one is still running.
     let is_competing = |newest: TakeOver| newest.attempt >= attempt || !newest.has_ended();
     let overtaken = worker.context.until(|state| state.take_over.is_some_and(is_competing));
     tokio::select! {
@@ -134,13 +156,13 @@ async fn unless_overtaken<T>(
     }
 }
 
-/// Does the slow work before the attempt begins, because writes are held from then on. Makes this
-/// member the leader and runs the checks. For an etcd that still accepts writes, also copies the
-/// leases and renews the login.
+/// Does the slow work before the attempt begins, because clients' writes must wait from then on.
+/// Makes this member the leader and runs the checks. For an etcd that still accepts writes, also
+/// copies the leases and renews the login.
 async fn prepare<'w, 'l>(
     members: &mut Members<'w>,
     leases: &'l Mutex<Leases>,
-) -> Result<(TakeOverPlan, Survey<'w>, MutexGuard<'l, Leases>), String> {
+) -> Result<Prepared<'w, 'l>, String> {
     ask_for_leadership(&members.worker.context).await.map_err(|error| {
         format!("this member cannot become the leader ({error}); run the command at the leader")
     })?;
@@ -154,7 +176,7 @@ async fn prepare<'w, 'l>(
         leases.copy_all(&survey.session).await.map_err(|error| error.to_string())?;
         members.log_in_again(&survey.session.source).await.map_err(|error| error.to_string())?;
     }
-    Ok((plan, survey, leases))
+    Ok(Prepared { leases, survey, plan })
 }
 
 /// Performs the attempt until it ends or this member loses the leadership. `first_survey` comes
@@ -185,5 +207,6 @@ async fn carry_out<'w>(
         () = context.until(|state| state.role != Role::Leader) => {}
         () = steps => {}
     }
+    // In both cases this member has stopped trying, so its last failure is no longer reported.
     context.following.succeed(Task::TakeOver);
 }

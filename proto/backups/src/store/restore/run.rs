@@ -20,16 +20,17 @@ const RUNNING_WITHIN_MS: i64 = 30_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The restore gives up after this many attempts. If it holds no lock, retention may keep deleting
 /// the objects that it has listed.
-const LISTINGS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 
 impl Restore<'_> {
     /// Restores the requested moment into `target`. Damage is reported only after a new listing has
     /// shown that retention did not cause the failure.
     pub fn run(&self, target: &mut dyn Target) -> Result<Outcome> {
+        // Without a holder, the default value stands in for the lock, and locks nothing.
         let mut lock = self.holder.map(|it| ReadLock::new(self.archive, it)).unwrap_or_default();
         let mut catalog = self.first_catalog(&mut lock)?;
         let mut previous_failure = None;
-        for _ in 0..LISTINGS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let mut attempt = Attempt::new(self, &catalog);
             let failure = match attempt.run(target, &mut lock) {
                 Err(error) if matches!(error.kind, ErrorKind::Damaged | ErrorKind::Missing) => {
@@ -39,7 +40,8 @@ impl Restore<'_> {
             };
             let relisted = self.list_objects(&mut lock)?;
             let would_fail_again = match attempt.into_first_plan() {
-                // If all objects of the plan still exist, retention did not cause the failure.
+                // An attempt plans again when an object is unusable. If all objects of its first
+                // plan still exist, retention did not cause the failure.
                 Some(plan) => has_all(&relisted, &plan),
                 // Planning itself failed. It is repeated only if the listing has changed, and the
                 // failure is a new one.
@@ -76,23 +78,38 @@ impl Restore<'_> {
         let has_timed_out = || clocks.elapsed(waiting_since) > STORED_WITHIN;
         while !has_timed_out()
             && self.is_about_to_be_stored(&catalog, requested_at)
-            && Attempt::new(self, &catalog).plan().is_err()
+            && !self.is_restorable_from(&catalog)
         {
-            while !has_timed_out() {
-                lock.renew();
-                clocks.sleep(POLL_INTERVAL);
-                if self.retry.run(|| self.archive.has_grown(&catalog))? {
-                    break;
-                }
-            }
+            self.wait_for_upload(&catalog, lock, has_timed_out)?;
             catalog = self.list_objects(lock)?;
         }
         Ok(catalog)
     }
 
-    /// Whether the requested moment lies between the last upload and the present, and that upload
-    /// is recent enough for the cluster to be running. A revision that is not yet stored is assumed
-    /// to have been created by the time `requested_at`, when the restore began.
+    fn is_restorable_from(&self, catalog: &Catalog) -> bool {
+        Attempt::new(self, catalog).plan().is_ok()
+    }
+
+    /// Polls the object store until it contains more than `catalog`, or until `has_timed_out`.
+    fn wait_for_upload(
+        &self,
+        catalog: &Catalog,
+        lock: &mut ReadLock,
+        has_timed_out: impl Fn() -> bool,
+    ) -> Result<()> {
+        while !has_timed_out() {
+            lock.renew();
+            self.archive.clocks().sleep(POLL_INTERVAL);
+            if self.retry.run(|| self.archive.has_grown(catalog))? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a running cluster is likely to upload the requested moment soon. `requested_at` is
+    /// the time at which the restore began. If the request names a revision that is not yet stored,
+    /// that revision is assumed to have been created at that time.
     fn is_about_to_be_stored(&self, catalog: &Catalog, requested_at: Reading) -> bool {
         let now = self.archive.clocks().now();
         let is_after_last_stored =
@@ -107,7 +124,10 @@ impl Restore<'_> {
         let present_max_ms = now.latest_ms().saturating_add(CLOCK_TOLERANCE_MS);
         let Some(stored_ms) = stored_until_ms(catalog, present_max_ms) else { return false };
         let upload_age_ms = requested_at.earliest_ms().saturating_sub(stored_ms);
-        stored_ms < wanted_ms && wanted_ms <= present_max_ms && upload_age_ms < RUNNING_WITHIN_MS
+        let is_stored = wanted_ms <= stored_ms;
+        let is_in_future = wanted_ms > present_max_ms;
+        let may_be_running = upload_age_ms < RUNNING_WITHIN_MS;
+        !is_stored && !is_in_future && may_be_running
     }
 }
 
@@ -124,7 +144,8 @@ fn stored_until_ms(catalog: &Catalog, present_max_ms: i64) -> Option<i64> {
 
 /// Whether `catalog` still contains every backup and segment of `plan`.
 fn has_all(catalog: &Catalog, plan: &Plan) -> bool {
-    // The plan's segments are sorted like the catalog's, so that one pass over `listed` suffices.
+    // Sort the plan's segments into the catalog's order, so that one pass over `listed` suffices.
+    // The sorter accepts only links, which are references to segments.
     let mut needed = Sorter::default();
     for link in plan.links.iter() {
         needed.add(Link::whole(link.segment));

@@ -8,8 +8,8 @@ use metastore_domain::Fault;
 use crate::disk::ballast::Ballast;
 use crate::disk::volume::free_bytes;
 
-/// The limit of the estimate for RocksDB's newest files. RocksDB does not compress these files, and
-/// keeps them while it merges them.
+/// At most this much is estimated for RocksDB's newest files. RocksDB does not compress these
+/// files, and keeps them while it merges them.
 const UNCOMPRESSED_BYTES_MAX: u64 = 128 << 20;
 /// RocksDB and the raft log allocate the space of their first files in advance.
 const ALLOCATED_BYTES: u64 = 8 << 20;
@@ -30,10 +30,10 @@ impl Sizes {
     fn needed_bytes(self) -> u64 {
         // Some columns repeat each key, but those copies together are smaller than the data itself.
         // So twice the logical size is an upper bound.
-        let rows = self.file_bytes.min(2 * self.logical_bytes);
+        let row_bytes = self.file_bytes.min(2 * self.logical_bytes);
         let uncompressed = self.logical_bytes.min(UNCOMPRESSED_BYTES_MAX);
-        let margin = rows / 4;
-        rows + margin + uncompressed + self.entry_bytes + ALLOCATED_BYTES
+        let margin = row_bytes / 4;
+        row_bytes + margin + uncompressed + self.entry_bytes + ALLOCATED_BYTES
     }
 }
 
@@ -57,18 +57,18 @@ impl Space {
         capacity_bytes: u64,
         ballast: &Ballast,
     ) -> Result<Self, Fault> {
-        let without_ballast = match capacity_bytes {
+        let free_now = match capacity_bytes {
             0 => free_bytes(directory),
-            limit => free_bytes(directory).min(limit.saturating_sub(file_bytes(directory))),
+            limit => free_bytes(directory).min(limit.saturating_sub(directory_bytes(directory))),
         };
-        let with_ballast = without_ballast + ballast.bytes();
+        let free_after_release = free_now + ballast.bytes();
         let needed_bytes = sizes.needed_bytes();
         let directory = directory.to_owned();
-        if needed_bytes <= without_ballast {
-            return Ok(Self { directory, needed_bytes, free_bytes: without_ballast });
+        if needed_bytes <= free_now {
+            return Ok(Self { directory, needed_bytes, free_bytes: free_now });
         }
-        let space = Self { directory, needed_bytes, free_bytes: with_ballast };
-        if needed_bytes > with_ballast {
+        let space = Self { directory, needed_bytes, free_bytes: free_after_release };
+        if needed_bytes > free_after_release {
             return Err(
                 space.no_space_fault(&format!("needs {} MiB", needed_bytes.div_ceil(1 << 20)))
             );
@@ -107,10 +107,10 @@ impl Space {
 }
 
 /// The bytes of all files below `path`. A file that cannot be read counts as empty.
-pub(super) fn file_bytes(path: &Path) -> u64 {
+pub(super) fn directory_bytes(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => file_bytes(&entry.path()),
+        Ok(found) if found.is_dir() => directory_bytes(&entry.path()),
         found => found.map_or(0, |file| file.len()),
     };
     entries.map(bytes).sum()

@@ -97,6 +97,12 @@ impl Temporary {
     }
 }
 
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        drop(remove_if_exists(&self.path));
+    }
+}
+
 /// Removes the temporary directories in `parent` that belong to this user and are not in use.
 /// Entries that cannot be read are skipped.
 fn remove_abandoned(parent: &Path, prefix: &str) -> Result<(), Fault> {
@@ -127,10 +133,4 @@ fn is_own_temporary(entry: &DirEntry, prefix: &str) -> bool {
     let has_temporary_name = number.is_some_and(|hex| u64::from_str_radix(hex, 16).is_ok());
     let own_uid = rustix::process::geteuid().as_raw();
     has_temporary_name && entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == own_uid)
-}
-
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        drop(remove_if_exists(&self.path));
-    }
 }

@@ -38,6 +38,7 @@ const OTHER_STREAMS: u32 = 8;
 /// How core identifies itself to the source, and verifies the source.
 #[derive(Debug, Clone)]
 pub struct Access {
+    /// The certificate, its key, and the trusted authorities.
     pub files: PortTlsSettings,
     pub login: Option<Login>,
     /// The versions of TLS, and the cipher suites.
@@ -116,7 +117,8 @@ impl Service<Uri> for SingleConnector {
 
 /// The watchdog sends a probe when it has received no byte for this time.
 const QUIET: Duration = Duration::from_secs(1);
-/// The watchdog closes the connection if no byte arrives within this time after the probe.
+/// The watchdog closes the connection if no byte arrives within this time after the probe. A TLS
+/// handshake has the same timeout.
 const HANG_TIMEOUT: Duration = Duration::from_secs(3);
 /// The watchdog counts ticks instead of reading the clock, so that a pause of this process does not
 /// look like a hang of the member.

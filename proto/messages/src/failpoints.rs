@@ -1,9 +1,9 @@
 //! Fault injection for tests: named points at which a test can crash or pause core, and limits that
 //! a test can shrink.
 //!
-//! A test controls both with files in the directory that [`DIRECTORY`] names, so it can arm a point
-//! before the process starts. Without debug assertions, core's calls to this module compile to
-//! nothing.
+//! A test controls both with files in the directory that the environment variable [`DIRECTORY`]
+//! names, so it can arm a point before the process starts. Without debug assertions, core's calls
+//! to this module compile to nothing.
 
 use std::collections::BTreeMap;
 use std::fs;

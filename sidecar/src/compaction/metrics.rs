@@ -10,7 +10,7 @@ use crate::metrics::families::{VALID, gauge, opts};
 use crate::wall_clock::unix_ms;
 
 /// The buckets of the duration histogram. The last one is the deadline of a compaction.
-const SECONDS: [f64; 7] = [0.001, 0.01, 0.05, 0.25, 1.0, 5.0, 30.0];
+const DURATION_BUCKETS_SECONDS: [f64; 7] = [0.001, 0.01, 0.05, 0.25, 1.0, 5.0, 30.0];
 
 /// Clones share their values.
 #[derive(Clone)]
@@ -48,7 +48,8 @@ impl Default for CompactionMetrics {
                 &Skip::REASONS,
             ),
             removed: IntCounter::with_opts(removed).expect(VALID),
-            duration: Histogram::with_opts(duration.buckets(SECONDS.into())).expect(VALID),
+            duration: Histogram::with_opts(duration.buckets(DURATION_BUCKETS_SECONDS.into()))
+                .expect(VALID),
             last_success: gauge(
                 "compaction_last_success_timestamp_seconds",
                 "End of the newest successful run in seconds since 1970.",
@@ -79,7 +80,7 @@ fn labelled_counter(opts: prometheus::Opts, label: &str, values: &[&str]) -> Int
 }
 
 impl CompactionMetrics {
-    /// Counts a run. `ended` is the time of day.
+    /// Counts a run. `ended` is the wall-clock time at which it ended.
     pub fn record(&self, outcome: &Outcome, took: Duration, ended: SystemTime) {
         self.runs.with_label_values(&[outcome.result()]).inc();
         match outcome {

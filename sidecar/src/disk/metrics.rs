@@ -69,13 +69,13 @@ impl DiskMetrics {
     }
 
     fn show_figures(&self, state: &DiskState) {
-        let units = |space: Option<Space>, of: fn(Space) -> u64| {
-            space.map_or(f64::NAN, |space| to_f64(of(space)))
+        let figure_or_nan = |space: Option<Space>, figure: fn(Space) -> u64| {
+            space.map_or(f64::NAN, |space| to_f64(figure(space)))
         };
-        self.total.set(units(state.space, |space| space.total));
-        self.free.set(units(state.space, |space| space.free));
-        self.inodes_total.set(units(state.inodes, |inodes| inodes.total));
-        self.inodes_free.set(units(state.inodes, |inodes| inodes.free));
+        self.total.set(figure_or_nan(state.space, |space| space.total));
+        self.free.set(figure_or_nan(state.space, |space| space.free));
+        self.inodes_total.set(figure_or_nan(state.inodes, |inodes| inodes.total));
+        self.inodes_free.set(figure_or_nan(state.inodes, |inodes| inodes.free));
         for level in Level::ALL {
             let is_current = u8::from(level == state.level);
             self.level.with_label_values(&[level.as_str()]).set(is_current.into());

@@ -25,7 +25,7 @@ pub struct Condenser {
     lease_deletes: LeaseDeletes,
 }
 
-/// Whether all changes so far delete the first keys of one lease, in their order.
+/// Tracks whether all changes so far delete the first keys of one lease, in their order.
 #[derive(Debug)]
 enum LeaseDeletes {
     NoChangeYet,
@@ -62,15 +62,7 @@ impl Condenser {
                 KeyChange::Put(put) => KeyChange::Put(self.condense_put(view, put)?),
                 delete => delete.clone(),
             };
-            match self.bytes_left.checked_sub(change.bytes()) {
-                Some(left) => {
-                    self.bytes_left = left;
-                    if let Some(changes) = &mut self.changes {
-                        changes.push(change);
-                    }
-                }
-                None => self.changes = None,
-            }
+            self.push(change);
             part = rest;
         }
         Ok(())
@@ -85,6 +77,18 @@ impl Condenser {
                 Some(vec![KeyChange::DeleteLeased { lease, count }])
             }
             LeaseDeletes::NoChangeYet | LeaseDeletes::Mismatch => self.changes,
+        }
+    }
+
+    /// Appends a condensed change, or discards all changes if it exceeds the size limit.
+    fn push(&mut self, change: KeyChange) {
+        let Some(bytes_left) = self.bytes_left.checked_sub(change.bytes()) else {
+            self.changes = None;
+            return;
+        };
+        self.bytes_left = bytes_left;
+        if let Some(changes) = &mut self.changes {
+            changes.push(change);
         }
     }
 

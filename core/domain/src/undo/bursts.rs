@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::page::{KEY_BYTES, resource};
+use super::page::{KEY_OVERHEAD_BYTES, resource};
 use crate::usage::names::shown;
 
 /// The number of keys that a burst lists as examples.
@@ -197,13 +197,13 @@ impl Bursts {
         }
         // Copy the key, which may be a slice that keeps a much larger buffer alive.
         self.terminating.insert(Bytes::copy_from_slice(key), revision);
-        self.terminating_bytes += key.len() + KEY_BYTES;
+        self.terminating_bytes += key.len() + KEY_OVERHEAD_BYTES;
     }
 
     /// Removes an object from the terminating ones, and returns the revision of its mark.
     fn untrack_terminating(&mut self, key: &[u8]) -> Option<i64> {
         let marked_at = self.terminating.remove(key)?;
-        self.terminating_bytes -= key.len() + KEY_BYTES;
+        self.terminating_bytes -= key.len() + KEY_OVERHEAD_BYTES;
         Some(marked_at)
     }
 }
@@ -272,6 +272,6 @@ mod tests {
             let key = Bytes::from(revision.to_string());
             bursts.add(&Deletion { key, revision, kind: Marked, has_lease: false }, None);
         }
-        assert!(bursts.terminating.len() * KEY_BYTES <= TERMINATING_BYTES_MAX);
+        assert!(bursts.terminating.len() * KEY_OVERHEAD_BYTES <= TERMINATING_BYTES_MAX);
     }
 }

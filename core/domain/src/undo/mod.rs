@@ -10,4 +10,4 @@ mod page;
 
 pub use bursts::{Burst, Bursts, Deletion, DeletionKind, Moment};
 pub use difference::{BATCH_KEYS, Difference, Finding, Selection, Write, compare};
-pub use page::{KEY_BYTES, Key, PAGE_BYTES, Page, Scope, resource};
+pub use page::{KEY_OVERHEAD_BYTES, Key, PAGE_BYTES, Page, Scope, resource};

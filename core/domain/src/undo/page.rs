@@ -11,7 +11,7 @@ use crate::{KeyRange, RowRef};
 /// A page ends once this many bytes were read for it.
 pub const PAGE_BYTES: usize = 2 << 20;
 /// The overhead that is counted for each key, in addition to its own bytes.
-pub const KEY_BYTES: usize = 256;
+pub const KEY_OVERHEAD_BYTES: usize = 256;
 
 /// Selects the keys that begin with `prefix`, and have `segment` as one of their slash-separated
 /// parts. For example, `/registry/` and `shop` select `/registry/pods/shop/a`.
@@ -60,7 +60,9 @@ pub fn resource(key: &[u8]) -> &[u8] {
 pub struct Key {
     pub key: Bytes,
     pub value: Bytes,
+    /// The revision that created the key.
     pub create: i64,
+    /// The revision that last changed the key.
     pub modified: i64,
     pub has_lease: bool,
 }
@@ -92,7 +94,7 @@ impl Page {
                 has_lease: fields.lease != 0,
             });
         }
-        self.read_bytes += row.key.len() + row.fields.len() + KEY_BYTES;
+        self.read_bytes += row.key.len() + row.fields.len() + KEY_OVERHEAD_BYTES;
         if self.read_bytes < PAGE_BYTES {
             return ControlFlow::Continue(());
         }

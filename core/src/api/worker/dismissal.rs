@@ -1,9 +1,17 @@
 //! A member that cannot serve sends its clients to other members, and logs why.
 //!
-//! A *dismissal* is the error that ends a stream for this purpose. A member that has no leader
-//! dismisses only the streams that require a leader. A member *sheds* its clients if it dismisses
-//! all streams, and a pod then also closes its connections. A member does so if it is [`Unfit`],
-//! for example because its disk hangs, or if it is a pod whose linearizable reads do not complete.
+//! A *dismissal* is the error that ends a stream for this purpose. To *shed* clients is to dismiss
+//! all streams and, in a Kubernetes pod, to close the connections too.
+//!
+//! | the member | reaction |
+//! |---|---|
+//! | has no leader | dismisses the streams that require a leader |
+//! | is *stalled*: its linearizable reads do not complete | the same; in a pod, it sheds its clients |
+//! | is [`Unfit`], for example because its own disk hangs | sheds its clients |
+//! | is *stale*: it is in a standby, and gets no revisions from the source | dismisses the watches that require a leader |
+//!
+//! The first two rows do not apply while the whole cluster waits for hanging disks, because no
+//! other member would serve the clients better.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -25,6 +33,26 @@ const SHED_AFTER: Duration = Duration::from_secs(2);
 /// at once.
 const TICKS_PER_DISMISSAL: u32 = 4;
 
+/// Measures how long a condition has been true without interruption.
+#[derive(Default)]
+struct Condition {
+    true_since: Option<Instant>,
+}
+
+impl Condition {
+    fn update(&mut self, is_true: bool) {
+        if is_true {
+            self.true_since.get_or_insert_with(Instant::now);
+        } else {
+            self.true_since = None;
+        }
+    }
+
+    fn has_lasted(&self, time: Duration) -> bool {
+        self.true_since.is_some_and(|since| since.elapsed() >= time)
+    }
+}
+
 impl Context {
     /// Why linearizable reads do not complete, if they do not.
     pub fn read_failure(&self) -> Option<String> {
@@ -39,6 +67,7 @@ impl Context {
         } else if status.commit_index() > status.applied_index() {
             "committed entries are not applied yet"
         } else if status.reads_are_linear() {
+            // Reads need no ReadIndex request now, so only their own thread can delay them.
             "a serving thread is blocked"
         } else {
             "ReadIndex requests get no response"
@@ -65,7 +94,8 @@ impl Context {
             return Some(why.to_string());
         }
         let failure = self.read_failure()?;
-        let may_shed = self.settings().pod.is_some() && !self.readiness.are_disks_stalled();
+        let may_shed =
+            self.settings().pod.is_some() && !self.readiness.is_cluster_waiting_for_disks();
         may_shed.then_some(failure)
     }
 
@@ -78,8 +108,10 @@ impl Context {
             u128::from(clock::monotonic_ms().abs_diff(since_ms))
                 < self.leaderless_timeout().as_millis()
         });
-        let lacks_leader = (state.leader == 0 && !expects_leader) || self.readiness.is_stalled();
-        lacks_leader && !self.readiness.are_disks_stalled()
+        let has_no_leader = state.leader == 0 && !expects_leader;
+        let cannot_serve = has_no_leader || self.readiness.is_stalled();
+        // If the whole cluster waits for disks, the client would find no better member.
+        cannot_serve && !self.readiness.is_cluster_waiting_for_disks()
     }
 
     /// How long a stream that requires a leader stays open without one, as in etcd.
@@ -103,7 +135,7 @@ impl Context {
         }
     }
 
-    /// Whether this member of a standby has missed its source's revisions for three election
+    /// Whether this member of a standby has not received its source's revisions for three election
     /// timeouts. To a watcher, that is the same as a lost leader.
     pub fn is_stale(&self) -> bool {
         *self.is_stale.borrow()
@@ -132,46 +164,43 @@ impl Context {
         self.shedding_signal.notified().await;
     }
 
-    /// Wakes the callers of [`Self::dismissal`]. One task runs this for all streams.
+    /// Checks this member periodically, dismisses the streams that it cannot serve, and logs each
+    /// failure. One task runs this for all streams.
     pub async fn watch_readiness(self: Arc<Self>) {
-        let mut leaderless_since = None;
-        let mut missing_revisions_since = None;
+        let mut leaderless = Condition::default();
+        let mut missing_revisions = Condition::default();
         let mut logged = LoggedFailures::default();
         loop {
             let revision_before = self.replica.status.visible_revision();
             for _ in 0..TICKS_PER_DISMISSAL {
                 sleep(TICK).await;
                 self.readiness.tick();
-                if self.replica.status.leader() == 0 {
-                    leaderless_since.get_or_insert_with(Instant::now);
-                } else {
-                    leaderless_since = None;
-                }
+                leaderless.update(self.replica.status.leader() == 0);
             }
 
-            let sheds = self.reason_to_shed().is_some();
-            if sheds {
-                self.shedding_signal.notify_waiters();
-            }
-
-            let timeout = self.leaderless_timeout();
-            let is_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= timeout);
-            let has_waited_too_long = is_leaderless || self.readiness.is_stalled();
-            let ends_leader_streams = sheds || (has_waited_too_long && self.lacks_leader());
-            if ends_leader_streams {
-                self.leaderless_signal.notify_waiters();
-            }
-            self.readiness.set_refuses_keep_alives(ends_leader_streams);
-
-            if self.misses_source_revisions(revision_before) {
-                missing_revisions_since.get_or_insert_with(Instant::now);
-            } else {
-                missing_revisions_since = None;
-            }
-            self.set_stale(missing_revisions_since.is_some_and(|since| since.elapsed() >= timeout));
-
+            self.dismiss_streams(&leaderless);
+            missing_revisions.update(self.misses_source_revisions(revision_before));
+            self.set_stale(missing_revisions.has_lasted(self.leaderless_timeout()));
             logged.update(&self);
         }
+    }
+
+    /// Wakes those callers of [`Self::dismissal`] whose streams must end now.
+    fn dismiss_streams(&self, leaderless: &Condition) {
+        let sheds = self.reason_to_shed().is_some();
+        if sheds {
+            self.shedding_signal.notify_waiters();
+        }
+
+        // New calls are refused as soon as the member lacks a leader, but open streams get a grace
+        // period. A stalled member has already waited for the timeout of its reads.
+        let is_grace_over =
+            leaderless.has_lasted(self.leaderless_timeout()) || self.readiness.is_stalled();
+        let ends_leader_streams = sheds || (is_grace_over && self.lacks_leader());
+        if ends_leader_streams {
+            self.leaderless_signal.notify_waiters();
+        }
+        self.readiness.set_refuses_keep_alives(ends_leader_streams);
     }
 
     /// Whether this member belongs to a standby, and does not receive the source's revisions.
@@ -207,8 +236,8 @@ impl LoggedFailures {
         // The consensus thread logs the other reasons for which a member is unfit. It cannot log a
         // hanging disk, which may block that thread.
         let hangs = status.disk_hangs();
-        let has_hung = replace(&mut self.disk_hangs, hangs);
-        match (has_hung, hangs) {
+        let was_hanging = replace(&mut self.disk_hangs, hangs);
+        match (was_hanging, hangs) {
             (false, true) => tracing::error!(
                 operation = status.disk_call().operation.name(),
                 "the disk of this member hangs; check the disk"
@@ -218,8 +247,8 @@ impl LoggedFailures {
         }
 
         let refuses = status.unfit() == Some(Unfit::DiskHangs);
-        let has_refused = replace(&mut self.refuses_clients, refuses);
-        if refuses && !has_refused {
+        let was_refusing = replace(&mut self.refuses_clients, refuses);
+        if refuses && !was_refusing {
             tracing::warn!(
                 "other members can serve, so this one refuses clients until its disk responds"
             );

@@ -142,7 +142,7 @@ impl Readiness {
 
     /// Whether the cluster is waiting for its disks, or for the election that follows such a stall.
     /// No other member would serve better, so this member keeps its watch and keep-alive streams.
-    pub fn are_disks_stalled(&self) -> bool {
+    pub fn is_cluster_waiting_for_disks(&self) -> bool {
         self.disks_stalled_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
     }
 

@@ -75,12 +75,13 @@ impl Output {
 
 /// Opens all outputs, or none.
 pub(crate) fn open(settings: &Settings) -> Result<(), ConfigError> {
-    let refused = |name: &dyn std::fmt::Display, error: io::Error| {
+    let cannot_write = |name: &dyn std::fmt::Display, error: io::Error| {
         let reason = format!("cannot write to {name}: {error}");
         settings.finding("METASTORE_LOG_OUTPUTS", reason, "correct that, or write stderr")
     };
-    let start =
-        |output: Output, fallback| output.start(fallback).map_err(|it| refused(&"the log", it));
+    let start = |output: Output, fallback| {
+        output.start(fallback).map_err(|it| cannot_write(&"the log", it))
+    };
     let needs_fallback = !settings.log.outputs.contains(&LogOutput::Stderr);
     let fallback = if needs_fallback { Some(start(Output::Stderr, None)?) } else { None };
     let mut configured = Vec::new();
@@ -89,11 +90,11 @@ pub(crate) fn open(settings: &Settings) -> Result<(), ConfigError> {
             LogOutput::Stderr => Output::Stderr,
             LogOutput::Stdout => Output::Stdout,
             LogOutput::Journal => {
-                Output::Journal(open_journal().map_err(|it| refused(&JOURNAL, it))?)
+                Output::Journal(open_journal().map_err(|it| cannot_write(&JOURNAL, it))?)
             }
             LogOutput::File(path) => {
                 let file = LogFile::open(path, settings.log.rotation);
-                Output::File(Box::new(file.map_err(|it| refused(&path.display(), it))?))
+                Output::File(Box::new(file.map_err(|it| cannot_write(&path.display(), it))?))
             }
         };
         configured.push(start(output, fallback.clone())?);
@@ -107,8 +108,8 @@ pub(super) fn write(line: Line) {
     let line = Line { text: without_passwords(&line.text).into_owned(), ..line };
     match OUTPUTS.get() {
         Some(outputs) => outputs.configured.iter().for_each(|queue| queue.push(line.clone())),
-        // A closed standard error is no reason to stop.
         None => {
+            // A closed standard error is no reason to stop.
             if Output::Stderr.write(&mut LineWriter::default(), &line).is_err() {
                 count_dropped_line();
             }

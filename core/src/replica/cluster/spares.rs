@@ -10,7 +10,7 @@
 //! |---|---|
 //! | spare | transfers the leadership and refuses clients; when half of its reserve is used, it takes no more entries |
 //! | not spare | serves, takes new entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
-//! | not spare, and what it has missed does not fit | refuses clients, and only votes |
+//! | not spare, and the entries that it has missed do not fit on its disk | refuses clients, and only votes |
 //!
 //! A leader of an earlier release sends no verdict, so no member is spare.
 
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::raft::Follower;
 
-/// The number of election timeouts by which a voter may always lag and still count as keeping up.
+/// The number of election timeouts by which a voter may lag and still count as keeping up.
 /// The end of the leader's log is sampled at this interval, so the lag that is tolerated varies
 /// between 3 and 6 election timeouts.
 const LAG_TIMEOUTS: i64 = 3;
@@ -121,6 +121,8 @@ impl Spares {
     }
 
     /// Determines the spare members on the leader of `term`, and records the leader's own verdict.
+    ///
+    /// `leader` describes the leader in the same form as its followers, so that all count alike.
     /// `leader.matched` is the last index of the leader's log. `previous` is the result of the last
     /// call, and is ignored if it belongs to another term.
     pub(crate) fn update(

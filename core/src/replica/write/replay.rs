@@ -28,7 +28,7 @@ impl Replay {
         let recovered = store.recover()?;
         let machine = recovered.machine;
         let applied = recovered.applied;
-        // Checksums stay disabled, because no other member compares them.
+        // No other member compares checksums, so they are disabled by a section that never ends.
         let checksums = Checksums::new(u64::MAX, applied.index);
         let status = Arc::new(MemberStatus::new());
         let writer = StoreWriter::new(store.clone(), status, PartSizes::USUAL, checksums);
@@ -61,11 +61,12 @@ impl Replay {
     fn apply_group(&mut self, group: Vec<Decoded>) -> Result<(), Fault> {
         let Self { store, machine, writer, applied } = self;
         let mut remaining = group.into_iter();
-        // `decide` stops early if the changes are large, so a group may take several writes.
+        // `decide` runs the commands, and passes their changes to `writer`. It stops early if the
+        // changes are large, so a group may take several writes.
         while remaining.len() > 0 {
             let roles_before = machine.membership.roles();
-            let rows = rows_of(remaining.as_slice());
-            decide(store, machine, writer, applied, &mut remaining, &rows)?;
+            let rows_to_prefetch = rows_of(remaining.as_slice());
+            decide(store, machine, writer, applied, &mut remaining, &rows_to_prefetch)?;
             let roles = machine.membership.roles();
             if roles != roles_before {
                 let Roles { voters, learners } = roles;

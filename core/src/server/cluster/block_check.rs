@@ -18,32 +18,32 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(60);
 /// The pause after a check is at least this many times as long as the check.
 const PAUSE_FACTOR: u32 = 9;
-/// The first check comes after this fraction of the interval, which is an hour for a daily check,
+/// The first check comes after the interval divided by this, which is an hour for a daily check,
 /// so that a member that restarts every night is checked too.
 const FIRST_CHECK_DIVISOR: u32 = 24;
 
 /// Never returns. If `every` is 0, only requested checks run.
 pub(crate) async fn run(context: Arc<Context>, every: Duration) {
     let status = &context.replica.status;
-    let mut interval = every / FIRST_CHECK_DIVISOR;
-    let mut pause = Duration::ZERO;
-    let mut ended = Instant::now();
+    let mut due_after = every / FIRST_CHECK_DIVISOR;
+    let mut pause_min = Duration::ZERO;
+    let mut last_ended = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
         // A running check keeps RocksDB from deleting the tables that a compaction has replaced, so
         // periodic checks are skipped while disk space is low.
         let has_space = status.space.level() != Level::Low;
-        let is_due = !every.is_zero() && ended.elapsed() >= interval && has_space;
+        let is_due = !every.is_zero() && last_ended.elapsed() >= due_after && has_space;
         let is_due_or_requested = is_due || status.state().is_check_requested;
-        if ended.elapsed() < pause || !is_due_or_requested {
+        if last_ended.elapsed() < pause_min || !is_due_or_requested {
             continue;
         }
         let began = Instant::now();
         let has_finished = check(&context).await;
-        interval = if has_finished { every } else { RETRY.min(every) };
+        due_after = if has_finished { every } else { RETRY.min(every) };
         status.update(|state| state.is_check_requested = false);
-        pause = PAUSE_FACTOR * began.elapsed();
-        ended = Instant::now();
+        pause_min = PAUSE_FACTOR * began.elapsed();
+        last_ended = Instant::now();
     }
 }
 

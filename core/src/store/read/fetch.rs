@@ -4,6 +4,9 @@
 //! (*ended*) is stored in `events`, in the row of the change that ended it. One sorted read of 64
 //! keys costs a fraction of 64 single reads. So a row that lacks a part is queued, and to keep the
 //! order, so are the rows after it. When the queue is full, all missing parts are read together.
+//! [`Fetcher`] does this for scans. The free functions add values to versions that are in memory.
+//!
+//! The key in both columns is a *position*: the [`Revision`] of a change.
 
 use std::ops::ControlFlow;
 
@@ -17,9 +20,9 @@ use crate::store::engine::{Pinned, Purpose, Reads};
 
 /// The length of the queue before the first read. It doubles with each read, up to [`ROWS_MAX`], so
 /// that a reader that wants one row does not pay for 64.
-const ROWS_MIN: usize = 4;
+const FIRST_QUEUE_ROWS: usize = 4;
 const ROWS_MAX: usize = 64;
-/// The most bytes of waiting rows, and of the values in one read. That much stays in the
+/// The most bytes of queued rows, and of the values in one read. That much stays in the
 /// processor's cache.
 const BYTES_MAX: usize = 128 << 10;
 
@@ -29,19 +32,19 @@ pub(super) struct Fetcher<'f> {
     reads: &'f dyn Reads,
     detail: Detail,
     visit: Visit<'f>,
-    waiting: Vec<Waiting>,
-    waiting_bytes: usize,
-    /// The missing parts are read when this many rows wait.
-    waiting_max: usize,
+    queue: Vec<QueuedRow>,
+    queued_bytes: usize,
+    /// The missing parts are read when this many rows are queued.
+    queue_rows_max: usize,
     /// A reused buffer in which a row's fields are joined with its large value.
     joined_fields: BytesMut,
     /// The fault of a failed read, which [`Self::finish`] returns.
     fault: Option<Fault>,
 }
 
-struct Waiting {
+struct QueuedRow {
     key: Vec<u8>,
-    version: Location,
+    location: Location,
 }
 
 enum Location {
@@ -57,9 +60,9 @@ impl<'f> Fetcher<'f> {
             reads,
             detail,
             visit,
-            waiting: Vec::new(),
-            waiting_bytes: 0,
-            waiting_max: ROWS_MIN,
+            queue: Vec::new(),
+            queued_bytes: 0,
+            queue_rows_max: FIRST_QUEUE_ROWS,
             joined_fields: BytesMut::new(),
             fault: None,
         }
@@ -68,12 +71,12 @@ impl<'f> Fetcher<'f> {
     /// Adds a row. After a `Break` no other row may be added.
     pub(super) fn add(&mut self, row: RowRef<'_>) -> ControlFlow<()> {
         let is_complete = self.detail == Detail::Heads || row.is_whole();
-        if is_complete && self.waiting.is_empty() {
+        if is_complete && self.queue.is_empty() {
             return (self.visit)(row);
         }
         let version =
             Version { modified: row.modified, fields: Bytes::copy_from_slice(row.fields) };
-        self.waiting_bytes += version.fields.len();
+        self.queued_bytes += version.fields.len();
         self.enqueue(row.key, Location::Here(version))
     }
 
@@ -85,28 +88,28 @@ impl<'f> Fetcher<'f> {
     /// Visits the rows that are still queued. It must be called at the end, even after a `Break`,
     /// because it returns the fault of a failed read.
     pub(crate) fn finish(mut self) -> Result<(), Fault> {
-        if self.fault.is_none() && !self.waiting.is_empty() {
+        if self.fault.is_none() && !self.queue.is_empty() {
             // There is no further row that a `Break` could stop.
-            let _flow = self.visit_waiting();
+            let _flow = self.visit_queued();
         }
         self.fault.map_or(Ok(()), Err)
     }
 
     /// Queues a row. If the queue is then full, completes and visits all queued rows.
-    fn enqueue(&mut self, key: &[u8], version: Location) -> ControlFlow<()> {
-        self.waiting_bytes += key.len();
-        self.waiting.push(Waiting { key: key.to_vec(), version });
-        if self.waiting.len() < self.waiting_max && self.waiting_bytes < BYTES_MAX {
+    fn enqueue(&mut self, key: &[u8], location: Location) -> ControlFlow<()> {
+        self.queued_bytes += key.len();
+        self.queue.push(QueuedRow { key: key.to_vec(), location });
+        if self.queue.len() < self.queue_rows_max && self.queued_bytes < BYTES_MAX {
             return ControlFlow::Continue(());
         }
-        self.waiting_max = (2 * self.waiting_max).min(ROWS_MAX);
-        self.visit_waiting()
+        self.queue_rows_max = (2 * self.queue_rows_max).min(ROWS_MAX);
+        self.visit_queued()
     }
 
-    fn visit_waiting(&mut self) -> ControlFlow<()> {
-        let waiting = std::mem::take(&mut self.waiting);
-        self.waiting_bytes = 0;
-        match read_ended(self.reads, waiting).and_then(|rows| self.visit_versions(&rows)) {
+    fn visit_queued(&mut self) -> ControlFlow<()> {
+        let queue = std::mem::take(&mut self.queue);
+        self.queued_bytes = 0;
+        match read_ended(self.reads, queue).and_then(|rows| self.visit_versions(&rows)) {
             Ok(flow) => flow,
             Err(fault) => {
                 self.fault = Some(fault);
@@ -131,15 +134,11 @@ impl<'f> Fetcher<'f> {
             let positions = lacking.map(|(_, version)| version.modified);
             let mut values = get_at_positions(*reads, Column::Values, positions)?.into_iter();
             for (key, version) in now {
-                let mut fields = &version.fields[..];
-                if lacks_value(version) {
-                    joined_fields.clear();
-                    let value = values.next().flatten();
-                    let put =
-                        value.and_then(|it| version.put_with_value(joined_fields, (*it).as_ref()));
-                    put.ok_or_else(|| damaged_value(version))?;
-                    fields = &joined_fields[..];
-                }
+                let fields = if lacks_value(version) {
+                    join_with_value(version, values.next().flatten(), joined_fields)?
+                } else {
+                    &version.fields[..]
+                };
                 if visit(RowRef { key, modified: version.modified, fields }).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -148,6 +147,19 @@ impl<'f> Fetcher<'f> {
         }
         Ok(ControlFlow::Continue(()))
     }
+}
+
+/// Encodes the fields of `version` with its large `value` in `buffer`, and returns them. A value
+/// that is missing or does not match the version is damage.
+fn join_with_value<'b>(
+    version: &Version,
+    value: Option<Pinned<'_>>,
+    buffer: &'b mut BytesMut,
+) -> Result<&'b [u8], Fault> {
+    buffer.clear();
+    let joined = value.and_then(|it| version.put_with_value(buffer, (*it).as_ref()));
+    joined.ok_or_else(|| damaged_value(version))?;
+    Ok(&buffer[..])
 }
 
 /// How many of `rows` to complete together: those up to the row that reaches [`BYTES_MAX`].
@@ -164,15 +176,15 @@ fn rows_in_next_read(rows: &[(Vec<u8>, Version)]) -> usize {
 
 /// Returns the key and the version of each queued row, and reads the ended versions from `events`.
 /// Large values are still missing.
-fn read_ended(reads: &dyn Reads, waiting: Vec<Waiting>) -> Result<Vec<(Vec<u8>, Version)>, Fault> {
-    let ended = waiting.iter().filter_map(|row| match row.version {
+fn read_ended(reads: &dyn Reads, queue: Vec<QueuedRow>) -> Result<Vec<(Vec<u8>, Version)>, Fault> {
+    let ended = queue.iter().filter_map(|row| match row.location {
         Location::EndedBy(at) => Some(at),
         Location::Here(_) => None,
     });
     let mut ended = get_at_positions(reads, Column::Events, ended)?.into_iter();
-    let mut rows = Vec::with_capacity(waiting.len());
-    for Waiting { key, version } in waiting {
-        let version = match version {
+    let mut rows = Vec::with_capacity(queue.len());
+    for QueuedRow { key, location } in queue {
+        let version = match location {
             Location::Here(version) => version,
             Location::EndedBy(at) => ended_version(at, ended.next().flatten())?,
         };
@@ -206,7 +218,8 @@ pub(super) fn add_values(reads: &dyn Reads, mut versions: Vec<&mut Version>) -> 
     versions.sort_unstable_by_key(|version| version.modified);
     let mut distinct: Vec<Version> = versions.iter().map(|version| (**version).clone()).collect();
     distinct.dedup_by_key(|version| version.modified);
-    // Each group contains the copies of one version, in the same order as `distinct`.
+    // Each group contains the copies of one version, in the same order as `distinct`. Each part
+    // of `distinct` consumes as many groups as it has versions.
     let mut copy_groups = versions.chunk_by_mut(|one, next| one.modified == next.modified);
     for part in distinct.chunks(ROWS_MAX) {
         read_ahead(reads, part.iter(), Purpose::Events);

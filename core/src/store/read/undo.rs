@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use metastore_domain::undo::{Deletion, DeletionKind, KEY_BYTES, PAGE_BYTES, Page, Scope};
+use metastore_domain::undo::{Deletion, DeletionKind, KEY_OVERHEAD_BYTES, PAGE_BYTES, Page, Scope};
 use metastore_domain::view::Detail;
 use metastore_domain::{At, Fault, Order, Revision, RowRef, Timeline, Version, View};
 use metastore_messages::kubernetes::Object;
@@ -41,7 +41,7 @@ pub fn deletions(rows: &Rows<'_>, scope: &Scope, from: Revision) -> Result<Delet
             page.next = Some(event.at);
             return Ok(ControlFlow::Break(()));
         }
-        page.read_bytes += row_bytes + KEY_BYTES;
+        page.read_bytes += row_bytes + KEY_OVERHEAD_BYTES;
         if scope.contains(event.key)
             && let Some(ended) = event.ended()?
         {

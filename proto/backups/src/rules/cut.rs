@@ -5,33 +5,28 @@
 //! certainly not later than the target time, and the second certainly is later. Otherwise the cut
 //! is uncertain, and the operator must choose a revision.
 //!
-//! The search covers one *stretch*: a backup and the segments (*links*) that follow it without a
-//! gap. It begins with the *labels*, which are the times in the names of objects. A *place* is a
-//! link at which the labels pass the target time. There are several places if a clock was set back,
-//! which is called a *step*. The entries around each place then decide.
+//! The search covers one *stretch*: a backup and the log segments that follow it without a gap. A
+//! segment of a stretch is called a *link*. The search has two phases:
+//!
+//! 1. The *labels*, which are the times in the names of the objects, show roughly where to look. A
+//!    *crossing* is a link at which the labels pass the target time. There are several crossings if
+//!    a clock was set back, which is called a *step*.
+//! 2. The writes around each crossing are read (`writes.rs`), and their times decide.
 
 use super::catalog::{Catalog, Stretch};
 use super::labels::{END, Label, Labels};
 use super::links::{Link, Links};
+use super::writes::{Contents, NextWrite, Write, WriteReader};
 use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
 use crate::error::Result;
 use crate::format::documents::Manifest;
 use crate::format::names::BackupName;
-use crate::format::segment::{Entry, Position};
+use crate::format::segment::Position;
 
-/// With more places than this in a stretch, none is examined, and the cut is uncertain.
-const PLACES_MAX: usize = 16;
-/// At most this many segments are read in each direction from a place.
+/// With more crossings than this in a stretch, none is examined, and the cut is uncertain.
+const CROSSINGS_MAX: usize = 16;
+/// At most this many segments are read in each direction from a crossing.
 const SEGMENTS_MAX: usize = 64;
-
-/// Reads the objects of a catalog.
-pub(crate) trait Contents {
-    fn manifest(&self, name: &BackupName) -> Result<Manifest>;
-    /// All entries of the link's segment.
-    fn entries(&self, link: &Link) -> Result<Vec<Entry>>;
-    /// The current time, by this host's or the object store's clock, whichever is later.
-    fn now_ms(&self) -> i64;
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cut {
@@ -39,6 +34,16 @@ pub(super) enum Cut {
     At { position: Position, revision: i64 },
     /// The operator chooses. There is at least one choice, and the first one is the likeliest.
     Uncertain { cause: Uncertainty, choices: Vec<Choice> },
+}
+
+impl Cut {
+    /// The revision of a certain cut, or the likeliest one of an uncertain cut.
+    fn revision(&self) -> i64 {
+        match self {
+            Self::At { revision, .. } => *revision,
+            Self::Uncertain { choices, .. } => choices.first().map_or(0, |it| it.revision),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,44 +81,6 @@ pub(super) enum Basis {
     AtMost,
 }
 
-/// A write, or the backup at the start of the stretch.
-#[derive(Clone, Copy)]
-struct Write {
-    position: Position,
-    /// The write's revision or, if that is not known, the last known one. A member knows revisions
-    /// only from the time at which it began to keep the log.
-    revision: i64,
-    is_revision_known: bool,
-    /// The time by the leader's clock, with the skew of the object store's clock.
-    time: Option<Reading>,
-    /// The write was certainly made by this time.
-    latest_ms: i64,
-}
-
-impl Write {
-    fn is_after(&self, target_ms: i64) -> bool {
-        self.time.is_some_and(|time| time.earliest_ms() > target_ms)
-    }
-
-    fn label(&self) -> Label {
-        let Self { position: Position { index, .. }, revision, time, latest_ms, .. } = *self;
-        Label { index, revision, earliest_ms: time.map_or(0, Reading::earliest_ms), latest_ms }
-    }
-
-    fn as_next(&self) -> NextWrite {
-        let Label { index, earliest_ms, .. } = self.label();
-        NextWrite { index, earliest_ms }
-    }
-}
-
-/// The first write after a cut, which proves that the target time has passed. If the stretch has no
-/// such write but is known to be complete up to the target, `index` is [`END`].
-#[derive(Clone, Copy)]
-struct NextWrite {
-    index: u64,
-    earliest_ms: i64,
-}
-
 /// Returns the cuts for the time `target_ms` in a stretch. There is no cut if the time is outside
 /// the stretch, and there may be several if a clock went back.
 pub(super) fn cuts(
@@ -122,21 +89,21 @@ pub(super) fn cuts(
     target_ms: i64,
     contents: &dyn Contents,
 ) -> Result<Vec<Cut>> {
-    let places = places(&stretch.links, target_ms);
+    let crossings = crossings(&stretch.links, target_ms);
     let search = Search::new(catalog, stretch, target_ms, contents);
-    let search = Search { has_one_place: places.len() == 1, ..search };
-    if places.len() > PLACES_MAX {
+    if crossings.len() > CROSSINGS_MAX {
         return Ok(vec![search.cut_anywhere(Uncertainty::WentBack)]);
     }
     let mut found = Vec::new();
-    for place in places {
-        if let Some(cut) = search.cut_around(place)? {
+    let is_only_crossing = crossings.len() == 1;
+    for crossing in crossings {
+        if let Some(cut) = search.cut_around(crossing, is_only_crossing)? {
             found.push(cut);
         }
     }
 
     // If the cluster was idle after a step, only heartbeats show that the time occurred again.
-    if let Some(Label { revision, .. }) = search.labels.returned_to(target_ms)
+    if let Some(Label { revision, .. }) = search.labels.find_return_to(target_ms)
         && found.iter().all(|cut| cut.revision() < revision)
     {
         found.push(went_back(vec![Choice::new(revision, Basis::AfterStep)]));
@@ -168,42 +135,34 @@ pub(super) fn cut_at_end(
     if search.is_too_early() {
         return Ok(None);
     }
-    let cut = search.search_backwards(stretch.links.len(), Vec::new(), None)?;
+    let cut = search.search_before_link(stretch.links.len(), None)?;
+    // Writes without a time do not show that the target is in this stretch.
     Ok(cut.filter(|it| !matches!(it, Cut::Uncertain { cause: Uncertainty::NoTime, .. })))
-}
-
-impl Cut {
-    fn revision(&self) -> i64 {
-        match self {
-            Self::At { revision, .. } => *revision,
-            Self::Uncertain { choices, .. } => choices.first().map_or(0, |it| it.revision),
-        }
-    }
 }
 
 fn went_back(choices: Vec<Choice>) -> Cut {
     Cut::Uncertain { cause: Uncertainty::WentBack, choices }
 }
 
-/// Returns the positions of the links at which the labels pass `target_ms`. The position
-/// `links.len()` means that the labels end before that time.
-fn places(links: &Links, target_ms: i64) -> Vec<usize> {
-    let mut places = Vec::new();
-    let mut is_before = true;
+/// Returns the numbers of the links at which the labels pass `target_ms`. The number `links.len()`
+/// means that the labels end before that time.
+fn crossings(links: &Links, target_ms: i64) -> Vec<usize> {
+    let mut crossings = Vec::new();
+    let mut is_before_target = true;
     for (link_at, Link { segment, .. }) in links.iter().enumerate() {
-        if is_before && segment.until_ms > target_ms {
-            places.push(link_at);
-            is_before = false;
+        if is_before_target && segment.until_ms > target_ms {
+            crossings.push(link_at);
+            is_before_target = false;
         }
         // A label that is clearly before the target lets the labels pass the target again.
         if target_ms.saturating_sub(segment.until_ms) > STEP_BACK_MS {
-            is_before = true;
+            is_before_target = true;
         }
     }
-    if is_before {
-        places.push(links.len());
+    if is_before_target {
+        crossings.push(links.len());
     }
-    places
+    crossings
 }
 
 /// The search for one target time, `target_ms`, in one stretch.
@@ -211,11 +170,10 @@ struct Search<'a> {
     stretch: &'a Stretch<'a>,
     target_ms: i64,
     contents: &'a dyn Contents,
+    reader: WriteReader<'a>,
     labels: Labels,
     /// The earliest time of the first backup.
     start_ms: i64,
-    /// Whether [`places`] has found exactly one place.
-    has_one_place: bool,
 }
 
 impl<'a> Search<'a> {
@@ -233,61 +191,79 @@ impl<'a> Search<'a> {
         let fetch_latest_ms = |name: &BackupName| {
             contents.manifest(name).map_or(name.unix_ms, |it| it.time().latest_ms())
         };
-        // Labels in the future reveal a wrong clock. But if the target itself is in the future,
-        // this host's clock disagrees with the operator's, and the current time is ignored.
-        let host_ms = contents.now_ms();
-        let now_ms = if target_ms - host_ms <= STEP_BACK_MS { host_ms } else { i64::MAX };
+        // A label that is later than the current time reveals a wrong clock. But if the target
+        // itself is in the future, our clock disagrees with the operator's. No label then counts as
+        // being in the future.
+        let clock_ms = contents.now_ms();
+        let is_target_in_future = target_ms - clock_ms > STEP_BACK_MS;
+        let now_ms = if is_target_in_future { i64::MAX } else { clock_ms };
         let labels = Labels::of(catalog, stretch, start_ms, now_ms, &fetch_latest_ms);
-        Self { stretch, target_ms, contents, labels, start_ms, has_one_place: false }
+        let reader = WriteReader { stretch, contents };
+        Self { stretch, target_ms, contents, reader, labels, start_ms }
     }
 
-    /// Finds the cut near a place. It reads forwards to the first write that is certainly after the
-    /// target, and then searches backwards from that write.
-    fn cut_around(&self, place: usize) -> Result<Option<Cut>> {
+    /// Finds the cut near a crossing. It reads forwards to the first write that is certainly after
+    /// the target, and then searches backwards from that write.
+    fn cut_around(&self, crossing: usize, is_only_crossing: bool) -> Result<Option<Cut>> {
         let Self { stretch, target_ms, .. } = *self;
-        if place == 0 && self.is_too_early() {
+        if crossing == 0 && self.is_too_early() {
             return Ok(None);
         }
 
         for (link_at, link) in
-            (place..).zip(stretch.links.slice(place..place + SEGMENTS_MAX).iter())
+            (crossing..).zip(stretch.links.slice(crossing..crossing + SEGMENTS_MAX).iter())
         {
             // The name shows that the whole segment is after the target. It is not read, so it may
             // be damaged.
             if link.segment.first_ms > target_ms {
                 let next = NextWrite {
-                    index: self.first_index(link_at),
+                    index: self.reader.first_index(link_at),
                     earliest_ms: link.segment.first_ms,
                 };
-                return self.search_backwards(link_at, Vec::new(), Some(next));
+                return self.search_before_link(link_at, Some(next));
             }
-            let mut writes = self.read_writes(link_at)?;
-            let Some(later) = writes.iter().position(|it| it.is_after(target_ms)) else { continue };
-            let rest = writes.split_off(later);
-            let cut = self.search_backwards(link_at, writes, rest.first().map(Write::as_next))?;
-
-            // If a subsequent write is dated well before the target, a clock went back.
-            let is_earlier = |it: &&Write| target_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
-            let Some(earlier) = rest.iter().rfind(is_earlier) else { return Ok(cut) };
-            let mut choices = vec![Choice::new(earlier.revision, Basis::AfterStep)];
-            if let Some(cut) = cut {
-                choices.push(Choice::new(cut.revision(), Basis::BeforeStep));
+            let mut writes = self.reader.writes_of(link_at)?;
+            if let Some(first_after) = writes.iter().position(|it| it.is_after(target_ms)) {
+                let rest = writes.split_off(first_after);
+                let next = rest.first().map(Write::as_next);
+                let cut = self.search_backwards(link_at, writes, next)?;
+                return Ok(self.cut_for_step_in(&rest, cut.as_ref()).or(cut));
             }
-            return Ok(Some(went_back(choices)));
         }
 
         let end = stretch.links.len();
-        if end - place > SEGMENTS_MAX {
+        if end - crossing > SEGMENTS_MAX {
             return Ok(Some(self.cut_anywhere(Uncertainty::NoTime)));
         }
-        let next = self.complete_ms()?.map(|earliest_ms| NextWrite { index: END, earliest_ms });
-        // While a clock is behind, the last segments have later writes than their labels say. If
-        // the labels pass the time at an earlier place, the search from there finds those writes.
-        let may_hide_later_write = stretch.written_ms > target_ms
-            && (place < end || self.has_one_place)
-            && !self.is_too_early();
-        if next.is_some() || may_hide_later_write {
-            self.search_backwards(end, Vec::new(), next)
+        let is_covered_by_earlier_crossing = crossing == end && !is_only_crossing;
+        self.cut_near_end(is_covered_by_earlier_crossing)
+    }
+
+    /// Returns an uncertain cut if one of the writes in `rest` is dated well before the target,
+    /// although it follows `cut` in the log. Such a write shows that a clock went back.
+    fn cut_for_step_in(&self, rest: &[Write], cut: Option<&Cut>) -> Option<Cut> {
+        let is_early = |it: &&Write| self.target_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
+        let after_step = rest.iter().rfind(is_early)?;
+        let mut choices = vec![Choice::new(after_step.revision, Basis::AfterStep)];
+        if let Some(cut) = cut {
+            choices.push(Choice::new(cut.revision(), Basis::BeforeStep));
+        }
+        Some(went_back(choices))
+    }
+
+    /// Finds the cut if no write between a crossing and the end of the stretch is certainly after
+    /// the target.
+    fn cut_near_end(&self, is_covered_by_earlier_crossing: bool) -> Result<Option<Cut>> {
+        let end = self.stretch.links.len();
+        if let Some(earliest_ms) = self.complete_ms()? {
+            return self.search_before_link(end, Some(NextWrite { index: END, earliest_ms }));
+        }
+        // While a clock is behind, the last segments contain later writes than their labels say.
+        // That is possible if the last segment was stored after the target. The search from an
+        // earlier crossing finds those writes too.
+        let may_hide_later_write = self.stretch.written_ms > self.target_ms && !self.is_too_early();
+        if may_hide_later_write && !is_covered_by_earlier_crossing {
+            self.search_before_link(end, None)
         } else {
             Ok(None)
         }
@@ -309,30 +285,42 @@ impl<'a> Search<'a> {
     /// Returns the earliest time, at or after the target, up to which the stretch is known to
     /// contain all writes. Returns `None` if writes before the target may be missing.
     fn complete_ms(&self) -> Result<Option<i64>> {
-        let Self { stretch, target_ms, contents, .. } = *self;
+        let Self { stretch, target_ms, .. } = *self;
         if target_ms <= stretch.complete_ms {
             let labels = self.labels.times_from(stretch.last_index()).filter(|it| *it >= target_ms);
             return Ok(labels.min().or(Some(stretch.complete_ms)));
         }
-        let Some(witness) = stretch.witness.filter(|it| target_ms <= it.unix_ms) else {
-            return Ok(None);
-        };
-        // The witness is a backup with the same keys as the end of the stretch. If it begins the
-        // next stretch, its own time belongs to that stretch. Without a log, users and roles must
-        // also be equal in both backups.
+        match stretch.witness {
+            Some(witness) if target_ms <= witness.unix_ms => self.complete_ms_by_witness(&witness),
+            Some(_) | None => Ok(None),
+        }
+    }
+
+    /// Returns the time of `witness` if that proves the stretch complete up to the target. The
+    /// witness is a backup with the same keys as the end of the stretch, so no key has changed
+    /// between the two.
+    fn complete_ms_by_witness(&self, witness: &BackupName) -> Result<Option<i64>> {
+        let Self { stretch, target_ms, contents, .. } = *self;
+        let manifest = contents.manifest(witness)?;
+        let witness_ms = manifest.time().earliest_ms();
         let is_witness_in_stretch = witness.index == stretch.last_index();
-        let manifest = contents.manifest(&witness)?;
-        let users = |it: &Manifest| (it.auth_changes, it.auth_checksum);
-        if !is_witness_in_stretch
-            && stretch.links.is_empty()
-            && users(&contents.manifest(&stretch.first)?) != users(&manifest)
+        if is_witness_in_stretch {
+            return Ok((target_ms <= witness_ms).then_some(witness_ms));
+        }
+
+        // Without a log, the users and roles must also be equal in both backups.
+        let auth = |it: &Manifest| (it.auth_changes, it.auth_checksum);
+        if stretch.links.is_empty() && auth(&contents.manifest(&stretch.first)?) != auth(&manifest)
         {
             return Ok(None);
         }
-        let witness_ms = manifest.time().earliest_ms();
-        let is_covered =
-            if is_witness_in_stretch { target_ms <= witness_ms } else { target_ms < witness_ms };
-        Ok(is_covered.then_some(witness_ms))
+        // The witness begins the next stretch, so its own time belongs to that stretch.
+        Ok((target_ms < witness_ms).then_some(witness_ms))
+    }
+
+    /// Like [`Self::search_backwards`], but begins with the last write before link `link_at`.
+    fn search_before_link(&self, link_at: usize, next: Option<NextWrite>) -> Result<Option<Cut>> {
+        self.search_backwards(link_at, Vec::new(), next)
     }
 
     /// Searches backwards for the last write that is certainly not after the target. The search
@@ -350,7 +338,6 @@ impl<'a> Search<'a> {
         // The last write that may be on either side of the target.
         let mut uncertain = None;
         let mut has_found_later_write = false;
-        // Each step reads what precedes this link: the previous link, or the backup before link 0.
         let mut searched_links = (0..=link_at).rev().take(SEGMENTS_MAX);
         loop {
             while let Some(write) = writes.pop() {
@@ -366,51 +353,57 @@ impl<'a> Search<'a> {
                     return Ok(next.map(|next| self.cut_between(&writes, write, next)));
                 }
             }
-            writes = match searched_links.next() {
-                Some(0) => vec![self.first_backup_as_write()?],
-                Some(link) => self.read_writes(link - 1)?,
-                None => break,
-            };
+            let Some(searched_link) = searched_links.next() else { break };
+            writes = self.reader.writes_preceding(searched_link)?;
         }
-        // No write is certainly before the target. Uncertain writes still yield a cut, unless the
-        // last of them has no time and the search has found a write after the target.
-        match uncertain {
-            Some(last) if !has_found_later_write || last.time.is_some() => {
-                self.uncertain_cut(None, last).map(Some)
-            }
-            _ => Ok(None),
+
+        // No write is certainly before the target, so only an uncertain cut is possible.
+        let Some(last) = uncertain else { return Ok(None) };
+        // An undated write before a later one does not show that the target is in this stretch.
+        if last.time.is_none() && has_found_later_write {
+            return Ok(None);
         }
+        self.uncertain_cut(None, last).map(Some)
     }
 
     /// Returns the cut between `write` and `next`. It is uncertain if a clock went back before
-    /// `write` or after `next`. `earlier` are the writes before `write` in its segment.
-    fn cut_between(&self, earlier: &[Write], write: Write, next: NextWrite) -> Cut {
-        let Write { position, revision, latest_ms, .. } = write;
-        if let Some(back) = self.labels.earlier_after(next.index, revision, next.earliest_ms) {
+    /// `write` or after `next`. `preceding` are the writes before `write` in its segment.
+    fn cut_between(&self, preceding: &[Write], write: Write, next: NextWrite) -> Cut {
+        let Write { position, revision, .. } = write;
+        if let Some(revision_after_step) =
+            self.labels.find_step_back_after(next.index, revision, next.earliest_ms)
+        {
             return went_back(vec![
                 Choice::new(revision, Basis::BeforeStep),
-                Choice::new(back, Basis::AtMost),
+                Choice::new(revision_after_step, Basis::AtMost),
             ]);
         }
-
-        let before =
-            earlier.iter().map(Write::label).chain(self.labels.highest_before(position.index));
-        let highest = before.max_by_key(|it| it.earliest_ms);
-        let Some(high) = highest.filter(|it| it.earliest_ms - latest_ms > STEP_BACK_MS) else {
-            return Cut::At { position, revision };
-        };
-
-        // The clock went back before `write`. The cut is still certain if a later label shows that
-        // the clock had caught up again by the target time.
-        let backups = self.stretch.backups.iter().filter(|it| it.index >= position.index);
-        let mut later = self.labels.times_from(position.index).chain(backups.map(|it| it.unix_ms));
-        if later.any(|it| (high.earliest_ms..=self.target_ms).contains(&it)) {
-            return Cut::At { position, revision };
+        if let Some(before_step) = self.find_step_back_before(preceding, write)
+            && !self.has_clock_caught_up(before_step, position.index)
+        {
+            return went_back(vec![
+                Choice::new(revision, Basis::AfterStep),
+                Choice::new(before_step.revision, Basis::AtLeast),
+            ]);
         }
-        went_back(vec![
-            Choice::new(revision, Basis::AfterStep),
-            Choice::new(high.revision, Basis::AtLeast),
-        ])
+        Cut::At { position, revision }
+    }
+
+    /// Returns the label with the latest time before `write` in the log, if that time is clearly
+    /// later than the time of `write`. The `preceding` writes count as labels.
+    fn find_step_back_before(&self, preceding: &[Write], write: Write) -> Option<Label> {
+        let stored = self.labels.latest_label_before(write.position.index);
+        let latest =
+            preceding.iter().map(Write::label).chain(stored).max_by_key(|it| it.earliest_ms);
+        latest.filter(|it| it.earliest_ms - write.latest_ms > STEP_BACK_MS)
+    }
+
+    /// Whether a label or a backup from the entry `index` on shows that, by the target time, the
+    /// clock had again reached the time of `before_step`.
+    fn has_clock_caught_up(&self, before_step: Label, index: u64) -> bool {
+        let backups = self.stretch.backups.iter().filter(|it| it.index >= index);
+        let mut times = self.labels.times_from(index).chain(backups.map(|it| it.unix_ms));
+        times.any(|it| (before_step.earliest_ms..=self.target_ms).contains(&it))
     }
 
     /// Builds the uncertain cut for the case that the writes after `certain`, up to `last`, may be
@@ -424,11 +417,11 @@ impl<'a> Search<'a> {
             return Ok(Cut::Uncertain { cause: Uncertainty::NoTime, choices });
         };
 
-        let first_index = certain.map_or(0, |it| it.position.index);
-        let by_leader =
-            self.revision_by_clock(first_index, last.position.index, |it| it.unix_ms)?;
+        let from_index = certain.map_or(0, |it| it.position.index);
+        let by_leader = self.revision_by_clock(from_index, last.position.index, |it| it.unix_ms)?;
+        // The other clock of a write's time is the object store's.
         let by_store =
-            self.revision_by_clock(first_index, last.position.index, Reading::other_ms)?;
+            self.revision_by_clock(from_index, last.position.index, Reading::other_ms)?;
         let mut choices = vec![
             Choice::new(by_leader, Basis::LeadersClock),
             Choice::new(by_store, Basis::StoresClock),
@@ -448,7 +441,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns an upper bound for a write whose revision is unknown: the first revision that is
-    /// stated in the name of its segment or of a later segment.
+    /// stated in the name of its segment or of a later segment. A name with 0 states none.
     fn revision_at_most(&self, write: Write) -> i64 {
         let later = self.stretch.links.iter().filter(|it| it.last >= write.position.index);
         let stated = later.map(|it| it.segment.revision).find(|it| *it != 0);
@@ -465,7 +458,7 @@ impl<'a> Search<'a> {
         let mut revision = self.stretch.first.revision;
         while low < high {
             let middle = low + (high - low) / 2;
-            let writes = self.read_writes(middle)?;
+            let writes = self.reader.writes_of(middle)?;
             let is_past = |write: &&Write| {
                 write.position.index <= last
                     && write.time.map_or(write.latest_ms, clock) <= self.target_ms
@@ -481,54 +474,5 @@ impl<'a> Search<'a> {
             }
         }
         Ok(revision)
-    }
-
-    /// Represents the first backup of the stretch as a write.
-    fn first_backup_as_write(&self) -> Result<Write> {
-        let manifest = self.contents.manifest(&self.stretch.first)?;
-        // A manifest's time is by the object store's clock, and a write's by the member's.
-        let time = Reading { unix_ms: manifest.time().other_ms(), skew_ms: -manifest.skew_ms };
-        Ok(Write {
-            position: manifest.last_with_data.unwrap_or(manifest.position()),
-            revision: manifest.name.revision,
-            is_revision_known: true,
-            time: Some(time),
-            latest_ms: time.latest_ms(),
-        })
-    }
-
-    /// The first entry that is taken from link `link_at`.
-    fn first_index(&self, link_at: usize) -> u64 {
-        let previous = link_at.checked_sub(1).and_then(|it| self.stretch.links.get(it));
-        previous.map_or(self.stretch.first.index, |it| it.last) + 1
-    }
-
-    /// Reads the writes that the stretch uses from link `link_at`.
-    fn read_writes(&self, link_at: usize) -> Result<Vec<Write>> {
-        let Some(link) = self.stretch.links.get(link_at) else { return Ok(Vec::new()) };
-        let indexes = self.first_index(link_at)..=link.last;
-        let entries = self.contents.entries(&link)?;
-        // If the clocks agreed, a write without a time was made before the segment's `until_ms`.
-        let is_exact = entries.iter().filter_map(Entry::time).all(|it| it.skew_ms == 0);
-        let until_ms = link.segment.until_ms;
-        let undated_latest_ms = if until_ms > 0 && is_exact { until_ms } else { i64::MAX };
-
-        let earlier =
-            self.stretch.links.iter().take(link_at).filter(|it| it.last == it.segment.last);
-        let mut known_revision =
-            earlier.map(|it| it.segment.revision).fold(self.stretch.first.revision, i64::max);
-        let mut writes = Vec::new();
-        for entry in entries.iter().filter(|it| indexes.contains(&it.index) && it.is_write()) {
-            let time = entry.time();
-            known_revision = known_revision.max(entry.revision);
-            writes.push(Write {
-                position: entry.position(),
-                revision: known_revision,
-                is_revision_known: entry.revision != 0,
-                time,
-                latest_ms: time.map_or(undated_latest_ms, Reading::latest_ms),
-            });
-        }
-        Ok(writes)
     }
 }

@@ -82,7 +82,12 @@ impl Labels {
     /// Detects a step after the write at `index`, whose time is `unix_ms`. Returns the revision of
     /// the first label that follows the write but has a clearly earlier time. `revision` is the
     /// store's revision before the write.
-    pub(super) fn earlier_after(&self, index: u64, revision: i64, unix_ms: i64) -> Option<i64> {
+    pub(super) fn find_step_back_after(
+        &self,
+        index: u64,
+        revision: i64,
+        unix_ms: i64,
+    ) -> Option<i64> {
         // A backup that still has `revision` may have been taken before the write.
         let backups = self.backups.iter().filter(|it| it.revision > revision);
         let mut later = self.stored.iter().chain(backups).chain([&self.now]);
@@ -92,7 +97,7 @@ impl Labels {
     }
 
     /// Returns the label with the latest time among those before the entry `index`.
-    pub(super) fn highest_before(&self, index: u64) -> Option<Label> {
+    pub(super) fn latest_label_before(&self, index: u64) -> Option<Label> {
         self.stored.iter().filter(|it| it.index < index).max_by_key(|it| it.earliest_ms).copied()
     }
 
@@ -103,7 +108,7 @@ impl Labels {
 
     /// Detects that the clock passed `unix_ms`, and was then set back to before it. Returns the
     /// last label that is not after `unix_ms` although a write that precedes the label is.
-    pub(super) fn returned_to(&self, unix_ms: i64) -> Option<Label> {
+    pub(super) fn find_return_to(&self, unix_ms: i64) -> Option<Label> {
         let mut highest_ms = 0;
         let mut found = None;
         for same_index in self.stored.chunk_by(|a, b| a.index == b.index) {

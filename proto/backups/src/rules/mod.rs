@@ -7,6 +7,7 @@ pub(super) mod links;
 pub(super) mod plan;
 pub(super) mod retention;
 pub(super) mod unusable;
+pub(super) mod writes;
 
 #[cfg(test)]
 mod tests;

@@ -9,8 +9,9 @@ use std::cell::LazyCell;
 use std::cmp::Ordering;
 
 use super::catalog::{Catalog, Span, Stretch};
-use super::cut::{Basis, Choice, Contents, Cut, Uncertainty, cut_at_end, cuts};
+use super::cut::{Basis, Choice, Cut, Uncertainty, cut_at_end, cuts};
 use super::links::{Link, Links};
+use super::writes::Contents;
 use crate::clock::STEP_BACK_MS;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names::{BackupName, Id};

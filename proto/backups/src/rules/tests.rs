@@ -3,10 +3,10 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::catalog::Catalog;
-use super::cut::Contents;
 use super::links::{Link, Sorter};
 use super::plan::Plan;
 use super::retention::{Retention, expired};
+use super::writes::Contents;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::documents::Manifest;
 use crate::format::names::{BackupName, Heartbeat, Id, SegmentName};

@@ -1,7 +1,8 @@
 //! The task that stores the backups and the log of one cluster. `step.rs` lists the object store,
-//! starts backups, and calls the other parts: `log.rs` stores the log, and `report.rs` publishes
-//! the state. `state.rs` contains what the task remembers between steps.
+//! and calls the other parts: `backup.rs` starts backups, `log.rs` stores the log, and `report.rs`
+//! publishes the state. `state.rs` contains what the task remembers between steps.
 
+mod backup;
 mod log;
 mod report;
 mod state;

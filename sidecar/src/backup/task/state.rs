@@ -1,5 +1,8 @@
 //! What the backup thread remembers between its steps. The thread stores backups and the Raft log
 //! in an object store: the log as segments, or as heartbeats while there are no new entries.
+//!
+//! Normally one member, the *uploader*, stores the log. It becomes another member's *turn* only if
+//! an upload is overdue.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,6 +23,8 @@ use crate::backup::timelines::Timelines;
 pub(super) const IDLE_POLL: Duration = Duration::from_secs(60);
 /// The longest interval between two listings while a backup is due or something fails.
 pub(super) const DUE_POLL: Duration = Duration::from_secs(5);
+/// The value of `Context::keep_from` with which core truncates nothing of its log.
+pub(super) const KEEP_WHOLE_LOG: u64 = 0;
 
 /// How soon the log has to be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +65,13 @@ pub(super) struct OwnHeartbeat {
 /// A stored history whose last writes the cluster has lost, for example by a forced recovery.
 pub(super) struct Abandoned {
     pub noticed_at: Instant,
+    /// How far the stored history is ahead of the cluster.
     pub ahead: Ahead,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct RunningBackup {
+    /// The backup may begin a new stored history, which needs the entries after its checkpoint.
     pub may_start_timeline: bool,
 }
 
@@ -75,7 +82,7 @@ pub(super) struct EndedBackup {
     pub failures: u32,
 }
 
-/// The backups of one cluster id.
+/// Stores the backups and the log of one cluster id.
 pub struct Task {
     pub(super) context: Arc<Context>,
     pub(super) archive: Archive,
@@ -91,14 +98,15 @@ pub struct Task {
     pub(super) shipper: Shipper,
     /// When this member last tried to store a segment or a heartbeat.
     pub(super) log_attempted_at: Option<Instant>,
-    /// The heartbeat that the next one replaces.
+    /// The heartbeat that the next one replaces in the object store. It is `None` if the last
+    /// heartbeat must be kept, because it shows that the clock was set back.
     pub(super) replaceable_heartbeat: Option<Heartbeat>,
-    /// The last heartbeat of this process.
+    /// The last heartbeat of this process, whether or not it may be replaced.
     pub(super) last_own_heartbeat: Option<OwnHeartbeat>,
     pub(super) abandoned: Option<Abandoned>,
     /// At most one backup in each interval runs retention even if it fails. This is when the last
     /// such backup started.
-    pub(super) pruned_at: Option<Instant>,
+    pub(super) prune_after_failure_allowed_at: Option<Instant>,
     pub(super) running_backup: Option<RunningBackup>,
     /// The last backup of this process.
     pub(super) last_ended_backup: Option<EndedBackup>,
@@ -107,7 +115,7 @@ pub struct Task {
 impl Task {
     pub fn new(context: Arc<Context>, archive: Archive) -> Self {
         // Core keeps its whole log until this task knows what is stored.
-        context.keep_from.store(0, Ordering::Relaxed);
+        context.keep_from.store(KEEP_WHOLE_LOG, Ordering::Relaxed);
         Self {
             context,
             archive,
@@ -121,7 +129,7 @@ impl Task {
             replaceable_heartbeat: None,
             last_own_heartbeat: None,
             abandoned: None,
-            pruned_at: None,
+            prune_after_failure_allowed_at: None,
             running_backup: None,
             last_ended_backup: None,
         }

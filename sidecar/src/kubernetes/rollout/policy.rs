@@ -20,24 +20,24 @@ use std::time::Duration;
 
 /// A pod is stable once its containers have run this long without a restart. A stable, updated pod
 /// shows that the new template can start.
-const STABLE: Duration = Duration::from_secs(10);
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// A ready pod is observed this long before it is replaced, so that the reports show any fault that
 /// began just before. Members need up to 5 s to notice a fault, and reports are up to 1 s old.
 const OBSERVED_MIN: Duration = Duration::from_secs(6);
 /// While there is no quorum, a running pod that is not ready gets this long to recover by itself,
 /// because an election may be in progress.
-const UNREADY_LONG: Duration = Duration::from_secs(15);
+const RECOVERY_GRACE: Duration = Duration::from_secs(15);
 /// After this time a pod that keeps exiting is replaced, even if the new template does not start.
-const DOWN_LONG: Duration = Duration::from_secs(60);
+const CRASH_LOOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// If no pod has reported as the leader for this long, the policy relies on the pods' readiness
 /// instead. By then Kubernetes has noticed a node that has died.
-const LEADER_LONG: Duration = Duration::from_secs(60);
+const LEADER_REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// If a pod still votes this long after its deletion, its preStop hook is assumed to be waiting for
 /// the quorum.
-const STOP_LONG: Duration = Duration::from_secs(15);
+const HELD_BY_HOOK_AFTER: Duration = Duration::from_secs(15);
 /// A pod that has been terminating this long is assumed to be on a lost node. It counts as a member
 /// that is down, and no longer as a replacement in progress.
-const TERMINATING_LONG: Duration = Duration::from_secs(120);
+const NODE_LOST_AFTER: Duration = Duration::from_secs(120);
 
 /// The state of one pod. The controller measures all durations itself, because the clocks of the
 /// nodes may differ.
@@ -85,7 +85,7 @@ pub(super) struct Voter {
 
 /// The state of the StatefulSet and its pods.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Set {
+pub(super) struct StatefulSetState {
     /// The pods that exist, by ordinal.
     pub pods: Vec<Pod>,
     /// The names of the pods that should exist but do not.
@@ -116,7 +116,8 @@ pub(super) enum Wait {
     Created(String),
     /// For the pod to finish terminating.
     Terminated(String),
-    /// For the quorum to be able to spare the pod, which is already deleted but keeps voting.
+    /// For the pod's preStop hook to end. The pod is already deleted, but keeps voting until the
+    /// quorum can spare it.
     Spared(String),
     /// For the StatefulSet controller to delete the pod.
     Deleted(String),
@@ -137,41 +138,39 @@ pub(super) enum Wait {
 
 /// Returns the next step. Outdated pods that are not ready are replaced first, and ready pods only
 /// when no other replacement is in progress.
-pub(super) fn next(set: &Set) -> RolloutStep {
-    let mut unready: Vec<_> = set.outdated().filter(|pod| !pod.is_ready).collect();
-    // `false` sorts first, so the pods that contribute the least to the cluster come first: those
-    // that have never started, then those that do not run, then those that do not vote.
-    unready
-        .sort_by_key(|pod| (pod.has_started, pod.running_for.is_some(), set.is_active_voter(pod)));
-    if let Some(pod) = unready.iter().find(|pod| set.repair_blocker(pod).is_none()) {
-        return RolloutStep::Replace { pod: pod.name.clone(), why: "it is not ready" };
+pub(super) fn next(set: &StatefulSetState) -> RolloutStep {
+    if let Some(step) = replace_unready(set) {
+        return step;
     }
-    if let Some(wait) = unready.first().and_then(|pod| set.repair_blocker(pod)) {
+    if let Some(wait) = set.replacement_blocker().or_else(|| set.hook_blocker()) {
         return RolloutStep::Wait(wait);
-    }
-
-    if let Some(wait) = set.replacement_blocker() {
-        return RolloutStep::Wait(wait);
-    }
-    if set.is_rolling
-        && let Some(pod) = set.pods.iter().find(|pod| set.is_held_by_hook(pod))
-    {
-        let unready_update = set.readiness_blocker();
-        return RolloutStep::Wait(unready_update.unwrap_or_else(|| Wait::Spared(pod.name.clone())));
     }
 
     // An impaired follower goes first: the quorum may need every other pod, and a restart may
-    // repair the follower. The leader goes last.
-    let is_sound =
-        |pod: &Pod| !set.leader_report().is_some_and(|leader| leader.finds_impaired(pod));
-    match set.outdated().min_by_key(|pod| (pod.leader_term().is_some(), is_sound(pod))) {
+    // repair the follower. The leader goes last. In the key, `false` sorts first.
+    let is_impaired = |pod: &Pod| set.leader_report().is_some_and(|it| it.finds_impaired(pod));
+    match set.outdated().min_by_key(|pod| (pod.leader_term().is_some(), !is_impaired(pod))) {
         Some(pod) => replace_ready(set, pod),
         None => complete_or_wait(set),
     }
 }
 
+/// The step for the outdated pods that are not ready, or `None` if there is no such pod.
+fn replace_unready(set: &StatefulSetState) -> Option<RolloutStep> {
+    let mut unready: Vec<_> = set.outdated().filter(|pod| !pod.is_ready).collect();
+    // `false` sorts first, so the pods that contribute the least to the cluster come first: those
+    // that have never started, then those that do not run, then those that do not vote.
+    unready
+        .sort_by_key(|pod| (pod.has_started, pod.running_for.is_some(), set.is_active_voter(pod)));
+    if let Some(pod) = unready.iter().find(|pod| set.unready_pod_blocker(pod).is_none()) {
+        return Some(RolloutStep::Replace { pod: pod.name.clone(), why: "it is not ready" });
+    }
+    // All of them are blocked, so the reason of the first one is reported.
+    set.unready_pod_blocker(unready.first()?).map(RolloutStep::Wait)
+}
+
 /// The step if `pod`, which is outdated and ready, is the next one to be replaced.
-fn replace_ready(set: &Set, pod: &Pod) -> RolloutStep {
+fn replace_ready(set: &StatefulSetState, pod: &Pod) -> RolloutStep {
     // If the pod keeps the updated pods from joining, waiting for them would never end.
     let blocks_others = set.blocks_others(pod);
     if !blocks_others {
@@ -199,7 +198,7 @@ fn replace_ready(set: &Set, pod: &Pod) -> RolloutStep {
 }
 
 /// The step if no pod is left to replace.
-fn complete_or_wait(set: &Set) -> RolloutStep {
+fn complete_or_wait(set: &StatefulSetState) -> RolloutStep {
     if let Some(pod) = set.pods.iter().find(|pod| pod.is_terminating()) {
         return RolloutStep::Wait(Wait::Terminated(pod.name.clone()));
     }
@@ -221,7 +220,7 @@ impl Pod {
     }
 
     fn is_stable(&self) -> bool {
-        self.running_for.is_some_and(|time| time >= STABLE)
+        self.running_for.is_some_and(|time| time >= STABLE_AFTER)
     }
 
     fn leader_term(&self) -> Option<u64> {
@@ -239,7 +238,7 @@ impl Pod {
     }
 }
 
-impl Set {
+impl StatefulSetState {
     /// The leader's report. If several pods claim to lead, the highest term wins.
     fn leader_report(&self) -> Option<&Report> {
         let reports = self.pods.iter().filter_map(|pod| pod.report.as_ref());
@@ -250,7 +249,8 @@ impl Set {
     ///
     /// This is normally the pod's own report, but the leader's report is used in two cases. If the
     /// leader finds the pod impaired, the pod's own broken connections may make the others look
-    /// impaired. If the leader runs an older release, it cannot rule that case out.
+    /// impaired. A leader of an older release reports no impairments, so it cannot confirm that the
+    /// pod is sound.
     fn impairment_report_for<'s>(&'s self, pod: &'s Pod) -> Option<&'s Report> {
         match self.leader_report() {
             Some(leader) if leader.impaired.is_none() || leader.finds_impaired(pod) => Some(leader),
@@ -286,7 +286,7 @@ impl Set {
 
     /// Whether the pod is deleted, and its preStop hook waits for the repair of another pod.
     fn is_held_by_hook(&self, pod: &Pod) -> bool {
-        let is_slow = pod.terminating_for.is_some_and(|time| time >= STOP_LONG);
+        let is_slow = pod.terminating_for.is_some_and(|time| time >= HELD_BY_HOOK_AFTER);
         is_slow && pod.report.is_some() && self.leader_report().is_some() && self.votes(pod)
     }
 
@@ -294,13 +294,23 @@ impl Set {
     /// is replaced at a time. A pod whose preStop hook waits for the quorum does not count.
     fn replacement_blocker(&self) -> Option<Wait> {
         let is_stopping =
-            |pod: &&Pod| pod.terminating_for.is_some_and(|time| time < TERMINATING_LONG);
+            |pod: &&Pod| pod.terminating_for.is_some_and(|time| time < NODE_LOST_AFTER);
         if let Some(pod) =
             self.pods.iter().filter(is_stopping).find(|pod| !self.is_held_by_hook(pod))
         {
             return Some(Wait::Terminated(pod.name.clone()));
         }
         self.missing.first().cloned().map(Wait::Created)
+    }
+
+    /// Returns a wait if a preStop hook holds up a `RollingUpdate`. If an updated pod is not ready,
+    /// the wait names that pod, and otherwise the pod that is held.
+    fn hook_blocker(&self) -> Option<Wait> {
+        if !self.is_rolling {
+            return None;
+        }
+        let held = self.pods.iter().find(|pod| self.is_held_by_hook(pod))?;
+        Some(self.readiness_blocker().unwrap_or_else(|| Wait::Spared(held.name.clone())))
     }
 
     /// Returns a wait for an updated pod that is not ready, if there is one.
@@ -321,7 +331,7 @@ impl Set {
         let name = pod.name.clone();
         let may_have_unseen_leader =
             self.leader_report().is_none() && self.pods.iter().any(|it| it.is_ready);
-        if may_have_unseen_leader && self.leaderless_for < LEADER_LONG {
+        if may_have_unseen_leader && self.leaderless_for < LEADER_REPORT_TIMEOUT {
             return Some(Wait::Leader(name));
         }
 
@@ -358,7 +368,7 @@ impl Set {
     }
 
     /// Returns a wait if `pod`, which is outdated and not ready, must not be replaced yet.
-    fn repair_blocker(&self, pod: &Pod) -> Option<Wait> {
+    fn unready_pod_blocker(&self, pod: &Pod) -> Option<Wait> {
         if !pod.has_started {
             return None;
         }
@@ -367,7 +377,8 @@ impl Set {
         if let Some(wait) = self.quorum_blocker(pod, is_reliable) {
             return Some(wait);
         }
-        let keeps_exiting = pod.running_for.is_none() && pod.readiness_unchanged_for >= DOWN_LONG;
+        let keeps_exiting =
+            pod.running_for.is_none() && pod.readiness_unchanged_for >= CRASH_LOOP_TIMEOUT;
         if keeps_exiting {
             return None;
         }
@@ -382,8 +393,9 @@ impl Set {
         }
         let active_voters = self.pods.iter().filter(|it| self.is_active_voter(it)).count();
         let has_quorum = self.is_quorum(active_voters);
-        let may_recover =
-            !has_quorum && pod.is_running_with_data() && pod.readiness_unchanged_for < UNREADY_LONG;
+        let may_recover = !has_quorum
+            && pod.is_running_with_data()
+            && pod.readiness_unchanged_for < RECOVERY_GRACE;
         may_recover.then(|| Wait::Recovers(pod.name.clone()))
     }
 

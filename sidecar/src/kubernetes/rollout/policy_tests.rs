@@ -15,7 +15,7 @@ const LONG: Duration = Duration::from_secs(1000);
 /// | `t`, `-` | is terminating, does not exist |
 ///
 /// After the letter, `!` means "since a second", and `0` that the pod has no claim.
-fn set(words: &str) -> Set {
+fn set(words: &str) -> StatefulSetState {
     let words: Vec<_> = words.split(' ').collect();
     let kind = |word: &str| word.chars().next().unwrap().to_ascii_lowercase();
     let members = words.iter().enumerate().filter(|(_, word)| kind(word) != 'e');
@@ -24,7 +24,8 @@ fn set(words: &str) -> Set {
         is_reachable: "lfbt".contains(kind(word)),
     };
     let voters: Vec<_> = members.map(voter).collect();
-    let mut set = Set { min_ready: Duration::from_secs(10), ..Set::default() };
+    let mut set =
+        StatefulSetState { min_ready: Duration::from_secs(10), ..StatefulSetState::default() };
     for (at, word) in words.iter().enumerate() {
         let kind = kind(word);
         let name = at.to_string();
@@ -55,7 +56,7 @@ fn set(words: &str) -> Set {
     set
 }
 
-fn shown(set: &Set) -> String {
+fn shown(set: &StatefulSetState) -> String {
     match next(set) {
         RolloutStep::Complete => "complete".to_owned(),
         RolloutStep::Replace { pod, .. } => format!("replace {pod}"),
@@ -84,7 +85,11 @@ fn with_rolling_update_only_broken_pods_are_replaced() {
         ("l E E", "replace 0"),
         ("F L F", "complete"),
     ] {
-        assert_eq!(shown(&Set { is_rolling: true, ..set(words) }), expected, "{words}");
+        assert_eq!(
+            shown(&StatefulSetState { is_rolling: true, ..set(words) }),
+            expected,
+            "{words}"
+        );
     }
 }
 

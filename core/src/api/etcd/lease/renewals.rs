@@ -238,7 +238,8 @@ impl Renewals {
     fn should_retry(&self, since: Instant, error: &Status) -> bool {
         let has_timed_out = error.code() == Code::Unavailable && since.elapsed() >= BLOCKED_AFTER;
         let was_overtaken = self.overtaken_at.is_some_and(|overtaken_at| overtaken_at > since);
-        let is_useful = was_overtaken || self.call.worker.context.readiness.are_disks_stalled();
+        let is_useful =
+            was_overtaken || self.call.worker.context.readiness.is_cluster_waiting_for_disks();
         has_timed_out && is_useful && self.requests.is_some()
     }
 

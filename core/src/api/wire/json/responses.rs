@@ -132,17 +132,17 @@ impl JsonResponses {
         let mut rest = arrived;
         let Head { field, varint, len } = read_head(open.schema, &mut rest)?;
         let head_len = arrived.len() - rest.len();
-        let left = open.left.checked_sub(head_len.checked_add(len)?)?;
+        let left_after_field = open.left.checked_sub(head_len.checked_add(len)?)?;
         // Only messages and bytes are written in pieces. A string is escaped as a whole.
         if len <= SHORT_MAX || matches!(field.kind, Kind::String) {
             let Some(bytes) = rest.get(..len) else { return Some(Step::NeedsBytes) };
             open.object.write_field(Entry { field, varint, bytes }, out)?;
-            open.left = left;
+            open.left = left_after_field;
             self.bytes.advance(head_len + len);
             return Some(Step::Done);
         }
         open.object.write_key(field, out);
-        open.left = left;
+        open.left = left_after_field;
         self.bytes.advance(head_len);
         if let Kind::Message(schema) = field.kind {
             self.open.push(Open { schema, left: len, object: Object::begin(out) });
@@ -248,7 +248,10 @@ impl Object {
     /// previous field and the new key.
     fn write_key(&mut self, field: &'static Field, out: &mut Vec<u8>) {
         match self.last.replace(field) {
-            Some(last) if last.is_list && last.index == field.index => return out.push(b','),
+            Some(last) if last.is_list && last.index == field.index => {
+                out.push(b',');
+                return;
+            }
             Some(last) if last.is_list => out.extend_from_slice(b"],\""),
             Some(_) => out.extend_from_slice(b",\""),
             None => out.push(b'"'),
@@ -261,6 +264,7 @@ impl Object {
         let Entry { field, varint, bytes } = entry;
         let has_presence =
             field.is_list || field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
+        // For a string or bytes, the varint is the length, so this also omits an empty value.
         if varint == 0 && !has_presence {
             return Some(());
         }

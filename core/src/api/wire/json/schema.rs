@@ -77,6 +77,7 @@ impl Schema {
         }
         let schema: &'static Self = Box::leak(Box::default());
         known.insert(message.full_name().to_owned(), schema);
+        // `message.fields()` is ordered by number, and not as the fields are declared.
         let declared = message.descriptor_proto().field.iter();
         let declared: Vec<_> =
             declared.filter_map(|field| message.get_field_by_name(field.name())).collect();

@@ -107,7 +107,7 @@ fn start_accepting(socket: Bound, handshakes: Option<&Arc<Handshakes>>, intake: 
     // The socket registers with the runtime that is entered. A TLS port has its own.
     let _entered = runtime.enter();
     let intake = intake.clone();
-    match socket.begin() {
+    match socket.into_listener() {
         Ok(listener) => drop(runtime.spawn(accept(listener, intake, handshakes, has_plain))),
         Err(error) => tracing::error!(%error, "cannot listen for other members"),
     }

@@ -1,9 +1,8 @@
 //! Encodes and decodes the RocksDB rows of users, roles and tokens, and the *switch* row, which
 //! records whether auth is on, and the auth revision.
 //!
-//! These rows are in the column family `meta` and have none of their own. An earlier release
-//! without users would refuse a directory or a snapshot with an unknown column family, even an
-//! empty one.
+//! These rows are stored in the existing column family `meta`, because an earlier release without
+//! users would refuse a directory or a snapshot with an unknown column family, even an empty one.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,6 +19,7 @@ const SWITCH: &[u8] = b"auth/switch";
 const USER: &[u8] = b"auth/user/";
 const ROLE: &[u8] = b"auth/role/";
 pub(super) const TOKEN: &[u8] = b"token/";
+/// The row of the clock by which tokens expire.
 const CLOCK: &[u8] = b"token-clock";
 /// The key range of the switch, the users and the roles. `0` is the byte after `/`.
 pub(super) const TABLES: Range<&[u8]> = b"auth/"..b"auth0";

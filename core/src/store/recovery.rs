@@ -1,5 +1,5 @@
 //! Loads the state machine from the store at startup, and reports which state would survive a
-//! crash.
+//! crash. Also writes the rows that describe the format of a new store.
 
 use bytes::Bytes;
 use metastore_domain::alarm::Alarms;
@@ -61,7 +61,8 @@ impl Store {
     }
 
     /// Loads the state machine. The cost grows with the number of leases, members and key counters
-    /// (one for about 128 keys); the keys themselves are not read.
+    /// (one for about 128 keys); the keys themselves are not read. The key counters are loaded into
+    /// the store, and are not returned.
     pub fn recover(&self) -> Result<Recovered, Fault> {
         let reads = self.engine().newest();
         let level = check_version(reads)?;
@@ -110,9 +111,11 @@ impl Store {
     }
 }
 
-/// Whether the rows of the cluster's role agree with each other. A standby is a read-only copy of
-/// another cluster until a take-over makes it writable; if it had lost its row, it would accept
-/// writes. A hand-over is the other cluster's part in a take-over.
+/// Whether the rows of the cluster's role agree with each other. This detects a standby that has
+/// lost its row, and would therefore accept writes.
+///
+/// A *standby* is a read-only copy of another cluster, until a *take-over* makes it writable. A
+/// *hand-over* is the other cluster's part in a take-over.
 fn is_role_consistent(machine: &Machine) -> bool {
     let has_taken_over = machine.take_over.is_some_and(|it| it.serves());
     if machine.standby.is_some() {

@@ -2,9 +2,9 @@
 //!
 //! Entries are read from core as soon as they are applied. The size of the segment is thus known in
 //! advance, and entries that core applied just before it stopped can still be stored. The buffer
-//! holds at most 8 MiB plus one response.
+//! exceeds the limit that [`Shipper::fill`] is given by at most one response.
 
-use metastore_backups::{Entry, Id, Reading, Result, Segment};
+use metastore_backups::{Entry, Id, Position, Reading, Result, Segment};
 
 use super::head::Tip;
 use super::member::{Consistency, Log};
@@ -21,12 +21,12 @@ pub(super) struct Shipper {
     tip: Tip,
     entries: Vec<Entry>,
     bytes: u64,
-    /// Until this time, the cluster had no entries beyond the buffered ones; 0 if that is not
-    /// known.
+    /// Until this time, the cluster had no entries beyond the buffered ones. It may be
+    /// [`UNKNOWN_TIME`].
     complete_ms: i64,
-    /// The entries up to this index are known to have been created before `complete_ms`. It is 0 if
-    /// this host's clock disagreed with the object store's.
-    dated_index: u64,
+    /// The entries up to this index were created before `complete_ms`, even if they carry no time.
+    /// It is 0, which covers no entry, if this host's clock disagreed with the object store's.
+    last_index_before_complete: u64,
 }
 
 /// How far [`Shipper::fill`] reads: what the member had applied at the first response.
@@ -49,14 +49,13 @@ impl Shipper {
         if tip == self.tip {
             return;
         }
-        let same_index = self.entries.iter().position(|it| it.index == tip.position.index);
         let is_tip =
-            |at: &usize| self.entries.get(*at).is_some_and(|it| it.position() == tip.position);
-        match same_index.filter(is_tip) {
+            |entry: &Entry| entry.index == tip.position.index && entry.position() == tip.position;
+        match self.entries.iter().position(is_tip) {
             Some(at) => {
                 self.entries = self.entries.split_off(at + 1);
                 self.tip = tip;
-                self.bytes = self.entries.iter().map(size).sum();
+                self.bytes = self.entries.iter().map(bytes_in_memory).sum();
             }
             None => *self = Self::after(tip),
         }
@@ -83,7 +82,7 @@ impl Shipper {
 
     /// The time until which the stored log is complete, if the member has nothing to add.
     pub(super) fn complete_ms(&self) -> Option<i64> {
-        (self.complete_ms > 0 && !self.has_data()).then_some(self.complete_ms)
+        (self.complete_ms > UNKNOWN_TIME && !self.has_data()).then_some(self.complete_ms)
     }
 
     /// Reads the entries that the member has applied so far, until the buffer reaches `bytes_max`.
@@ -102,10 +101,8 @@ impl Shipper {
             } else {
                 Consistency::Local
             };
-            let following = match self.entries.last() {
-                Some(last) => read_after(log, last.position(), None, consistency)?,
-                None => read_after(log, self.tip.position, self.tip.term, consistency)?,
-            };
+            let (last_position, term_to_compare) = self.end();
+            let following = read_after(log, last_position, term_to_compare, consistency)?;
             if following.relation != Relation::Continues {
                 if self.entries.is_empty() {
                     return Ok(following.relation);
@@ -121,18 +118,15 @@ impl Shipper {
                 continue;
             }
 
-            self.bytes += following.entries.iter().map(size).sum::<u64>();
+            self.bytes += following.entries.iter().map(bytes_in_memory).sum::<u64>();
             self.entries.extend(following.entries);
-            let target = goal.unwrap_or(ReadGoal {
+            let ReadGoal { index: goal_index, is_linearized } = *goal.get_or_insert(ReadGoal {
                 index: following.applied_index,
                 is_linearized: following.is_linearized,
             });
-            goal = Some(target);
-            if self.last_index() >= target.index {
-                if target.is_linearized
-                    && let Some(now) = now
-                {
-                    self.mark_complete(target.index, now);
+            if self.last_index() >= goal_index {
+                if is_linearized && let Some(now) = now {
+                    self.mark_complete(goal_index, now);
                 }
                 break;
             }
@@ -140,32 +134,43 @@ impl Shipper {
         Ok(Relation::Continues)
     }
 
+    /// The position of the newest stored or buffered entry. A term is returned only for the tip, if
+    /// its term is to be compared too.
+    fn end(&self) -> (Position, Option<u64>) {
+        match self.entries.last() {
+            Some(last) => (last.position(), None),
+            None => (self.tip.position, self.tip.term),
+        }
+    }
+
     /// Records that at the time `now`, the cluster had no entries beyond `index`.
     fn mark_complete(&mut self, index: u64, now: Reading) {
         self.complete_ms = now.earliest_ms();
-        self.dated_index = if now.skew_ms == 0 { index } else { 0 };
+        self.last_index_before_complete = if now.skew_ms == 0 { index } else { 0 };
     }
 
     /// Builds the next segment, or returns `None` if no buffered entry contains data. A segment
     /// must end with such an entry, because empty entries do not distinguish two histories. It
     /// stays within `bytes_max`, unless its first entry with data already exceeds that.
     pub(super) fn segment(&self, member: u64, bytes_max: u64) -> Option<Segment> {
-        let mut bytes = 0;
+        let mut stored_bytes = 0;
         let mut last_with_data = None;
         let mut until_ms = self.complete_ms;
         for (at, entry) in self.entries.iter().enumerate() {
-            bytes += entry.bytes();
+            stored_bytes += entry.bytes();
             if entry.data.is_empty() {
                 continue;
             }
-            if bytes > bytes_max && last_with_data.is_some() {
+            if stored_bytes > bytes_max && last_with_data.is_some() {
                 // Data stays in the buffer, so this segment does not complete the log.
                 until_ms = UNKNOWN_TIME;
                 break;
             }
-            // A restore assumes that a write without a time happened by `until_ms`. That is not
-            // known for this write, so the segment gets no `until_ms`.
-            if entry.unix_ms == UNKNOWN_TIME && entry.index > self.dated_index && entry.is_write() {
+            // A restore assumes that a write without a time happened by `until_ms`. If that is not
+            // certain, the segment must not state such a time.
+            let may_be_later =
+                entry.unix_ms == UNKNOWN_TIME && entry.index > self.last_index_before_complete;
+            if may_be_later && entry.is_write() {
                 until_ms = UNKNOWN_TIME;
             }
             last_with_data = Some(at);
@@ -182,13 +187,13 @@ impl Shipper {
     }
 }
 
-fn size(entry: &Entry) -> u64 {
+fn bytes_in_memory(entry: &Entry) -> u64 {
     ENTRY_BYTES + entry.data.len() as u64
 }
 
 #[cfg(test)]
 mod tests {
-    use metastore_backups::{Position, SEGMENT_BYTES};
+    use metastore_backups::SEGMENT_BYTES;
     use metastore_messages::admin::{LogEntry, ReadLogResponse};
 
     use super::super::relation::entry;

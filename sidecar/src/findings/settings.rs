@@ -35,7 +35,7 @@ pub(super) fn advice(facts: &Facts<'_>) -> Vec<String> {
     for (variable, format_value) in COMMON_SETTINGS {
         sentences.extend(advice_on_difference(&reporting_members, variable, format_value));
     }
-    sentences.extend(sidecars::advice(&reporting_members));
+    sentences.extend(sidecars::advice_on_missing(&reporting_members));
 
     let sidecar_warnings = facts.settings.iter().cloned();
     let core_warnings = core_warnings(facts, &reporting_members);

@@ -1,4 +1,7 @@
 //! Findings about lost sidecars, and about the compaction that depends on them.
+//!
+//! A sidecar is *lost* if its core expects it but hears nothing from it. Core expects a sidecar if
+//! one has called since core started, or if the member is a pod.
 
 use std::time::Duration;
 
@@ -13,18 +16,20 @@ use crate::compaction::{Outcome, stand_in};
 /// a compaction is overdue.
 const RUN_DELAY_MAX: Duration = Duration::from_secs(60);
 
-const LOST: &str = "It has no probes, page or backups, and nothing warns of its disk. Read the end \
-    of the sidecar's log, and start it. If the member is to run without one, restart its core.";
-const LOST_IN_POD: &str = "The pod is not ready, and nothing warns of its disk. Read the sidecar's \
-    log: kubectl logs POD -c sidecar --previous.";
-const OVERDUE: &str = "History grows until core refuses writes. Read the last run on the leader's \
-    page. To compact now, run: etcdctl compact REVISION.";
+const ADVICE_LOST: &str = "It has no probes, page or backups, and nothing warns of its disk. Read \
+    the end of the sidecar's log, and start it. If the member is to run without one, restart its \
+    core.";
+const ADVICE_LOST_IN_POD: &str = "The pod is not ready, and nothing warns of its disk. Read the \
+    sidecar's log: kubectl logs POD -c sidecar --previous.";
+const ADVICE_OVERDUE: &str = "History grows until core refuses writes. Read the last run on the \
+    leader's page. To compact now, run: etcdctl compact REVISION.";
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    let advice = if facts.tunable.is_in_pod { LOST_IN_POD } else { LOST };
+    let advice = if facts.tunable.is_in_pod { ADVICE_LOST_IN_POD } else { ADVICE_LOST };
     let lost = |member: &Reporting<'_>| {
         let sidecar = member.report.sidecar.as_ref()?;
         let is_lost = sidecar.is_expected && stand_in::is_silent(sidecar);
+        // This member's own sidecar is running this code, so it is not lost.
         if !is_lost || facts.is_own(member.listed) {
             return None;
         }
@@ -39,7 +44,7 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
 }
 
 /// Advice that names the members that have had no sidecar since their start.
-pub(super) fn advice(members: &[Reporting<'_>]) -> Option<String> {
+pub(super) fn advice_on_missing(members: &[Reporting<'_>]) -> Option<String> {
     let has_none = |member: &&Reporting<'_>| {
         member.report.sidecar.as_ref().is_some_and(|it| !it.is_expected && stand_in::is_silent(it))
     };
@@ -50,21 +55,25 @@ pub(super) fn advice(members: &[Reporting<'_>]) -> Option<String> {
     })
 }
 
-/// Reports history that should have been compacted two runs ago. The longer of this member's
-/// retention and the leader's applies.
+/// Reports history that should have been compacted two runs ago. If this member and the leader
+/// have different retentions, the longer one counts. A standby is not checked.
 fn overdue(facts: &Facts<'_>) -> Option<Finding> {
     let response = facts.current().filter(|response| response.standby.is_none())?;
-    let of_leader = stand_in::of_leader(response)?.retention.as_ref()?;
-    let retention = policy::longer(&facts.tunable.compaction, of_leader)?;
+    let leader_sidecar = stand_in::of_leader(response)?;
+    let leader_retention = leader_sidecar.retention.as_ref()?;
+    let retention = policy::keeping_both(&facts.tunable.compaction, leader_retention)?;
+
     let delay = retention.check_interval.saturating_mul(2).saturating_add(RUN_DELAY_MAX);
-    let revisions = policy::overdue(response.history.as_ref()?, &retention, delay)?;
-    let failure = facts.compaction.last.as_ref().map(|run| &run.outcome);
-    let failure = failure.filter(|outcome| matches!(outcome, Outcome::Failed(_)));
+    let history = response.history.as_ref()?;
+    let revisions = policy::overdue(history, &retention, delay)?;
+
+    let last_outcome = facts.compaction.last.as_ref().map(|run| &run.outcome);
+    let failure = last_outcome.filter(|outcome| matches!(outcome, Outcome::Failed(_)));
     let evidence = format!(
         "{} should have been compacted {} ago{}",
         counted(revisions, "revision", "revisions"),
         duration(delay),
         failure.map(|outcome| format!("; the last run here {outcome}")).unwrap_or_default()
     );
-    Some(Finding::new(Kind::CompactionOverdue, "Compaction is overdue", evidence, OVERDUE))
+    Some(Finding::new(Kind::CompactionOverdue, "Compaction is overdue", evidence, ADVICE_OVERDUE))
 }

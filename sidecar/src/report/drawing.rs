@@ -16,7 +16,7 @@ pub const HEIGHT: u64 = 100;
 pub const WINDOW_NOTE: &str = "Rates and latencies are measured over one minute. Calls are those of this \
     member, and revisions those of the cluster.";
 
-/// One curve, to be drawn from left to right.
+/// One chart: a curve, to be drawn from left to right.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drawing {
     pub id: &'static str,
@@ -28,7 +28,7 @@ pub struct Drawing {
     /// From 0 to [`HEIGHT`]; `None` is a gap.
     pub points: Vec<Option<u64>>,
     pub marks: Vec<Mark>,
-    /// The number of points in a whole hour.
+    /// The number of points in a whole hour, as in [`Hour::places`].
     pub slots: usize,
 }
 
@@ -44,7 +44,8 @@ pub fn drawings(report: &Report) -> [Drawing; 7] {
     let hour = &report.last_hour;
     let warn = report.disk.space.and_then(|space| space.warn);
     let quota = report.database.as_ref().and_then(|database| database.quota_bytes);
-    let free_marks = [("warning below", warn), ("core refuses writes below", report.disk.kept)];
+    let refuse = report.disk.kept;
+    let free_marks = [("warning below", warn), ("core refuses writes below", refuse)];
     let size_chart = |id, title, values: &[Option<u64>], marks: &[(&str, Option<u64>)]| {
         drawing(id, title, hour.places, values, marks, words::bytes)
     };

@@ -200,10 +200,10 @@ pub(crate) fn members(response: &mut ObserveResponse, voters: u64, down: u64) {
 
 /// Adds many reads, few writes, and calls that failed with the gRPC status `code`.
 fn add_requests(response: &mut ObserveResponse, code: &str) {
-    let rate = |per_minute, half, most| RequestRate {
+    let rate = |per_minute, half_within_ms, most_within_ms| RequestRate {
         per_minute,
-        half_within_ms: Some(half),
-        most_within_ms: most,
+        half_within_ms: Some(half_within_ms),
+        most_within_ms,
     };
     response.requests = Some(Requests {
         reads: Some(rate(300_000, 1, Some(8))),
@@ -261,22 +261,31 @@ fn add_traffic(response: &mut ObserveResponse, names: TrafficNames) {
 
 /// A text that injects a script into a page, and control sequences into a terminal, unless it is
 /// escaped.
-pub(crate) const TEXT: &str = "<script>alert(1)</script>\"'& \u{1b}[31m\n\u{7f}\u{9b}2J\u{202e}";
+pub(crate) const HOSTILE_TEXT: &str =
+    "<script>alert(1)</script>\"'& \u{1b}[31m\n\u{7f}\u{9b}2J\u{202e}";
 
-/// A sample with as many failures as possible, and with [`TEXT`] in its strings.
+/// A sample with as many failures as possible, and with [`HOSTILE_TEXT`] in its strings.
 pub(crate) fn hostile() -> Sample {
     let mut sample = Sample::with(|response| {
-        response.process.as_mut().unwrap().version = TEXT.to_owned();
-        response.consensus.as_mut().unwrap().name = TEXT.to_owned();
-        response.liveness.as_mut().unwrap().operation = TEXT.to_owned();
-        response.operations = vec![LongOperation { name: TEXT.to_owned(), age_ms: 1 }];
-        add_traffic(response, TrafficNames { rule: TEXT, client: TEXT, method: TEXT, stage: TEXT });
-        add_requests(response, TEXT);
+        response.process.as_mut().unwrap().version = HOSTILE_TEXT.to_owned();
+        response.consensus.as_mut().unwrap().name = HOSTILE_TEXT.to_owned();
+        response.liveness.as_mut().unwrap().operation = HOSTILE_TEXT.to_owned();
+        response.operations = vec![LongOperation { name: HOSTILE_TEXT.to_owned(), age_ms: 1 }];
+        add_traffic(
+            response,
+            TrafficNames {
+                rule: HOSTILE_TEXT,
+                client: HOSTILE_TEXT,
+                method: HOSTILE_TEXT,
+                stage: HOSTILE_TEXT,
+            },
+        );
+        add_requests(response, HOSTILE_TEXT);
         let member = |id| ClusterMember {
             id,
-            name: TEXT.to_owned(),
-            version: TEXT.to_owned(),
-            waits_for: TEXT.to_owned(),
+            name: HOSTILE_TEXT.to_owned(),
+            version: HOSTILE_TEXT.to_owned(),
+            waits_for: HOSTILE_TEXT.to_owned(),
             ..ClusterMember::default()
         };
         response.consensus.as_mut().unwrap().members = [1, 2].map(member).into();
@@ -284,9 +293,10 @@ pub(crate) fn hostile() -> Sample {
         let cause = AlarmCause::Disk.into();
         response.alarms = vec![RaisedAlarm { member_id: 7, kind, cause }];
     });
-    sample.warnings = vec![TEXT.to_owned(), "x".repeat(300)];
+    sample.warnings = vec![HOSTILE_TEXT.to_owned(), "x".repeat(300)];
     sample.disk.level = Level::Low;
-    let cause = CoreError::Refused { code: tonic::Code::Internal, message: TEXT.to_owned() };
+    let cause =
+        CoreError::Refused { code: tonic::Code::Internal, message: HOSTILE_TEXT.to_owned() };
     sample.compaction.last.as_mut().unwrap().outcome = Outcome::Failed(cause);
     sample
 }

@@ -1,7 +1,7 @@
 use serde_json::Value;
 
 use super::*;
-use crate::report::samples::{Sample, TEXT, hostile};
+use crate::report::samples::{HOSTILE_TEXT, Sample, hostile};
 
 fn longest(text: &str) -> usize {
     text.lines().map(|line| line.chars().count()).max().unwrap_or_default()
@@ -62,7 +62,7 @@ fn no_text_of_a_report_steers_the_terminal() {
     }
     fn spoil(value: &mut Value) {
         match value {
-            Value::String(text) => TEXT.clone_into(text),
+            Value::String(text) => HOSTILE_TEXT.clone_into(text),
             Value::Array(values) => values.iter_mut().for_each(spoil),
             Value::Object(fields) => {
                 // Only fixed words are valid here.

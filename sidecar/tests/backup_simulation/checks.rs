@@ -144,13 +144,13 @@ pub(crate) fn restore(source: &str, until: Until) -> Result<(Store, Outcome)> {
     let retry = &Retry::new(repository.location(), repository.clocks(), &|_| {});
     let command = &|source: &str, revision| format!("{source} {revision}");
     let outcome = retry.run(|| repository.only_archive()).and_then(|ref archive| {
-        let avoids_damage = true;
+        let may_replace_damaged = true;
         Restore {
             archive,
             identities,
             until,
             since_ms: Restore::SHORTEST_LOG,
-            avoids_damage,
+            may_replace_damaged,
             holder: Some(holder),
             retry,
             command,

@@ -1,13 +1,19 @@
-//! The replicated commands and the operations on keys, with their properties and estimated sizes.
+//! The replicated commands and the operations on keys, with their properties.
 
 use bytes::Bytes;
 
-use super::auth::{AuthChange, Permission, TokenChange};
+use super::auth::{AuthChange, TokenChange};
 use super::follow::{Follow, KeyChange};
 use crate::KeyRange;
 use crate::alarm::{AlarmCause, AlarmKind};
 use crate::cluster::membership::MemberChange;
-use crate::kv::version::APART_BYTES;
+
+/// How deep transactions may nest. The protobuf decoder that reads the raft log accepts more than
+/// this, so every accepted transaction can be read back.
+pub const TXN_DEPTH_MAX: usize = 40;
+
+/// A serving thread evaluates this many conditions on single keys itself. More go to a pool.
+const FEW_COMPARES: usize = 8;
 
 /// A change that a client or a member proposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,36 +157,6 @@ pub enum Operand {
     Unknown,
 }
 
-impl AuthChange {
-    /// Whether the change may invalidate tokens that were issued before it.
-    pub fn may_end_tokens(&self) -> bool {
-        matches!(
-            self,
-            Self::Disable
-                | Self::ResetRoot { .. }
-                | Self::DeleteUser { .. }
-                | Self::SetPassword { .. }
-        )
-    }
-
-    /// The bytes of its names and keys.
-    fn names_and_keys_bytes(&self) -> u64 {
-        match self {
-            Self::Enable | Self::Disable | Self::AddRoot { .. } | Self::ResetRoot { .. } => 0,
-            Self::AddUser { name, .. }
-            | Self::DeleteUser { name }
-            | Self::SetPassword { name, .. }
-            | Self::AddRole { name }
-            | Self::DeleteRole { name } => name.len() as u64,
-            Self::GrantRole { user, role } | Self::RevokeRole { user, role } => {
-                (user.len() + role.len()) as u64
-            }
-            Self::Grant { role, permission: Permission { range, .. } }
-            | Self::Revoke { role, range } => role.len() as u64 + range_bytes(range),
-        }
-    }
-}
-
 impl Range {
     /// All of `range` at the newest revision.
     pub fn of(range: KeyRange) -> Self {
@@ -312,73 +288,13 @@ impl Command {
             | Self::Follow(_) => false,
         }
     }
-
-    /// The bytes that count towards the quota, by etcd's estimate: 256 plus the key and the value
-    /// for each put, and 64 for a lease. For a transaction, the larger branch counts.
-    pub fn charged_bytes(&self) -> u64 {
-        self.sum_over_puts(charged_put_bytes)
-    }
-
-    /// The approximate size of the command in memory and in the Raft log. It includes all keys and
-    /// values, also in compares and in both branches.
-    pub fn entry_bytes(&self) -> u64 {
-        match self {
-            Self::Put(put) => charged_put_bytes(&put.key, &put.value),
-            Self::Follow(follow) => OPERATION_BYTES + follow.bytes() as u64,
-            Self::DeleteRange(delete) => range_bytes(&delete.range),
-            Self::Txn(txn) => txn.entry_bytes(),
-            Self::Auth(change) => OPERATION_BYTES + change.names_and_keys_bytes(),
-            Self::Tokens(TokenChange::Renew(hashes)) => {
-                OPERATION_BYTES + size_of_val(hashes.as_slice()) as u64
-            }
-            _ => OPERATION_BYTES,
-        }
-    }
-
-    /// Bytes that the entry and its puts may take on the disk until history is compacted.
-    pub fn disk_bytes(&self) -> u64 {
-        self.entry_bytes() + self.sum_over_puts(stored_put_bytes)
-    }
-
-    /// Adds up `put_bytes` for the command's puts. A lease grant counts as [`LEASE_GRANT_BYTES`].
-    fn sum_over_puts(&self, put_bytes: PutBytes) -> u64 {
-        match self {
-            Self::Put(put) => put_bytes(&put.key, &put.value),
-            Self::Follow(follow) => follow
-                .puts()
-                .map(|put| put_bytes(&put.key, put.value.as_deref().unwrap_or_default()))
-                .sum(),
-            Self::Txn(txn) => txn.sum_over_puts(put_bytes),
-            Self::LeaseGrant { .. } => LEASE_GRANT_BYTES,
-            _ => 0,
-        }
-    }
 }
-
-/// The fixed size that is counted for each operation or compare, in addition to its keys and value.
-/// etcd uses the same number for a put.
-const OPERATION_BYTES: u64 = 256;
-/// The size that etcd counts towards the quota for a lease.
-const LEASE_GRANT_BYTES: u64 = 64;
-/// A put writes its key to at most this many rows.
-const KEY_COPIES_MAX: usize = 6;
-
-fn range_bytes(range: &KeyRange) -> u64 {
-    OPERATION_BYTES + (range.start().len() + range.end().map_or(0, Bytes::len)) as u64
-}
-
-/// How deep transactions may nest. The protobuf decoder that reads the raft log accepts more than
-/// this, so every accepted transaction can be read back.
-pub const TXN_DEPTH_MAX: usize = 40;
-
-/// A serving thread evaluates up to 8 conditions on single keys itself. More go to the thread pool.
-const FEW_COMPARES: usize = 8;
 
 impl Compare {
     /// Whether the condition has the same result for every live key, so that reading one key
     /// decides it. For example, that is so if a revision or a version is compared with a number
     /// below 1, because those fields are at least 1 in a live key.
-    pub fn is_alike_for_all(&self) -> bool {
+    pub fn has_same_result_for_all_keys(&self) -> bool {
         let is_decided_by_operand = match self.operand {
             Operand::Version(number) | Operand::Create(number) | Operand::Modified(number) => {
                 number < 1
@@ -392,21 +308,8 @@ impl Compare {
     /// Whether the condition may read many keys, or a large value.
     pub fn may_be_long(&self) -> bool {
         let is_about_value = matches!(self.operand, Operand::Value(_));
-        !self.is_alike_for_all() && (is_about_value || self.range.as_single().is_none())
+        !self.has_same_result_for_all_keys() && (is_about_value || self.range.as_single().is_none())
     }
-}
-
-/// A function that estimates the size of a put from its key and value.
-type PutBytes = fn(&[u8], &[u8]) -> u64;
-
-fn charged_put_bytes(key: &[u8], value: &[u8]) -> u64 {
-    OPERATION_BYTES + (key.len() + value.len()) as u64
-}
-
-/// An upper bound of the space that a put takes in the store. The replaced row is copied to the
-/// event log, with its value if the value is shorter than [`APART_BYTES`].
-fn stored_put_bytes(key: &[u8], value: &[u8]) -> u64 {
-    OPERATION_BYTES + (KEY_COPIES_MAX * key.len() + value.len() + APART_BYTES) as u64
 }
 
 impl Operation {
@@ -454,35 +357,5 @@ impl Txn {
         self.success.iter().chain(&self.failure).any(|operation| {
             test(operation) || matches!(operation, Operation::Txn(nested) if nested.any(test))
         })
-    }
-
-    fn entry_bytes(&self) -> u64 {
-        let compares = self.compare.iter().map(|compare| match &compare.operand {
-            Operand::Value(value) => range_bytes(&compare.range) + value.len() as u64,
-            _ => range_bytes(&compare.range),
-        });
-        let operations =
-            self.success.iter().chain(&self.failure).map(|operation| match operation {
-                Operation::Put(put) => charged_put_bytes(&put.key, &put.value),
-                Operation::Range(read) => range_bytes(&read.range),
-                Operation::DeleteRange(delete) => range_bytes(&delete.range),
-                Operation::Txn(nested) => OPERATION_BYTES + nested.entry_bytes(),
-            });
-        compares.chain(operations).sum()
-    }
-
-    /// The sum over the puts of the larger branch.
-    fn sum_over_puts(&self, put_bytes: PutBytes) -> u64 {
-        let branch = |operations: &[Operation]| {
-            operations
-                .iter()
-                .map(|operation| match operation {
-                    Operation::Put(put) => put_bytes(&put.key, &put.value),
-                    Operation::Txn(nested) => nested.sum_over_puts(put_bytes),
-                    Operation::Range(_) | Operation::DeleteRange(_) => 0,
-                })
-                .sum::<u64>()
-        };
-        branch(&self.success).max(branch(&self.failure))
     }
 }

@@ -7,6 +7,7 @@
 mod auth;
 mod follow;
 mod kinds;
+mod sizes;
 mod work;
 
 pub use auth::{Access, AuthChange, ENDED_USER, PasswordHash, Permission, TokenChange, TokenHash};

@@ -39,7 +39,7 @@ pub fn holds(view: &impl View, compare: &Compare) -> Result<bool, Fault> {
             all_hold = holds_for(compare, Some(row.fields()));
             // Some conditions, such as `version > 0`, have the same result for every existing key.
             // The first key then decides.
-            if all_hold && !compare.is_alike_for_all() {
+            if all_hold && !compare.has_same_result_for_all_keys() {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())

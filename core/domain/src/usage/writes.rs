@@ -9,7 +9,7 @@ use super::names::shortened;
 /// Each period of this length has its own reservoir sample, so that old writes can be dropped.
 const PERIOD_MS: i64 = 10_000;
 /// The periods that are kept before the present one.
-const PERIODS: i64 = 6;
+const PAST_PERIODS: i64 = 6;
 /// The number of keys in a reservoir. Up to 100 writes per second, every write is in the sample.
 const CAPACITY: usize = 1024;
 /// The shortest time by which a count is divided, so that a new sample gives no huge rates.
@@ -45,7 +45,7 @@ struct Reservoir {
 }
 
 impl WriteSample {
-    pub fn since(now_ms: i64) -> Self {
+    pub fn starting_at(now_ms: i64) -> Self {
         Self { since_ms: now_ms, reservoirs: VecDeque::new() }
     }
 
@@ -53,7 +53,7 @@ impl WriteSample {
     pub fn add(&mut self, key: &[u8], now_ms: i64, random: u64) {
         let period = now_ms / PERIOD_MS;
         if self.reservoirs.back().is_none_or(|it| it.period != period) {
-            self.reservoirs.retain(|it| it.period >= period - PERIODS);
+            self.reservoirs.retain(|it| it.period >= period - PAST_PERIODS);
             self.reservoirs.push_back(Reservoir { period, writes: 0, keys: Vec::new() });
         }
         let Some(Reservoir { writes, keys, .. }) = self.reservoirs.back_mut() else { return };
@@ -72,12 +72,12 @@ impl WriteSample {
 
     /// The time that the rates cover: 60 to 70 seconds, or less after a start.
     pub fn window_ms(&self, now_ms: i64) -> i64 {
-        let oldest_period_ms = (now_ms / PERIOD_MS - PERIODS) * PERIOD_MS;
+        let oldest_period_ms = (now_ms / PERIOD_MS - PAST_PERIODS) * PERIOD_MS;
         (now_ms - self.since_ms.max(oldest_period_ms)).max(WINDOW_MS_MIN)
     }
 
     fn reservoirs_in_window(&self, now_ms: i64) -> impl Iterator<Item = &Reservoir> {
-        self.reservoirs.iter().filter(move |it| it.period >= now_ms / PERIOD_MS - PERIODS)
+        self.reservoirs.iter().filter(move |it| it.period >= now_ms / PERIOD_MS - PAST_PERIODS)
     }
 
     /// The rate of the [`shortened`] keys that pass `test`.
@@ -133,7 +133,7 @@ mod tests {
 
     /// Writes for `seconds` at `rate`: every fifth write to `hot`, and the others to distinct keys.
     fn sample(seconds: i64, rate: i64) -> WriteSample {
-        let mut sample = WriteSample::since(0);
+        let mut sample = WriteSample::starting_at(0);
         for number in 0..seconds * rate {
             let key = if number % 5 == 0 { "hot".to_owned() } else { format!("/cold/{number}") };
             let mut random = DefaultHasher::new();

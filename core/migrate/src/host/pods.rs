@@ -7,34 +7,35 @@ use super::manifest::{self, API_SERVER, Manifest};
 use super::programs::{self, Progress, output, output_of, wait_until};
 use crate::failure::{Result, fail};
 
-/// The ids of the Pod's sandboxes that are ready, one per line. The text is empty if there are
-/// none.
-pub(crate) fn sandboxes(pod: &str) -> Result<String> {
+/// Whether the container runtime has a ready sandbox for the Pod.
+fn has_ready_sandbox(pod: &str) -> Result<bool> {
     let component = format!("component={pod}");
     let ready = ["pods", "--quiet", "--state=ready", "--namespace=kube-system"];
     let labels = ["--label", "tier=control-plane", "--label", &component];
-    Ok(output_of("crictl", &[ready, labels].concat())?.trim().to_owned())
+    let sandbox_ids = output_of("crictl", &[ready, labels].concat())?;
+    Ok(!sandbox_ids.trim().is_empty())
 }
 
 /// Whether the Pod runs, or has a manifest from which the kubelet is about to start it.
 pub(crate) fn is_running(pod: &str) -> Result<bool> {
-    Ok(manifest::active_path(pod).exists() || !sandboxes(pod)?.is_empty())
+    Ok(manifest::active_path(pod).exists() || has_ready_sandbox(pod)?)
 }
 
 /// Moves the Pod's manifest out of the kubelet's directory, and waits until the Pod has stopped.
 pub(crate) fn stop(pod: &str) -> Result<()> {
     // Check that crictl works before the manifest is moved, because the wait below needs it.
-    sandboxes(pod)?;
+    has_ready_sandbox(pod)?;
     let active = manifest::active_path(pod);
     let stopped = manifest::stopped_path(pod);
     if active.exists() {
+        // An earlier stopped manifest is kept as a backup file.
         if stopped.exists() {
             files::rename(&stopped, &stopped.with_extension("yaml~"))?;
         }
         files::rename(&active, &stopped)?;
     }
     wait_until(|| {
-        if sandboxes(pod)?.is_empty() {
+        if !has_ready_sandbox(pod)? {
             return Ok(Progress::Done);
         }
         Ok(Progress::Waiting(format!("the kubelet has not stopped the Pod {pod}")))
@@ -51,6 +52,7 @@ pub(crate) fn start(pod: &str) -> Result<()> {
 
 /// Pulls an image, unless the node already has it.
 pub(crate) fn pull(image: &str) -> Result<()> {
+    // A missing crictl is reported as such, and not as a failed pull.
     programs::find("crictl")?;
     if output_of("crictl", &["inspecti", image]).is_err()
         && let Err(error) = output_of("crictl", &["pull", image])

@@ -28,7 +28,7 @@ fn minor_version(text: &str) -> Option<u32> {
 /// Chooses the program that restores the snapshot: etcdutl, or else etcdctl. It must not be newer
 /// than the etcd server, which could not start on the result. etcd 3.4 has no etcdutl, and etcdctl
 /// cannot restore since 3.6.
-pub(super) fn tool(host: &Host, details: &Details) -> Result<&'static str> {
+pub(super) fn choose_tool(host: &Host, details: &Details) -> Result<&'static str> {
     let version = match (host.route, &host.service(Server::Etcd)?.unit) {
         (Route::OwnUnits, Some(unit)) => {
             output_of(&unit.program.to_string_lossy(), &["--version"])?
@@ -94,7 +94,12 @@ fn restored_member(etcd: &Service) -> PathBuf {
 }
 
 /// Restores `file` into the scratch directory on etcd's volume.
-pub(super) fn restore(tool: &str, file: &Path, etcd: &Service, all: &[Member]) -> Result<Restored> {
+pub(super) fn restore(
+    tool: &str,
+    file: &Path,
+    etcd: &Service,
+    new_members: &[Member],
+) -> Result<Restored> {
     etcd.create_directory(&etcd.data)?;
     let scratch = files::scratch(&etcd.data);
     // Begin with an empty scratch directory, unless the snapshot itself is in it.
@@ -103,13 +108,18 @@ pub(super) fn restore(tool: &str, file: &Path, etcd: &Service, all: &[Member]) -
     }
     let name = &etcd.settings.member.name;
     let peer_urls =
-        members::named(all, name).map(|own| own.peer_urls.join(",")).unwrap_or_default();
+        members::named(new_members, name).map(|own| own.peer_urls.join(",")).unwrap_or_default();
     let checksum = files::checksum(file)?;
     // With the checksum as the token, members that restore different files cannot form a cluster.
     let token = checksum.get(..16).unwrap_or_default();
     let mut command = programs::command(tool, &["snapshot", "restore"])?;
     command.arg(file).arg("--data-dir").arg(scratch.join("data")).args(["--name", name]);
-    command.args(["--initial-cluster", &members::listed(all), "--initial-cluster-token", token]);
+    command.args([
+        "--initial-cluster",
+        &members::listed(new_members),
+        "--initial-cluster-token",
+        token,
+    ]);
     command.args(["--initial-advertise-peer-urls", &peer_urls]);
     if let Err(failure) = programs::output(&mut command) {
         files::remove_scratch(&etcd.data)?;
@@ -149,7 +159,7 @@ pub(super) fn cluster_id(etcd: &Service) -> Option<u64> {
 }
 
 /// The index of the last entry in etcd's log. It is `None` unless the log consists of only its
-/// first segment.
+/// first segment, as it does after a restore.
 pub(super) fn last_index(etcd: &Service) -> Result<Option<u64>> {
     match segments(&log_directory(etcd)).as_slice() {
         [only] if only.ends_with(FIRST_SEGMENT) => Ok(Some(read_log(only)?.last)),
@@ -161,16 +171,16 @@ pub(super) fn last_index(etcd: &Service) -> Result<Option<u64>> {
 /// previous data was moved, if there was any.
 pub(super) fn install(etcd: &Service) -> Result<Option<PathBuf>> {
     let member = etcd.member_directory();
-    let log = etcd.wal_dir();
+    let separate_log = etcd.wal_dir();
     etcd.take_ownership(&files::scratch(&etcd.data))?;
     files::sync_volume(&etcd.data)?;
     // Move the old log out of a separate `--wal-dir`, or etcd would apply it to the restored data.
-    if let Some(log) = log.as_ref().filter(|log| log.exists()) {
+    if let Some(log) = separate_log.as_ref().filter(|log| log.exists()) {
         files::set_aside(log, is_log_file)?;
     }
     let set_aside_in = files::set_aside(&etcd.data, |name| is_data(name) || name == OLD_MEMBER)?;
     files::rename(&restored_member(etcd), &member)?;
-    if let Some(log) = &log {
+    if let Some(log) = &separate_log {
         etcd.create_directory(log)?;
         // Copy instead of renaming, because the directories may be on different volumes.
         for file in files::entries(&member.join("wal"))? {

@@ -162,7 +162,7 @@ pub(crate) fn check_undo() -> Result<()> {
 fn checked_restore_tool(host: &Host, new_members: &[Member]) -> Result<&'static str> {
     let etcd = checked_etcd_service(host)?;
     // The details of a migration are read only to find the image of a kubeadm node's etcd.
-    let tool = etcd_data::tool(host, &Details::default())?;
+    let tool = etcd_data::choose_tool(host, &Details::default())?;
     if let Some(obstacle) = etcd_data::obstacles(etcd, new_members).first() {
         fail!("{obstacle}");
     }

@@ -173,7 +173,7 @@ impl Performer<'_> {
         let etcd = self.host.service(Server::Etcd)?;
         let converter = Order::of(&record.sources).converter;
         let file = Path::new(EXPORT_FILE);
-        let tool = etcd_data::tool(self.host, &record.details)?;
+        let tool = etcd_data::choose_tool(self.host, &record.details)?;
         let restored = etcd_data::restore(tool, file, etcd, &record.targets)?;
         let is_converters_file = if converter == record.name {
             record.details.export_checksum.as_ref() == Some(&restored.checksum)

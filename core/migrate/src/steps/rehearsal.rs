@@ -392,7 +392,7 @@ impl Rehearsal<'_> {
         } else {
             self.attempt(|rehearsal| rehearsal.check_etcds_unit(etcd));
         }
-        let tool = etcd_data::tool(self.host, &self.record.details)?;
+        let tool = etcd_data::choose_tool(self.host, &self.record.details)?;
         let restored = self.restore_a_snapshot(tool, etcd);
         // The temporary files are removed even if the restore has failed.
         files::remove_scratch(&etcd.data).and(restored)

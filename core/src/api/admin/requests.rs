@@ -95,7 +95,7 @@ fn per_minute(count: u64, span_ms: u64) -> u64 {
 /// Adds up the histograms of the given kinds of requests, bucket by bucket.
 fn buckets(durations: &Durations, requests: &[Request]) -> Vec<Bucket> {
     let mut sums: Vec<Bucket> = Vec::new();
-    for histogram in requests.iter().flat_map(|request| durations.of(*request)) {
+    for histogram in requests.iter().flat_map(|request| durations.histograms_of(*request)) {
         let metric = histogram.metric();
         let histogram = metric.get_histogram();
         let buckets = histogram.get_bucket().iter();

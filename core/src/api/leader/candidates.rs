@@ -1,8 +1,8 @@
 //! Converts the other members' responses to pings into reports, by which the voters are ranked as
 //! candidates for the leadership (`domain/src/cluster/leadership/`).
 //!
-//! Pings also spread the *backoff*: the cluster-wide time to wait before the next voluntary
-//! transfer of the leadership.
+//! A ping is a call of the peer method `meet`. Pings also spread the *backoff*: the cluster-wide
+//! time to wait before the next voluntary transfer of the leadership.
 
 use std::time::Duration;
 
@@ -55,43 +55,44 @@ pub(crate) async fn refresh(context: &Context) {
 }
 
 fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
-    let facts = response.facts.clone().unwrap_or_default();
+    let reported = response.facts.clone().unwrap_or_default();
     // A member of an earlier release sends no facts. It does not say whether it is starting or
     // stopping, and reports only the duration of its newest sync. That sync may be long ago, so it
     // is used as the member's typical duration only while writes are steady.
     let is_earlier_release = !response.has_facts;
+    // This member's own typical duration is 0 if it has made too few syncs.
     let has_steady_writes = context.replica.status.candidates.own_speed().sync_us > 0;
     let speed = Speed {
         sync_us: if is_earlier_release && has_steady_writes {
             response.sync_us
         } else {
-            facts.sync_us
+            reported.sync_us
         },
         newest_sync_us: response.sync_us,
-        throttled_permille: facts.knows_throttling.then_some(facts.throttled_permille),
+        throttled_permille: reported.knows_throttling.then_some(reported.throttled_permille),
     };
     // A member of an earlier release reports no round trip, and neither does a member that has just
     // started. The round trip from this member to it is used instead.
-    let reported_round_trip = facts.majority_round_trip_us.map(Duration::from_micros);
+    let reported_round_trip = reported.majority_round_trip_us.map(Duration::from_micros);
     // These are the members to which the peer has no link. A boot id of 0 means no link.
     let unlinked = response.members.iter().filter(|it| it.id != peer.id && it.linked_boot == 0);
     let is_lagging =
-        Duration::from_millis(facts.lag_ms) >= context.settings().raft.election_timeout;
+        Duration::from_millis(reported.lag_ms) >= context.settings().raft.election_timeout;
     Report {
-        priority: facts.leader_priority,
+        priority: reported.leader_priority,
         speed,
         majority_round_trip: reported_round_trip.or_else(|| peer.distance()),
         unlinked: unlinked.map(|member| member.id).collect(),
-        // `facts.unready` is ignored, because a leader that is starved of resources makes reads
+        // `reported.unready` is ignored, because a leader that is starved of resources makes reads
         // fail on all members, so that none would seem ready.
         is_ready: !response.is_unavailable && !is_lagging,
-        hangs: facts.disk_hangs,
+        hangs: reported.disk_hangs,
         is_unfit: response.is_damaged
             || response.is_waiting_to_stop
-            || facts.is_stopping
+            || reported.is_stopping
             || (is_earlier_release && response.is_unavailable)
             || is_scaled_away(context, peer),
-        lacks_source: facts.lacks_source,
+        lacks_source: reported.lacks_source,
     }
 }
 

@@ -92,7 +92,7 @@ impl Durations {
 
     /// The histograms that exist so far for this type of request: one for failures and one for
     /// successes.
-    pub fn of(&self, request: Request) -> impl Iterator<Item = &Histogram> {
+    pub fn histograms_of(&self, request: Request) -> impl Iterator<Item = &Histogram> {
         let histograms = self.of_request.get(request as usize).into_iter();
         histograms.flat_map(|it| [&it.failed, &it.succeeded]).filter_map(OnceLock::get)
     }
@@ -103,7 +103,7 @@ impl Durations {
     }
 
     /// Sets the threshold above which a read or an apply counts as slow.
-    pub fn set_slow(&self, after: Duration) {
+    pub fn set_slow_threshold(&self, after: Duration) {
         let after_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         self.slow_after_us.store(after_us, Ordering::Relaxed);
     }
@@ -170,7 +170,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_is_measured_until_it_succeeds_or_is_dropped() {
         let durations = Durations::new(&Register::default()).unwrap();
-        durations.set_slow(Duration::from_millis(999));
+        durations.set_slow_threshold(Duration::from_millis(999));
         let timer = durations.start(Request::Range);
         tokio::time::advance(Duration::from_secs(1)).await;
         timer.succeeded();

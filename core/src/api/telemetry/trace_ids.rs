@@ -44,8 +44,9 @@ impl TraceIds {
     /// id, 8 bytes of span id, and the flags.
     pub fn context(&self) -> TraceContext {
         let mut bytes = [0; 25];
-        let ids = self.trace.into_iter().chain(self.span).chain([u8::from(self.is_sampled)]);
-        bytes.iter_mut().zip(ids).for_each(|(byte, id)| *byte = id);
+        bytes[..16].copy_from_slice(&self.trace);
+        bytes[16..24].copy_from_slice(&self.span);
+        bytes[24] = u8::from(self.is_sampled);
         TraceContext(bytes)
     }
 }
@@ -56,8 +57,8 @@ impl From<TraceContext> for TraceIds {
     fn from(TraceContext(bytes): TraceContext) -> Self {
         let mut trace = [0; 16];
         let mut span = [0; 8];
-        let ids = trace.iter_mut().chain(&mut span);
-        ids.zip(bytes).for_each(|(id, byte)| *id = byte);
+        trace.copy_from_slice(&bytes[..16]);
+        span.copy_from_slice(&bytes[16..24]);
         let [.., flags] = bytes;
         Self { trace, parent: None, span, is_sampled: flags & SAMPLED != 0 }
     }
@@ -79,10 +80,10 @@ fn parse(header: &HeaderValue) -> Option<TraceIds> {
     let parent: [u8; 8] = digits(fields.next()?)?;
     let [flags] = digits(fields.next()?)?;
     let has_more = fields.next().is_some();
-    let is_valid = version != 0xff && (version > 0 || !has_more);
-    let are_ids = trace != [0; 16] && parent != [0; 8];
+    let is_valid_version = version != 0xff && (version > 0 || !has_more);
+    let are_ids_nonzero = trace != [0; 16] && parent != [0; 8];
     let is_sampled = flags & SAMPLED != 0;
-    (is_valid && are_ids).then(|| TraceIds {
+    (is_valid_version && are_ids_nonzero).then(|| TraceIds {
         trace,
         parent: is_sampled.then_some(parent),
         span: rand::random(),

@@ -76,7 +76,7 @@ impl Usage {
     pub fn set_sampling(&self, is_on: bool) {
         let mut writes = self.writes.lock();
         if writes.is_some() != is_on {
-            *writes = is_on.then(|| WriteSample::since(clock::monotonic_ms()));
+            *writes = is_on.then(|| WriteSample::starting_at(clock::monotonic_ms()));
         }
     }
 

@@ -93,7 +93,7 @@ impl Undo {
 
         // Without `--apply` there is no plan, and the report is complete.
         let Some(plan) = plan else { return Ok(report) };
-        if self.is_from_copy() && report.only_deletes_everything() {
+        if self.is_from_copy() && report.would_empty_selection() {
             return Err(Fault::setting(
                 "the source contains none of these keys, so nothing was written; check that it is \
                  the right one",

@@ -29,6 +29,7 @@ pub(super) struct Report {
     deleted: Keys,
     changed: Keys,
     created: Keys,
+    /// Keys that differ, but are skipped because they had or have a lease.
     leased: Keys,
     /// Keys that clients wrote between the comparison and the undo's write. They are kept.
     pub conflicts: Keys,
@@ -144,9 +145,10 @@ impl Report {
         if now.is_none_or(|now| now.value != then.value) {
             self.is_kubernetes |= object.is_some() || then.key.starts_with(KUBERNETES_PREFIX);
         }
+        let overwrites_changed_keys = self.changed.selected;
         if object == Some(Object::Terminating) {
             self.was_terminating.add(&then.key);
-        } else if !self.changed.selected
+        } else if !overwrites_changed_keys
             && now.is_some_and(|now| Object::is_terminating(&now.value))
         {
             self.is_terminating.add(&then.key);
@@ -189,7 +191,7 @@ impl Report {
 
     /// Whether the undo would only delete keys, because the earlier state contains no key that is
     /// unchanged, changed or deleted now.
-    pub(super) fn only_deletes_everything(&self) -> bool {
+    pub(super) fn would_empty_selection(&self) -> bool {
         self.to_write > 0 && self.unchanged + self.deleted.count + self.changed.count == 0
     }
 

@@ -6,9 +6,10 @@
 //! That assumption fails if several volumes are restored from old copies, because the cluster then
 //! uses indexes and terms a second time. The first entry of a term is empty, but the second entry
 //! is unique: it contains the random boot id of its proposer. So its checksum identifies the
-//! leadership, and a list of these checksums serves the same purpose as a checksum over all
-//! entries. Unlike that checksum, the list needs no common starting point, which the data of
-//! earlier releases lacks.
+//! leadership.
+//!
+//! A running checksum over all entries would serve the same purpose. But the members would have to
+//! begin it at the same entry, and the data of earlier releases records no such entry.
 //!
 //! The store keeps a copy of the list, because the log is truncated
 //! (`docs/reference/storage-format.md`).
@@ -32,8 +33,8 @@ const UNKNOWN_CHECKSUM: u32 = 0;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Lineage {
     tenures: Vec<Tenure>,
-    /// The index of the second entry of the newest term, if that term is known from its first entry
-    /// on.
+    /// The index of the second entry of the newest term. It is `None` unless the first entry of
+    /// that term was passed to [`Self::append`].
     second_index: Option<u64>,
 }
 
@@ -50,7 +51,9 @@ impl Lineage {
         }
         let mut lineage = Self { tenures, second_index: None };
         let firsts = terms.firsts();
-        for first in firsts.iter().skip(firsts.len().saturating_sub(TENURES_MAX)) {
+        let forgotten = firsts.len().saturating_sub(TENURES_MAX);
+        for first in firsts.iter().skip(forgotten) {
+            // The first entry of a term contains no data.
             lineage.append(*first, &[]);
             let index = first.index + 1;
             if terms.of(index) == Some(first.term) {
@@ -108,15 +111,16 @@ impl Lineage {
     pub(crate) fn encode_if_changed(&self, before: u64, applied: u64) -> Option<Vec<u8>> {
         let applied_tenures = || self.tenures.iter().filter(|it| it.first <= applied);
         let newest = applied_tenures().next_back()?;
-        // A tenure is complete once its second entry, `first + 1`, is applied.
-        if newest.first < before {
+        // A tenure does not change once its second entry is applied.
+        if is_second_entry_applied(newest.first, before) {
             return None;
         }
         let mut bytes = Vec::new();
         for Tenure { term, first, checksum } in applied_tenures() {
             // The checksum is stored only once the term's second entry is applied, because until
             // then that entry may be replaced.
-            let checksum = if *first < applied { *checksum } else { UNKNOWN_CHECKSUM };
+            let is_final = is_second_entry_applied(*first, applied);
+            let checksum = if is_final { *checksum } else { UNKNOWN_CHECKSUM };
             bytes.extend(term.to_be_bytes());
             bytes.extend(first.to_be_bytes());
             bytes.extend(checksum.to_be_bytes());
@@ -128,16 +132,17 @@ impl Lineage {
     /// `committed`. That is the case if a term has different checksums in the two logs, or if the
     /// logs have different terms at an index where they must be equal.
     pub(crate) fn contradicts(&self, other: &[Tenure], committed: u64) -> bool {
-        // The logs must be equal up to this index. It is at least the commit index, and at least
-        // the start of any term that both logs contain.
+        // The logs must be equal up to this index. It is at least the commit index. It is also at
+        // least the start of any term that both logs contain, because both have then copied the
+        // log of that term's leader.
         let mut equal_until = committed;
         for own in &self.tenures {
-            let Some(same) = other.iter().find(|it| it.term == own.term) else { continue };
-            let are_known = own.checksum != UNKNOWN_CHECKSUM && same.checksum != UNKNOWN_CHECKSUM;
-            if are_known && own.checksum != same.checksum {
+            let Some(theirs) = other.iter().find(|it| it.term == own.term) else { continue };
+            let are_known = own.checksum != UNKNOWN_CHECKSUM && theirs.checksum != UNKNOWN_CHECKSUM;
+            if are_known && own.checksum != theirs.checksum {
                 return true;
             }
-            equal_until = equal_until.max(own.first.min(same.first));
+            equal_until = equal_until.max(own.first.min(theirs.first));
         }
         // Terms change only where a tenure begins, so only those indexes are compared.
         let firsts = self.tenures.iter().chain(other).map(|it| it.first);
@@ -148,6 +153,11 @@ impl Lineage {
             }
         })
     }
+}
+
+/// Whether the entry after `first` is applied, if `applied` is the newest applied entry.
+fn is_second_entry_applied(first: u64, applied: u64) -> bool {
+    first < applied
 }
 
 /// The checksum of a term's second entry. It is never [`UNKNOWN_CHECKSUM`].

@@ -100,7 +100,7 @@ pub(crate) fn listen(
                 // A kernel without the option still serves the clients.
                 drop(receive_buffer::start_small(&socket));
             }
-            let listener = socket.begin().map_err(|error| match error.kind() {
+            let listener = socket.into_listener().map_err(|error| match error.kind() {
                 std::io::ErrorKind::AddrInUse => Fault::in_use(format!(
                     "another process listens on the client port; stop it, or set {variable} to \
                      another port"

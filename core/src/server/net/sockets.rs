@@ -91,7 +91,7 @@ impl Bound {
     }
 
     /// Starts to listen, and registers the socket with the current runtime.
-    pub(crate) fn begin(self) -> io::Result<Listener> {
+    pub(crate) fn into_listener(self) -> io::Result<Listener> {
         self.socket.listen(BACKLOG)?;
         self.socket.set_nonblocking(true)?;
         match self.place {
@@ -159,10 +159,11 @@ fn bind_addresses(
         || urls.iter().filter(|it| it.port == url.port && it.socket_path().is_none());
     let has_one_scheme = urls_on_port().all(|it| it.has_tls() == url.has_tls());
     let addresses_on_port: Vec<_> = urls_on_port().flat_map(ListenUrl::addresses).collect();
+    // `widened` gives the address that is really bound, such as `[::]` for `0.0.0.0`.
     let is_covered_by_wildcard = |address: &SocketAddr| {
         addresses_on_port
             .iter()
-            .any(|wide| wide != address && covers(widened(*wide, settings), *address))
+            .any(|other| other != address && covers(widened(*other, settings), *address))
     };
     let shares_port = !has_one_scheme && addresses_on_port.iter().any(is_covered_by_wildcard);
     let mut last_failure = None;
@@ -223,6 +224,8 @@ fn bind_one(
 /// Binds a Unix socket. An existing file is replaced only if it is a stale socket, on which no
 /// process listens. The new socket listens at once, so that a second process does not consider it
 /// stale. Its mode follows the umask, as in etcd.
+///
+/// An error ends with a remedy, to which the caller adds an alternative.
 fn bind_file(path: &Path) -> Result<(Socket, SocketFile), String> {
     let cannot = |error: io::Error| format!("cannot listen there: {error}; check the directory");
     let address = SockAddr::unix(path).map_err(cannot)?;

@@ -48,8 +48,8 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
         if event.is_delete {
             changes.push(KeyChange::Delete { revision: event.at.main });
         }
-        if let Some(ended) = event.ended()? {
-            changes.push(KeyChange::Put(ended));
+        if let Some(replaced_version) = event.ended()? {
+            changes.push(KeyChange::Put(replaced_version));
         }
         cursor.advance()?;
     }
@@ -59,7 +59,8 @@ pub fn key_history(rows: &Rows<'_>, key: &[u8], most: usize) -> Result<Vec<KeyCh
 }
 
 /// Returns the key of the newest event. If that event is a delete, the key of the newest put
-/// follows, provided that there is a put among the newest 1,000 events.
+/// follows, provided that there is a put among the newest 1,000 events. A standby compares these
+/// keys with its source, to verify that both have the same history.
 pub fn last_written_keys(rows: &Rows<'_>) -> Result<Vec<Bytes>, Fault> {
     let to = encode_position(Revision::start_of(rows.state()?.revision + 1));
     let mut events = rows.reads().cursor_in(Order::Descending, Column::Events, &[], Some(&to))?;

@@ -62,7 +62,7 @@ impl Checkpoint {
     }
 
     /// Describes the tables, so that a receiver can find those that it already has
-    /// ([`tables::keep`]).
+    /// ([`tables::retain_reusable`]).
     pub fn tables(&self) -> io::Result<Vec<Table>> {
         tables::list(&self.path)
     }
@@ -121,8 +121,8 @@ mod tests {
         let listed = second.tables().unwrap();
         assert_eq!(earlier[0].name, foreign.tables().unwrap()[0].name, "the same rows and name");
         assert!(listed.len() > earlier.len());
-        assert_eq!(tables::keep(first.path(), listed.clone()).unwrap(), earlier);
-        assert!(tables::keep(foreign.path(), listed).unwrap().is_empty());
+        assert_eq!(tables::retain_reusable(first.path(), listed.clone()).unwrap(), earlier);
+        assert!(tables::retain_reusable(foreign.path(), listed).unwrap().is_empty());
     }
 
     #[test]

@@ -56,7 +56,7 @@ fn describe(directory: &Path, name: &str) -> io::Result<Table> {
 /// Compares the receiver's files in `directory` with the sender's list. Keeps the listed tables up
 /// to the first one that is missing or differs, and returns them. Removes all other files, so that
 /// a resumed transfer takes no more space than a new transfer.
-pub fn keep(directory: &Path, mut listed: Vec<Table>) -> io::Result<Vec<Table>> {
+pub fn retain_reusable(directory: &Path, mut listed: Vec<Table>) -> io::Result<Vec<Table>> {
     let mut others: HashSet<_> = names(directory)?.into_iter().collect();
     let mut kept = 0;
     for table in &listed {
@@ -125,7 +125,7 @@ mod tests {
             ("000014.sst.part", 4),
             ("CURRENT", 5),
         ]);
-        let kept = keep(receiver.path(), list(sender.path()).unwrap()).unwrap();
+        let kept = retain_reusable(receiver.path(), list(sender.path()).unwrap()).unwrap();
         let kept: Vec<_> = kept.into_iter().map(|table| table.name).collect();
         assert_eq!(kept, ["000007.sst", "000009.sst"]);
         assert_eq!(names(receiver.path()).unwrap(), kept);
@@ -136,6 +136,6 @@ mod tests {
         let [sender, receiver] = [(); 2].map(|()| directory(&[("000007.sst", 1)]));
         let file = File::options().write(true).open(receiver.path().join("000007.sst")).unwrap();
         file.set_len(50_000).unwrap();
-        assert!(keep(receiver.path(), list(sender.path()).unwrap()).unwrap().is_empty());
+        assert!(retain_reusable(receiver.path(), list(sender.path()).unwrap()).unwrap().is_empty());
     }
 }

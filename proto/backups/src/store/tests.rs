@@ -134,7 +134,7 @@ fn restore_into(
         identities,
         until,
         since_ms: Restore::SHORTEST_LOG,
-        avoids_damage: true,
+        may_replace_damaged: true,
         holder: Some(Id(9)),
         retry,
         command,

@@ -42,8 +42,8 @@ pub(super) fn read(
         Err(Unusable { mut reason, remedy }) => {
             let mut remedy = remedy.to_owned();
             // An invisible character is a likely cause of a syntax error, so the error mentions it.
-            if let Some(found) = content.as_deref().ok().and_then(describe_invisible) {
-                reason = format!("{reason}, and {found}");
+            if let Some(invisible) = content.as_deref().ok().and_then(describe_invisible) {
+                reason = format!("{reason}, and {invisible}");
                 remedy = format!("replace it with a plain space, or else {remedy}");
             }
             findings.error(|| refuse(reason, &remedy));
@@ -97,7 +97,8 @@ fn describe_invisible(content: &str) -> Option<String> {
                 || is_invisible(*letter)
                 || "\u{ad}\u{200c}\u{200d}".contains(*letter)
         };
-        let code = u32::from(letters.find(|it| !it.is_ascii_whitespace() && is_unseen(it))?);
+        let invisible = letters.find(|it| !it.is_ascii_whitespace() && is_unseen(it))?;
+        let code = u32::from(invisible);
         Some(format!("line {number} contains the invisible character U+{code:04X}"))
     })
 }
@@ -147,34 +148,35 @@ impl Reader<'_> {
         first.chars().take(KEY_MAX).collect::<String>().to_ascii_lowercase()
     }
 
-    fn written(&self, name: String, key: &Node) -> EtcdSpelling {
+    /// How and where the file spells a setting, for messages.
+    fn spelling(&self, name: String, key: &Node) -> EtcdSpelling {
         EtcdSpelling { name, place: Some(format!("{} line {}", self.file, key.line)) }
     }
 
     fn read_top_level_key(&mut self, key: &Node, value: &Node) {
         let name = Self::name(key);
-        let written = self.written(name.clone(), key);
-        let flag = match name.as_str() {
-            CLIENT_BLOCK | PEER_BLOCK => return self.read_block(&written, value),
-            // Only the token of this block is read. It stands for etcd's discovery service.
-            "discovery-config" => {
-                let is_used = |(key, value): &(Rc<Node>, Rc<Node>)| {
-                    Self::name(key) == "token" && !is_blank_or_false(value)
-                };
-                let Some((_, token)) = pairs(value).into_iter().find(is_used) else { return };
-                return self.add(Flag::find("discovery-token"), written, &token);
-            }
-            // These two keys are named differently from their flags.
-            "socket-options" => Flag::find("socket-reuse-port"),
-            "experimental-snapshot-catch-up-entries" => Flag::find("snapshot-catchup-entries"),
-            // The file cannot name another file, so this key counts as unknown.
-            "config-file" => None,
-            name => Flag::find(name),
+        let written = self.spelling(name.clone(), key);
+        match name.as_str() {
+            CLIENT_BLOCK | PEER_BLOCK => self.read_block(&written, value),
+            "discovery-config" => self.read_discovery_block(written, value),
+            _ => self.read_setting(&name, written, value),
+        }
+    }
+
+    /// Reads only the token of the block. The token stands for etcd's discovery service.
+    fn read_discovery_block(&mut self, written: EtcdSpelling, block: &Node) {
+        let is_given_token = |(key, value): &(Rc<Node>, Rc<Node>)| {
+            Self::name(key) == "token" && !is_blank_or_false(value)
         };
-        // The key is misplaced if it is the name of a flag whose own key is in a block.
-        let proper_key =
-            flag.filter(|flag| flag.name == name).map(key_of).filter(|key| *key != name);
-        match proper_key {
+        if let Some((_, token)) = pairs(block).into_iter().find(is_given_token) {
+            self.add(Flag::find("discovery-token"), written, &token);
+        }
+    }
+
+    /// Reads a top-level key that is not a block.
+    fn read_setting(&mut self, name: &str, written: EtcdSpelling, value: &Node) {
+        let flag = flag_of_top_level_key(name);
+        match flag.and_then(|flag| proper_key_if_misplaced(flag, name)) {
             Some(_) if is_blank_or_false(value) => {}
             Some(key) => {
                 let reason = "it has no effect at the top level, as in etcd";
@@ -191,8 +193,7 @@ impl Reader<'_> {
         }
         for (key, value) in pairs(value) {
             let name = Self::name(&key);
-            let written = self.written(format!("{}.{name}", block.name), &key);
-            let flags = IN_BLOCKS.iter().find(|(key, _, _)| *key == name);
+            let written = self.spelling(format!("{}.{name}", block.name), &key);
             let is_client = block.name == CLIENT_BLOCK;
             if is_client && name == "allowed-cn" && !is_blank_or_false(&value) {
                 let reason = "core cannot restrict clients by their CommonName";
@@ -200,8 +201,7 @@ impl Reader<'_> {
                 self.findings.error(|| written.finding(reason, remedy));
                 continue;
             }
-            let flag = flags.map(|(_, client, peer)| if is_client { *client } else { *peer });
-            self.add(flag.and_then(Flag::find), written, &value);
+            self.add(flag_in_block(&name, is_client), written, &value);
         }
     }
 
@@ -218,6 +218,33 @@ impl Reader<'_> {
     }
 }
 
+fn flag_of_top_level_key(name: &str) -> Option<Flag> {
+    match name {
+        // These two keys are named differently from their flags.
+        "socket-options" => Flag::find("socket-reuse-port"),
+        "experimental-snapshot-catch-up-entries" => Flag::find("snapshot-catchup-entries"),
+        // The file cannot name another file, so this key counts as unknown.
+        "config-file" => None,
+        _ => Flag::find(name),
+    }
+}
+
+/// If the top-level key `name` is the name of a flag that belongs in a block, returns the proper
+/// key. For example, `cert-file` must be written as `client-transport-security.cert-file`.
+fn proper_key_if_misplaced(flag: Flag, name: &str) -> Option<String> {
+    if flag.name != name {
+        return None;
+    }
+    let proper_key = key_of(flag);
+    (proper_key != name).then_some(proper_key)
+}
+
+/// The flag that the key `name` stands for in the client's or the peer's TLS block.
+fn flag_in_block(name: &str, is_client: bool) -> Option<Flag> {
+    let &(_, client_flag, peer_flag) = IN_BLOCKS.iter().find(|(key, _, _)| *key == name)?;
+    Flag::find(if is_client { client_flag } else { peer_flag })
+}
+
 /// Builds the warning for an unknown key. It is not an error, because etcd ignores unknown keys,
 /// and core must start with any file that etcd accepts.
 fn unknown_key_warning(written: &EtcdSpelling) -> Finding {
@@ -230,8 +257,8 @@ fn unknown_key_warning(written: &EtcdSpelling) -> Finding {
 fn flag_text(flag: Flag, node: &Node) -> Parsed<String> {
     let Some(kind) = flag.variable().map(|row| row.kind) else {
         // metastore does not support this setting, so it matters only whether the value is set.
-        let other = if is_blank_or_false(node) { "" } else { "true" };
-        return Ok(scalar(node).unwrap_or(other).to_owned());
+        let list_or_map_text = if is_blank_or_false(node) { "" } else { "true" };
+        return Ok(scalar(node).unwrap_or(list_or_map_text).to_owned());
     };
     let takes_list = kind == Kind::Urls || LISTS.contains(&flag.name);
     let text = match &node.value {
@@ -246,22 +273,28 @@ fn flag_text(flag: Flag, node: &Node) -> Parsed<String> {
         }
         Value::Null | Value::Scalar(_) => scalar(node).unwrap_or_default(),
     };
+    Ok(scalar_as_flag_text(flag, kind, text))
+}
 
+/// Rewrites the spellings that only the YAML file allows into those of a flag.
+fn scalar_as_flag_text(flag: Flag, kind: Kind, text: &str) -> String {
     let expanded = float_as_integer(text);
-    let whole = expanded.as_deref().unwrap_or(text);
-    Ok(match kind {
+    let number = expanded.as_deref().unwrap_or(text);
+    match kind {
         // etcd reads YAML 1.1, in which these letters are booleans.
         Kind::Bool if text.eq_ignore_ascii_case("y") => "true".to_owned(),
         Kind::Bool if text.eq_ignore_ascii_case("n") => "false".to_owned(),
         // etcd reads a duration without a unit in this file as nanoseconds.
-        Kind::Duration if parse::is_whole_number(whole.trim_start_matches('-')) => {
-            format!("{whole}ns")
+        Kind::Duration if parse::is_whole_number(number.trim_start_matches('-')) => {
+            format!("{number}ns")
         }
         // A validity of 0 years counts as not set, so the default applies.
-        Kind::Count(_) if flag.name == "self-signed-cert-validity" && whole == "0" => String::new(),
-        Kind::Bytes | Kind::Count(_) | Kind::Milliseconds | Kind::Seconds => whole.to_owned(),
+        Kind::Count(_) if flag.name == "self-signed-cert-validity" && number == "0" => {
+            String::new()
+        }
+        Kind::Bytes | Kind::Count(_) | Kind::Milliseconds | Kind::Seconds => number.to_owned(),
         _ => text.to_owned(),
-    })
+    }
 }
 
 /// Helm and jq write a large number as `8.589934592e+09`. Returns such a number in plain digits, if

@@ -281,7 +281,7 @@ impl Download {
             archive,
             identities,
             until,
-            avoids_damage: true,
+            may_replace_damaged: true,
             holder: Some(Id(1)),
             retry,
             command,

@@ -12,9 +12,10 @@ use super::backoff::Backoff;
 use super::ranking::{Candidate, Speed};
 
 pub const MINUTE_MS: i64 = 60_000;
+const SECONDS_PER_MINUTE: i64 = 60;
 /// The leader transfers the leadership after it has measured as slow for this time. The smoothed
 /// measurement rises 30 s after a slowdown begins and falls up to 20 s after it ends, so 50 s prove
-/// that the slowdown has lasted for a minute.
+/// that the slowdown has lasted for at least 30 + 50 - 20 = 60 s.
 const SLOW_SECONDS: i64 = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +121,7 @@ impl Policy {
     fn transfer_for_slowness(&self, facts: &Facts<'_>, now_ms: i64) -> Option<Transfer> {
         let slow_for_ms = now_ms - self.slow_since_ms?;
         // The threshold is scaled, because a test may shorten the minute.
-        let threshold_ms = SLOW_SECONDS * self.minute_ms / 60;
+        let threshold_ms = self.minute_ms * SLOW_SECONDS / SECONDS_PER_MINUTE;
         if slow_for_ms < threshold_ms {
             return None;
         }

@@ -8,27 +8,20 @@
 //!
 //! A watcher normally gets each revision in a separate response. Its revisions are *joined* into
 //! fewer responses if it has a large backlog, or if its stream has already sent a newer header
-//! (`owner.rs`).
+//! (`owner.rs`). In the latter case, its events are *gathered*: they are held back over several
+//! rounds, until they reach the revision of that header.
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use metastore_domain::Event;
-use metastore_domain::watch::{Pending, Run, StreamId, WatcherId, interleave};
+use metastore_domain::watch::{Run, StreamId, WatcherId, interleave};
 
-use super::chunk::Chunk;
-use super::encode;
+use super::offer::Offer;
 use super::outbox::{self, Outbox};
 use super::owner::{Moment, Owner};
 use crate::api::limits::{Client, SMALL_MESSAGE_BYTES, Share, Supply};
-use crate::api::worker::context::Context;
 use crate::replica::read::watch_hub::{Delivery, WatchHub};
-
-/// A pass joins the revisions of a watcher if it has found more than this many, so that a slow
-/// client can catch up. etcd also queues 128 responses before it joins any.
-const SEPARATE_REVISIONS_MAX: usize = 128;
 
 /// A stream that has watchers.
 #[derive(Debug)]
@@ -36,8 +29,9 @@ pub(super) struct Stream {
     pub outbox: Arc<Outbox>,
     pub client: Arc<Client>,
     pub watchers: usize,
-    /// A watcher that was up to date lags because the outbox was full. While it can still get each
-    /// revision in its own response, the stream's other watchers must not overtake it.
+    /// Whether a watcher that was up to date has begun to lag because the outbox was full. The
+    /// stream's other watchers must then not overtake it. Otherwise the stream would send a newer
+    /// header, and the watcher's revisions would have to be joined.
     pub has_overflowed: bool,
 }
 
@@ -52,26 +46,17 @@ pub(super) enum Origin {
 }
 
 pub(super) struct Round<'r> {
+    /// What all responses depend on: the context, the memory for events, and the newest revision.
     pub now: Moment<'r>,
     pub hub: &'r mut WatchHub,
+    /// The client's side of each watcher, which forms its responses.
     pub owners: &'r mut BTreeMap<WatcherId, Owner>,
     pub streams: &'r mut BTreeMap<StreamId, Stream>,
+    /// The watchers that may have gathered events.
     pub gathering: &'r mut BTreeSet<WatcherId>,
     pub origin: Origin,
-    /// An empty share that may use the reserve for small messages.
+    /// Draws on the memory that is reserved for small messages. See [`Self::uses_reserve`].
     pub reserve: &'r Share,
-}
-
-/// The events that a group of watchers with the same range and filters can take in this round.
-struct Offer<'e> {
-    delivery: Delivery<'e>,
-    /// The first events in encoded form: as many as any stream has taken so far.
-    encoded: RefCell<Option<Chunk>>,
-    /// The largest space of any stream that had only this offer. Other such streams may take as
-    /// much, because those events are already encoded and need no more memory.
-    shared_space: Cell<usize>,
-    /// The number of events that were taken, summed over all watchers of the offer.
-    taken: Cell<usize>,
 }
 
 /// A watcher that has events in this round.
@@ -82,29 +67,23 @@ struct Recipient<'r> {
     offer: &'r Offer<'r>,
 }
 
+/// The events of an offer that a watcher has not taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Remainder {
+    Nothing,
+    FromRevision(i64),
+}
+
 impl Round<'_> {
     pub(super) fn send<'e>(mut self, deliveries: impl Iterator<Item = Delivery<'e>>) {
-        let offers: Vec<_> = deliveries
-            .map(|delivery| Offer {
-                delivery,
-                encoded: RefCell::new(None),
-                shared_space: Cell::new(0),
-                taken: Cell::new(0),
-            })
-            .collect();
-
+        let offers: Vec<_> = deliveries.map(Offer::new).collect();
         let recipients = self.recipients(&offers);
-        let memory = self.now.memory;
         for of_stream in recipients.chunk_by(|one, next| one.stream == next.stream) {
-            let supply = memory.supply();
-            // New chunks take their memory from `self.now.memory`, which is chosen for each stream.
-            let uses_reserve = supply == Supply::Exhausted && self.origin == Origin::Live;
-            self.now.memory = if uses_reserve { self.reserve } else { memory };
-            self.send_to_stream(of_stream, supply);
+            self.send_to_stream(of_stream);
         }
 
         // All threads share the counter, so it is updated once for a round.
-        let taken: usize = offers.iter().map(|offer| offer.taken.get()).sum();
+        let taken: usize = offers.iter().map(Offer::taken_count).sum();
         if taken > 0 {
             self.now.context.telemetry.metrics.events.inc_by(taken as u64);
         }
@@ -115,90 +94,106 @@ impl Round<'_> {
     fn recipients<'o>(&self, offers: &'o [Offer<'o>]) -> Vec<Recipient<'o>> {
         let mut recipients = Vec::new();
         for offer in offers {
-            let Some(first) = offer.revision_at(0) else { continue };
+            let Some(first_revision) = offer.revision_at(0) else { continue };
             let is_backlog = self.origin != Origin::Live && offer.has_many_revisions();
             for id in offer.delivery.watchers.iter().copied() {
                 let Some(owner) = self.owners.get(&id) else { continue };
-                let is_late = owner.gathered.is_some() || first < owner.lowest_header(self.now);
-                let is_joined = is_backlog || is_late;
+                let is_behind_headers =
+                    owner.gathered.is_some() || first_revision < owner.lowest_header(self.now);
+                let is_joined = is_backlog || is_behind_headers;
                 recipients.push(Recipient { stream: owner.outbox.id(), is_joined, id, offer });
             }
         }
-        // The sort is stable, so of the joined watchers the one with the oldest event stays first.
+        // The sort is stable. The joined watchers of a stream thus keep the order of the
+        // deliveries, in which the watcher with the oldest event comes first.
         recipients.sort_by_key(|it| (it.stream, it.is_joined));
         recipients
     }
 
     /// Sends events to the recipients of one stream. A stream that accepts no events gets a space
     /// of 0, so that its watchers are still recorded as lagging.
-    fn send_to_stream(&mut self, recipients: &[Recipient<'_>], supply: Supply) {
+    fn send_to_stream(&mut self, recipients: &[Recipient<'_>]) {
+        let supply = self.now.memory.supply();
         let Some(stream) = recipients.first().map(|it| it.stream) else { return };
-        let takes_events = self.check_takes_events(stream, supply);
-        let mut space = if takes_events { self.grant_space(recipients, supply) } else { 0 };
+        let is_blocked = self.refresh_overflow(stream);
+        let has_space = !is_blocked && self.outbox_has_space(stream, supply);
+        let mut space = if has_space { self.grant_space(recipients, supply) } else { 0 };
+        // The events that are encoded for this stream take their memory from `now.memory`.
+        let memory = if self.uses_reserve(supply) { self.reserve } else { self.now.memory };
+        let now = Moment { memory, ..self.now };
 
         let first_joined = recipients.partition_point(|recipient| !recipient.is_joined);
         let (separate, joined) = recipients.split_at(first_joined);
         // Joined revisions come last, because their header is the newest of the round.
-        self.send_each(separate, &mut space);
+        self.send_each(now, separate, &mut space);
         for recipient in joined {
-            self.send_joined(recipient, &mut space);
+            self.send_joined(now, recipient, &mut space);
         }
     }
 
-    /// The bytes that a stream takes in this round. The last revision may exceed them.
-    fn grant_space(&self, recipients: &[Recipient<'_>], supply: Supply) -> usize {
-        let space = match supply {
-            Supply::Exhausted if self.origin == Origin::Live && self.fit_reserve(recipients) => {
-                SMALL_MESSAGE_BYTES
-            }
-            Supply::Exhausted => 0,
-            _ => outbox::bytes_for(supply),
-        };
-        // A stream with a single recipient also gets what is already encoded for other streams.
-        let [Recipient { offer, .. }] = recipients else { return space };
-        offer.shared_space.update(|shared| shared.max(space));
-        offer.shared_space.get()
+    /// Whether events are encoded in the memory that is reserved for small messages. Watchers that
+    /// are up to date thus get short events even if lagging watchers hold all other memory.
+    fn uses_reserve(&self, supply: Supply) -> bool {
+        supply == Supply::Exhausted && self.origin == Origin::Live
     }
 
-    /// Whether all events for these watchers fit into the memory that is reserved for small
-    /// messages. Watchers that are up to date thus get short events even if lagging watchers hold
-    /// all other memory.
-    fn fit_reserve(&self, recipients: &[Recipient<'_>]) -> bool {
+    /// Grants the bytes that a stream takes in this round. The last revision may exceed them.
+    fn grant_space(&self, recipients: &[Recipient<'_>], supply: Supply) -> usize {
+        let space = if supply != Supply::Exhausted {
+            outbox::bytes_for(supply)
+        } else if self.uses_reserve(supply) && self.events_fit_reserve(recipients) {
+            SMALL_MESSAGE_BYTES
+        } else {
+            0
+        };
+        match recipients {
+            [only] => only.offer.widen_shared_space(space),
+            _ => space,
+        }
+    }
+
+    /// Whether all events for these watchers fit into the memory for small messages.
+    fn events_fit_reserve(&self, recipients: &[Recipient<'_>]) -> bool {
         let mut left = SMALL_MESSAGE_BYTES;
         for recipient in recipients {
-            recipient.offer.take_fitting(&mut left);
+            recipient.offer.deduct_fitting(&mut left);
         }
         left > 0 && self.reserve.can_grow(SMALL_MESSAGE_BYTES - left)
     }
 
-    /// Returns whether the stream accepts events in this round. It does not if its outbox is full,
-    /// or if the events would overtake a watcher that lags because of an overflow. This clears
-    /// `has_overflowed` once no such watcher remains, and the round has reached the newest
-    /// revision.
-    fn check_takes_events(&mut self, id: StreamId, supply: Supply) -> bool {
+    /// Updates [`Stream::has_overflowed`]. Returns `true` if the stream is blocked, because the
+    /// events of this round would overtake a watcher that lags since an overflow.
+    fn refresh_overflow(&mut self, id: StreamId) -> bool {
         let Some(stream) = self.streams.get_mut(&id) else { return false };
-        if stream.has_overflowed {
-            // The watchers that took part in a pass have already advanced beyond `until`, so they
-            // do not count as lagging here.
-            let until = match self.origin {
-                Origin::Live => self.now.newest,
-                Origin::Pass { until } => until,
-            };
-            if self.hub.lags_within(id, stream.outbox.revision()..=until) {
-                return false;
-            }
-            stream.has_overflowed = until < self.now.newest;
+        if !stream.has_overflowed {
+            return false;
         }
-        stream.outbox.has_space(supply)
+        // The watchers that took part in a pass have already advanced beyond `until`, so they do
+        // not count as lagging here.
+        let until = match self.origin {
+            Origin::Live => self.now.newest,
+            Origin::Pass { until } => until,
+        };
+        let is_blocked = self.hub.lags_within(id, stream.outbox.revision()..=until);
+        let has_reached_newest = until >= self.now.newest;
+        if !is_blocked && has_reached_newest {
+            stream.has_overflowed = false;
+        }
+        is_blocked
+    }
+
+    fn outbox_has_space(&self, id: StreamId, supply: Supply) -> bool {
+        self.streams.get(&id).is_some_and(|stream| stream.outbox.has_space(supply))
     }
 
     /// Sends each revision in its own response to these watchers of one stream, in the order of the
     /// revisions, until `space` is used up.
-    fn send_each(&mut self, recipients: &[Recipient<'_>], space: &mut usize) {
+    fn send_each(&mut self, now: Moment<'_>, recipients: &[Recipient<'_>], space: &mut usize) {
         // The usual case requires no allocation.
         if let [only] = recipients {
-            let count = only.offer.take_fitting(space);
-            self.send_run(only, 0..count, count);
+            let count = only.offer.deduct_fitting(space);
+            let all_events = 0..count;
+            self.send_run(now, only, all_events, count);
             self.record_taken_separately(only, count);
             return;
         }
@@ -216,7 +211,7 @@ impl Round<'_> {
             if let Some(recipient) = recipients.get(watcher)
                 && let Some(count) = taken.get(watcher)
             {
-                self.send_run(recipient, events, *count);
+                self.send_run(now, recipient, events, *count);
             }
         }
         for (recipient, count) in recipients.iter().zip(taken) {
@@ -224,39 +219,46 @@ impl Round<'_> {
         }
     }
 
-    /// Sends some of the `count` events that the watcher takes in this round.
-    fn send_run(&mut self, recipient: &Recipient<'_>, events: Range<usize>, count: usize) {
-        if count > 0
+    /// Sends `events`, which is a part of the `total` events that the watcher takes in this round.
+    fn send_run(
+        &mut self,
+        now: Moment<'_>,
+        recipient: &Recipient<'_>,
+        events: Range<usize>,
+        total: usize,
+    ) {
+        if total > 0
             && let Some(owner) = self.owners.get_mut(&recipient.id)
         {
             owner.got_events = true;
-            owner.send_each(self.now, recipient.offer.encode_first(self.now, count).slice(events));
+            owner.send_each(now, recipient.offer.encode_first(now, total).slice(events));
         }
     }
 
     /// Calls [`Self::record_taken`], and marks the stream as overflowed if the watcher now lags.
     fn record_taken_separately(&mut self, recipient: &Recipient<'_>, count: usize) {
-        let lags = self.record_taken(recipient, count).is_some();
+        let lags = self.record_taken(recipient, count) != Remainder::Nothing;
         if lags && let Some(stream) = self.streams.get_mut(&recipient.stream) {
             stream.has_overflowed = true;
         }
     }
 
-    fn send_joined(&mut self, recipient: &Recipient<'_>, space: &mut usize) {
+    /// Sends or gathers as many of the watcher's revisions as fit into `space`.
+    fn send_joined(&mut self, now: Moment<'_>, recipient: &Recipient<'_>, space: &mut usize) {
         let Recipient { stream, id, offer, .. } = *recipient;
-        let count = offer.take_fitting(space);
+        let count = offer.deduct_fitting(space);
+        // With these events, the watcher has everything up to the revision `reached`.
         let reached = match self.record_taken(recipient, count) {
-            Some(next_needed) => next_needed - 1,
-            None => offer.delivery.revision,
+            Remainder::FromRevision(next) => next - 1,
+            Remainder::Nothing => offer.delivery.revision,
         };
         if count == 0 {
             return;
         }
-        let now = self.now;
         let Some(owner) = self.owners.get_mut(&id) else { return };
-        let is_alone = self.streams.get(&stream).is_some_and(|it| it.watchers == 1);
+        let is_only_watcher = self.streams.get(&stream).is_some_and(|it| it.watchers == 1);
         owner.got_events = true;
-        owner.send_joined(now, offer.encode_first(now, count), reached, is_alone);
+        owner.send_joined(now, offer.encode_first(now, count), reached, is_only_watcher);
         if owner.check_gathered_due(now, reached) {
             owner.send_gathered(now, reached);
         } else if owner.gathered.is_some() {
@@ -264,63 +266,11 @@ impl Round<'_> {
         }
     }
 
-    /// Records that the watcher has taken `count` events. If others remain, it lags, and this
-    /// returns the revision that it needs next.
-    fn record_taken(&mut self, recipient: &Recipient<'_>, count: usize) -> Option<i64> {
-        recipient.offer.taken.update(|taken| taken + count);
-        let next = recipient.offer.revision_at(count)?;
+    /// Records that the watcher has taken `count` events. If others remain, it is made to lag.
+    fn record_taken(&mut self, recipient: &Recipient<'_>, count: usize) -> Remainder {
+        recipient.offer.add_taken(count);
+        let Some(next) = recipient.offer.revision_at(count) else { return Remainder::Nothing };
         self.hub.make_lag(recipient.id, next);
-        Some(next)
+        Remainder::FromRevision(next)
     }
-}
-
-impl Offer<'_> {
-    fn pending(&self) -> Pending<'_> {
-        Pending { events: &self.delivery.events, prev_kv: self.delivery.spec.prev_kv }
-    }
-
-    /// Takes whole revisions while `space` is not used up. Returns the number of their events.
-    fn take_fitting(&self, space: &mut usize) -> usize {
-        let first_index = 0;
-        let revision_max = i64::MAX;
-        self.pending().take(first_index, revision_max, space)
-    }
-
-    fn revision_at(&self, index: usize) -> Option<i64> {
-        self.delivery.events.get(index).map(|event| event.at.main)
-    }
-
-    fn has_many_revisions(&self) -> bool {
-        let mut revisions = self.delivery.events.chunk_by(|one, next| one.at.main == next.at.main);
-        revisions.nth(SEPARATE_REVISIONS_MAX).is_some()
-    }
-
-    /// Returns the first `count` events in encoded form. An earlier encoding is reused if it is
-    /// long enough.
-    fn encode_first(&self, now: Moment<'_>, count: usize) -> Chunk {
-        let mut encoded = self.encoded.borrow_mut();
-        if encoded.as_ref().is_some_and(|chunk| chunk.count() < count) {
-            *encoded = None;
-        }
-        let events = self.delivery.events.get(..count).unwrap_or_default();
-        let prev_kv = self.delivery.spec.prev_kv;
-        encoded
-            .get_or_insert_with(|| {
-                encode_with_values(now.context, events, prev_kv, now.memory.another())
-            })
-            .slice(0..count)
-    }
-}
-
-/// Encodes events. Previous values that the store keeps apart from their rows are read first.
-fn encode_with_values(context: &Context, events: &[&Event], prev_kv: bool, memory: Share) -> Chunk {
-    let lies_apart = |event: &&Event| {
-        event.previous.as_ref().is_some_and(|version| version.fields().apart.is_some())
-    };
-    if !(prev_kv && events.iter().any(lies_apart)) {
-        return encode::chunk(events, prev_kv, memory);
-    }
-    let misses = &context.admission.read_pools.misses;
-    let whole = misses.track(|| context.replica.reader.with_previous_values(events));
-    encode::chunk(&whole.iter().collect::<Vec<_>>(), prev_kv, memory)
 }

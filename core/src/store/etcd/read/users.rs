@@ -23,6 +23,7 @@ const BYTES_MAX: usize = 16 << 20;
 /// The users and roles, with the auth revision even if there are none.
 pub fn tables(bolt: &Bolt<'_>) -> Result<Tables, Fault> {
     let mut rows = read(bolt)?;
+    // `read` leaves out the switch if there are no users or roles and auth is off.
     rows.push(Row::Switch(read_switch(bolt)?));
     Ok(Tables::restore(&rows))
 }
@@ -63,7 +64,8 @@ pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
     if !rows.is_empty() || switch.is_enabled {
         rows.push(Row::Switch(switch));
     }
-    if !Tables::restore(&rows).is_possible() {
+    let satisfies_invariants = Tables::restore(&rows).is_possible();
+    if !satisfies_invariants {
         return Err(bolt.damaged("auth is on, and there is no user root with the role root"));
     }
     Ok(rows)
@@ -73,8 +75,8 @@ fn read_switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {
     // `changes` must not be 0, which would mean that there has never been a user or a role.
     let mut switch = Switch { changes: 1, ..Switch::default() };
     bolt.rows(BUCKET_AUTH, &mut |row| {
-        let number = row.value.as_ref().try_into().map(i64::from_be_bytes);
-        match (row.key.as_ref(), row.value.as_ref(), number) {
+        let value_as_number = row.value.as_ref().try_into().map(i64::from_be_bytes);
+        match (row.key.as_ref(), row.value.as_ref(), value_as_number) {
             (AUTH_ENABLED, [is_on @ (0 | 1)], _) => switch.is_enabled = *is_on == 1,
             (AUTH_REVISION, _, Ok(revision @ 0..)) => {
                 switch.revision = revision.max(1).unsigned_abs();

@@ -25,7 +25,7 @@ const PIECE_BYTES_MAX: u64 = PIECE_BYTES + (1 << 20);
 /// The size limit of a stored segment. Its last entry may be as large as the largest request.
 const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (32 << 20);
 /// The id of the empty set of encryption keys, under which unencrypted pieces are stored.
-const UNENCRYPTED: Id = Id(0);
+pub(super) const UNENCRYPTED: Id = Id(0);
 
 /// Reads the objects of one restore from `archive`, and decrypts them with `identities`.
 pub(super) struct Reader<'a> {

@@ -33,7 +33,7 @@ pub struct Restore<'a> {
     pub since_ms: i64,
     /// Whether the restore may use other objects in place of damaged ones. A verification sets this
     /// to false, because it must report the damage.
-    pub avoids_damage: bool,
+    pub may_replace_damaged: bool,
     /// A random id for the lock that keeps retention from deleting objects during the restore. If
     /// it is `None`, no lock is taken, and nothing is written to the object store.
     pub holder: Option<Id>,

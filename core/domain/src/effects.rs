@@ -2,6 +2,9 @@
 //!
 //! The *event log* is the stored history of changes to keys, in revision order. A large value *lies
 //! apart*: it is stored separately from the row of its key (`kv/version.rs`).
+//!
+//! A [`Revision`] is the position of one change in the event log: a revision number, and the index
+//! of the change within that revision. A field of type `i64` contains only the number.
 
 use bytes::Bytes;
 
@@ -92,6 +95,7 @@ pub struct Deleted {
 }
 
 impl Deleted {
+    /// How many deleted versions must be read for the response.
     pub fn stored_rows(&self) -> StoredRows {
         if self.previous.is_none() {
             return StoredRows::None;
@@ -114,6 +118,7 @@ pub enum StoredRows {
 }
 
 impl StoredRows {
+    /// Returns `Few` if the condition holds, and otherwise `Many`.
     pub fn few_if(are_few: bool) -> Self {
         if are_few { Self::Few } else { Self::Many }
     }
@@ -133,7 +138,7 @@ const FEW_RESULTS_MAX: usize = 8;
 pub struct TxnResponse {
     /// Whether all compares held. If not, the failure branch ran, which is no error.
     pub succeeded: bool,
-    pub results: Vec<OperationOutcome>,
+    pub results: Vec<OperationResult>,
 }
 
 impl TxnResponse {
@@ -170,7 +175,7 @@ impl TxnResponse {
 
 /// The result of one operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationOutcome {
+pub struct OperationResult {
     /// The store's revision right after this operation. The transaction's first write increments
     /// it.
     pub revision: i64,
@@ -185,10 +190,11 @@ pub enum OperationResponse {
     Txn(TxnResponse),
 }
 
-/// A range of a transaction, to be read as it was before the write at `before`.
+/// A range of a transaction. It is read only when the response is built.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RangeAt {
     pub query: Range,
+    /// The read sees only the changes before this position.
     pub before: Revision,
 }
 
@@ -265,7 +271,7 @@ pub enum Mutation {
         id: i64,
         ttl: i64,
     },
-    /// The lease has `left` seconds left; 0: its full time.
+    /// Records that the lease expires in `left` seconds. If `left` is 0, it has its full `ttl`.
     SetLeaseLeft {
         id: i64,
         ttl: i64,
@@ -294,11 +300,15 @@ pub enum Mutation {
     Unmark {
         unix_ms: i64,
     },
-    /// Boxed, so that it does not make every mutation larger.
+    /// A row of users, roles or tokens. It is boxed, so that it does not make every mutation
+    /// larger.
     Auth(Box<Row>),
-    /// `None`: the cluster is a primary.
+    /// Records that the cluster is a standby (a live copy of another cluster), or with `None` that
+    /// it is a primary.
     SetStandby(Option<Standby>),
+    /// Records this cluster's newest attempt to replace its source.
     SetTakeOver(Option<TakeOver>),
+    /// Records that this cluster has handed over to its standby.
     SetHandOver(Option<HandOver>),
     /// Sets the feature level, the version of the rules by which all members apply commands.
     SetLevel(u32),
@@ -337,7 +347,7 @@ impl Mutation {
     }
 
     /// Whether it is a row of a key or of its history.
-    pub fn is_of_keys(&self) -> bool {
+    pub fn is_key_data(&self) -> bool {
         matches!(
             self,
             Self::SetValue { .. }
@@ -391,8 +401,8 @@ pub struct LoggedEvent {
     pub key: Bytes,
     pub is_delete: bool,
     /// A running total of the rows that were superseded or deleted up to and including this event.
-    /// `dead_bytes` is their total size.
     pub dead_rows: i64,
+    /// The total size of the rows that `dead_rows` counts.
     pub dead_bytes: i64,
     /// The version that was live until then; `None` if there was none. Its value may lie apart.
     pub ended: Option<Version>,
@@ -405,7 +415,7 @@ mod tests {
 
     fn txn(responses: Vec<OperationResponse>) -> TxnResponse {
         let results =
-            responses.into_iter().map(|response| OperationOutcome { revision: 2, response });
+            responses.into_iter().map(|response| OperationResult { revision: 2, response });
         TxnResponse { succeeded: true, results: results.collect() }
     }
 

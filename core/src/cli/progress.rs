@@ -28,6 +28,13 @@ struct LastReport {
     interval_start: Instant,
 }
 
+impl LastReport {
+    /// The start of the current interval, or `None` if that interval has ended.
+    fn running_interval(&self) -> Option<Instant> {
+        Some(self.interval_start).filter(|start| start.elapsed() < LINE_INTERVAL)
+    }
+}
+
 /// Runs `command`, and passes it the function with which it reports its progress. A background
 /// thread repeats the last report, so that a stage that reports nothing for a while still appears
 /// active.
@@ -36,7 +43,8 @@ pub(crate) fn with_progress<T>(command: impl FnOnce(&dyn Fn(Progress)) -> T) -> 
     let bar = bar.filter(|it| !it.is_hidden()).map(|it| it.with_finish(ProgressFinish::AndClear));
     let display = &Mutex::new(Display { bar, last: None });
     thread::scope(|scope| {
-        // Dropping `_running` when the command returns ends the thread.
+        // Nothing is sent on this channel. Dropping `_running` when the command returns ends the
+        // thread.
         let (_running, ended) = mpsc::sync_channel::<()>(0);
         // If the thread cannot be started, reports are still shown, but are not repeated.
         drop(thread::Builder::new().name("progress".into()).spawn_scoped(scope, move || {
@@ -59,8 +67,7 @@ impl Display {
         let stage = &progress.stage;
         let last_of_stage = self.last.take().filter(|it| it.progress.stage.name() == stage.name());
         let is_new_stage = last_of_stage.is_none();
-        let interval_start = last_of_stage.map(|last| last.interval_start);
-        let running_interval = interval_start.filter(|start| start.elapsed() < LINE_INTERVAL);
+        let running_interval = last_of_stage.and_then(|last| last.running_interval());
         let is_line_due = running_interval.is_none();
 
         let line = describe(&progress);

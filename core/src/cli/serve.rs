@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use metastore_core::api::auth::Secrets;
-use metastore_core::api::worker::context::{Hooks, Reading, Variables};
+use metastore_core::api::worker::context::{Hooks, SettingsResult, Variables};
 use metastore_core::store::directory::read_incarnation;
 use metastore_messages::file_modes;
 use metastore_settings::{ConfigError, LogFormat, Review, Settings, Warning, environment};
@@ -147,6 +147,6 @@ fn exit_at_once(code: i32) -> ! {
 
 /// Reads the settings again while core runs. If `variables` are given, they are used instead of
 /// the settings file.
-fn read_again(variables: Option<Variables>) -> Reading {
+fn read_again(variables: Option<Variables>) -> SettingsResult {
     environment::review(variables).into_result()
 }

@@ -12,7 +12,7 @@ use metastore_domain::role::{
     AuthVersion, Cause, Change, Claim, Comparison, SourceKind, Stop, Successor,
 };
 use metastore_messages::replicated as wire;
-use wire::follow::Change as Wire;
+use wire::follow::Change as WireChange;
 
 // The values of `TakeOver.kind`. They are stored in the log, so they never change.
 const BEGIN_FROM_ETCD: u32 = 1;
@@ -31,25 +31,26 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
     let grants =
         |all: &[(i64, i64)]| all.iter().map(|&(id, ttl)| wire::LeaseGrant { id, ttl }).collect();
     let change = match follow {
-        Follow::Revision(it) => Wire::Revision(wire::SourceRevision {
+        Follow::Revision(it) => WireChange::Revision(wire::SourceRevision {
             number: it.number,
             changes: it.changes.iter().map(key_change_to_wire).collect(),
             leases: grants(&it.leases),
         }),
-        &Follow::Compact { revision } => Wire::Compact(wire::Compact { revision }),
-        Follow::Leases { granted, ended } => {
-            Wire::Leases(wire::SourceLeases { granted: grants(granted), ended: ended.clone() })
-        }
-        Follow::Users(users) => Wire::Users(users_to_wire(users)),
+        &Follow::Compact { revision } => WireChange::Compact(wire::Compact { revision }),
+        Follow::Leases { granted, ended } => WireChange::Leases(wire::SourceLeases {
+            granted: grants(granted),
+            ended: ended.clone(),
+        }),
+        Follow::Users(users) => WireChange::Users(users_to_wire(users)),
         &Follow::Compared(Comparison { revision, is_equal }) => {
-            Wire::Compared(wire::SourceCompared { revision, is_equal })
+            WireChange::Compared(wire::SourceCompared { revision, is_equal })
         }
         &Follow::Stop { revision, reason } => {
-            Wire::Stop(wire::StopFollowing { revision, reason: reason as u32 })
+            WireChange::Stop(wire::StopFollowing { revision, reason: reason as u32 })
         }
         Follow::TakeOver { attempt, change } => {
             let message = |kind| wire::TakeOver { attempt: *attempt, kind, ..Default::default() };
-            Wire::TakeOver(match change {
+            WireChange::TakeOver(match change {
                 Change::Begin(SourceKind::Etcd) => message(BEGIN_FROM_ETCD),
                 Change::Begin(SourceKind::Metastore) => message(BEGIN_FROM_METASTORE),
                 &Change::Undo(cause) => wire::TakeOver { cause: cause as u32, ..message(UNDO) },
@@ -60,7 +61,7 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
             })
         }
         &Follow::HandOver(Claim { successor, source_hand_overs, revision, users }) => {
-            Wire::HandOver(wire::HandOver {
+            WireChange::HandOver(wire::HandOver {
                 successor_id: successor.cluster_id,
                 hand_overs: successor.hand_overs,
                 revision,
@@ -76,24 +77,31 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
 pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
     let grants = |all: &[wire::LeaseGrant]| all.iter().map(|it| (it.id, it.ttl)).collect();
     Some(match follow.change? {
-        Wire::Revision(it) => Follow::Revision(SourceRevision {
+        WireChange::Revision(it) => Follow::Revision(SourceRevision {
             number: it.number,
             changes: it.changes.into_iter().map(key_change_from_wire).collect::<Option<_>>()?,
             leases: grants(&it.leases),
         }),
-        Wire::Compact(wire::Compact { revision }) => Follow::Compact { revision },
-        Wire::Leases(it) => Follow::Leases { granted: grants(&it.granted), ended: it.ended },
-        Wire::Users(users) => Follow::Users(Box::new(users_from_wire(users)?)),
-        Wire::Compared(wire::SourceCompared { revision, is_equal }) => {
+        WireChange::Compact(wire::Compact { revision }) => Follow::Compact { revision },
+        WireChange::Leases(it) => Follow::Leases { granted: grants(&it.granted), ended: it.ended },
+        WireChange::Users(users) => Follow::Users(Box::new(users_from_wire(users)?)),
+        WireChange::Compared(wire::SourceCompared { revision, is_equal }) => {
             if revision <= 0 {
                 return None;
             }
             Follow::Compared(Comparison { revision, is_equal })
         }
-        Wire::Stop(wire::StopFollowing { revision, reason }) => {
+        WireChange::Stop(wire::StopFollowing { revision, reason }) => {
             Follow::Stop { revision, reason: Stop::from_number(reason)? }
         }
-        Wire::TakeOver(wire::TakeOver { attempt, kind, cause, revision, leases, may_renew }) => {
+        WireChange::TakeOver(wire::TakeOver {
+            attempt,
+            kind,
+            cause,
+            revision,
+            leases,
+            may_renew,
+        }) => {
             let change = match kind {
                 BEGIN_FROM_ETCD => Change::Begin(SourceKind::Etcd),
                 UNDO => Change::Undo(Cause::from_number(cause)?),
@@ -104,7 +112,7 @@ pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
             };
             Follow::TakeOver { attempt, change }
         }
-        Wire::HandOver(it) => Follow::HandOver(Claim {
+        WireChange::HandOver(it) => Follow::HandOver(Claim {
             successor: Successor { cluster_id: it.successor_id, hand_overs: it.hand_overs },
             revision: it.revision,
             source_hand_overs: it.source_hand_overs,
@@ -167,7 +175,8 @@ fn users_to_wire(users: &SourceUsers) -> wire::SourceUsers {
     }
 }
 
-/// Returns `None` for an empty name or key, which the stored rows cannot represent.
+/// Returns `None` if a user or a role has an empty name, or a permission has an empty key, which
+/// the stored rows cannot represent.
 fn users_from_wire(users: wire::SourceUsers) -> Option<SourceUsers> {
     Some(SourceUsers {
         after_changes: users.after_changes,

@@ -1,37 +1,22 @@
 //! Reads this process's limits on open files, memory and CPU, divides them between the store and
 //! the clients, and warns if they are too low. Each container of a pod has its own limits, so core
-//! reads them itself rather than leaving that to the sidecar.
+//! reads them itself rather than leaving that to the sidecar. `open_files.rs` divides the open
+//! files.
+//!
+//! The warning about a slow disk is here too.
 
 use std::time::Duration;
 
 use metastore_domain::Fault;
 use metastore_settings::{Finding, Settings};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use rustix::thread::transparent_huge_pages_are_disabled;
 
+use super::open_files;
 use crate::cgroup::{self, ONE_CPU};
 use crate::replica::MemberStatus;
-use crate::store::engine::budget::{
-    Budget, MEMORY_BESIDES_CACHE, OPEN_TABLES_MAX, OPEN_TABLES_MIN,
-};
+use crate::store::engine::budget::{Budget, MEMORY_BESIDES_CACHE};
 
-/// Core warns if the limit of open files is lower than this, because each client needs an open
-/// file.
-const OPEN_FILES_RECOMMENDED: u64 = 8192;
-/// RocksDB's table files may use a sixteenth of the limit of open files, or up to an eighth if the
-/// limit is low.
-const TABLE_FILES_DIVISOR: u64 = 16;
-const TABLE_FILES_MIN: u64 = 128;
-/// Open files of the log and of the store, besides its table files.
-const LOG_FILES: u64 = 64;
-/// Connections with other members, and pending connections (`api/transport/pending.rs`).
-const PEER_FILES: u64 = 96;
-/// Open files of a thread that waits for the network.
-const THREAD_FILES: u64 = 4;
-/// Core does not start if the limit of open files allows fewer clients.
-const CLIENTS_MIN: u64 = 64;
-const MORE_FILES: &str =
-    "raise it to 65536 (LimitNOFILE= of systemd, ulimits of the container runtime)";
 /// Without a memory limit, core sizes itself as if it had a quarter of the machine.
 const MACHINE_MEMORY_DIVISOR: u64 = 4;
 /// A fifth of the memory that RocksDB leaves, and at least 80 MiB, is set aside for the program,
@@ -59,14 +44,15 @@ pub(super) struct Limits {
 
 impl Limits {
     /// Raises the limit of open files as far as allowed, and returns the limits of this process.
-    /// Fails if the configured cache is larger than the machine's memory.
+    /// Fails if the configured cache is larger than the machine's memory, and warns if transparent
+    /// huge pages are still on.
     pub(super) fn raise_and_read(settings: &Settings) -> Result<Self, Fault> {
         check_cache(settings)?;
         // The process has tried to disable huge pages at its start. This reports a failure.
         if transparent_huge_pages_are_disabled() != Ok(true) {
             tracing::warn!("huge pages stay on, so core may need much more memory");
         }
-        Ok(Self { open_files: raise_open_files(), ..cgroup_limits() })
+        Ok(Self { open_files: open_files::raise_limit(), ..cgroup_limits() })
     }
 
     /// The memory by which core sizes itself.
@@ -98,34 +84,18 @@ impl Limits {
 
     /// A warning for each limit that is too low.
     pub(super) fn warnings(&self, settings: &Settings) -> Vec<Finding> {
-        let found = [self.open_files_warning(), self.memory_warning(settings), self.cpu_warning()];
+        let found = [
+            self.open_files.and_then(open_files::warning),
+            self.memory_warning(settings),
+            self.cpu_warning(),
+        ];
         found.into_iter().flatten().collect()
     }
 
     /// How many clients may be connected at once. Each needs an open file, and the store must
     /// always get those that it needs. `threads` is the number of serving threads.
     pub(super) fn connections_max(&self, threads: usize) -> Result<usize, Fault> {
-        let limit = self.open_files.unwrap_or(u64::MAX);
-        // Five more threads wait for the network: the main thread, `http`, `admin`, `standby` and
-        // `traces`. One further file is the connection of `traces` to its collector.
-        let own_files = store_files(limit) + PEER_FILES + THREAD_FILES * (threads as u64 + 5) + 1;
-        let clients = limit.saturating_sub(own_files);
-        if clients < CLIENTS_MIN {
-            let needed = own_files + CLIENTS_MIN;
-            return Err(Fault::system(format!(
-                "the limit of {limit} open files (RLIMIT_NOFILE) is too low, core needs {needed}; \
-                 {MORE_FILES}"
-            )));
-        }
-        Ok(usize::try_from(clients).unwrap_or(usize::MAX))
-    }
-
-    fn open_files_warning(&self) -> Option<Finding> {
-        let limit = self.open_files.filter(|limit| *limit < OPEN_FILES_RECOMMENDED)?;
-        let store = store_files(limit);
-        let reason =
-            format!("{limit} open files are few: each client needs one, the store {store}");
-        Some(Finding::of_name("RLIMIT_NOFILE", reason, MORE_FILES))
+        open_files::connections_max(self.open_files.unwrap_or(u64::MAX), threads)
     }
 
     fn memory_warning(&self, settings: &Settings) -> Option<Finding> {
@@ -167,23 +137,9 @@ pub(super) fn client_memory(settings: &Settings) -> usize {
 pub(super) fn store_budget(settings: &Settings) -> Budget {
     // This count respects the cgroup's CPU quota.
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let budget = cgroup_limits().budget(settings, machine_bytes(), processors as u64);
-    budget.with_open_files(table_files(open_files))
-}
-
-/// The most table files that stay open in a process with this limit of open files. That is a
-/// sixteenth of the limit, up to [`OPEN_TABLES_MAX`]. If a sixteenth is less than
-/// [`OPEN_TABLES_MIN`], it is an eighth, between [`TABLE_FILES_MIN`] and [`OPEN_TABLES_MIN`].
-fn table_files(limit: u64) -> u16 {
-    let sixteenth = limit / TABLE_FILES_DIVISOR;
-    let eighth = 2 * sixteenth;
-    let least = eighth.clamp(TABLE_FILES_MIN, OPEN_TABLES_MIN.into());
-    sixteenth.clamp(least, OPEN_TABLES_MAX.into()) as u16
-}
-
-fn store_files(limit: u64) -> u64 {
-    u64::from(table_files(limit)) + LOG_FILES
+    budget.with_open_files(open_files::table_files(files_max))
 }
 
 fn machine_bytes() -> u64 {
@@ -204,24 +160,13 @@ fn check_cache(settings: &Settings) -> Result<(), Fault> {
 }
 
 /// A warning if the median of the synced test writes is too long.
-pub(super) fn slow_disk(settings: &Settings, median: Duration) -> Option<Finding> {
+pub(super) fn slow_disk_warning(settings: &Settings, median: Duration) -> Option<Finding> {
     if median <= SYNC_SLOW {
         return None;
     }
     let reason = format!("a synced write of 4 KiB takes {median:.1?} there: every write waits");
     let remedy = "use a faster disk (a local SSD takes less than 2ms)";
     Some(settings.finding("METASTORE_DATA_DIR", reason, remedy))
-}
-
-/// Raises the soft limit of open files, which is usually low, to the hard limit. Returns the
-/// resulting limit.
-fn raise_open_files() -> Option<u64> {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, ..limit };
-    match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    }
 }
 
 fn cgroup_limits() -> Limits {
@@ -253,7 +198,7 @@ mod tests {
     #[test]
     fn each_limit_that_is_too_low_is_named() {
         let enough = Limits {
-            open_files: Some(OPEN_FILES_RECOMMENDED),
+            open_files: Some(open_files::OPEN_FILES_RECOMMENDED),
             memory_bytes: Some(MEMORY_BESIDES_CACHE + (64 << 20)),
             cpu_thousandths: Some(ONE_CPU),
         };
@@ -323,8 +268,8 @@ mod tests {
     #[test]
     fn a_slow_disk_is_named_with_its_figure() {
         let ms = Duration::from_millis;
-        assert_eq!(slow_disk(&settings("64MiB"), ms(10)), None);
-        let warning = slow_disk(&settings("64MiB"), Duration::from_micros(12_340)).unwrap();
+        assert_eq!(slow_disk_warning(&settings("64MiB"), ms(10)), None);
+        let warning = slow_disk_warning(&settings("64MiB"), Duration::from_micros(12_340)).unwrap();
         let text = warning.to_string();
         assert!(text.starts_with("METASTORE_DATA_DIR=\"/data\": a synced write"), "{text}");
         assert!(text.contains("12.3ms"), "{text}");
@@ -332,7 +277,7 @@ mod tests {
 
     #[test]
     fn all_open_files_that_are_allowed_are_taken() {
-        let taken = raise_open_files();
+        let taken = open_files::raise_limit();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current, taken);
     }

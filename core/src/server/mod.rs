@@ -77,6 +77,7 @@ mod limits;
 mod maintenance;
 mod net;
 mod open;
+mod open_files;
 mod peer_port;
 mod peers;
 mod pod;

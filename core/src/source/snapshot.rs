@@ -41,7 +41,9 @@ impl SourceClient {
             let client = MaintenanceClient::new(channel);
             let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
             let mut parts = client.snapshot(request).await?.into_inner();
-            Ok(Response::new((parts.message().await?.unwrap_or_default(), parts)))
+            // The first part is read here, so that the call's timeout covers it.
+            let first = parts.message().await?.unwrap_or_default();
+            Ok(Response::new((first, parts)))
         };
         let (first, rest) = self.call(LONG_TIMEOUT, pb::SnapshotRequest {}, send).await?;
         // `remaining_bytes` counts neither this part nor the hash at the end of the file.

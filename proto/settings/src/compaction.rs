@@ -60,7 +60,7 @@ pub fn of_member(core: &Settings, last_call: Option<&ObserveRequest>) -> Option<
     let core_policy = &core.sidecar.compaction;
     let Some(last_call) = last_call else { return Some(retention(core_policy)) };
     let sidecar_retention = last_call.retention?;
-    Some(match longer(core_policy, &sidecar_retention) {
+    Some(match keeping_both(core_policy, &sidecar_retention) {
         // One of the two processes has automatic compaction turned off.
         None => Retention { auto_compact: false, ..sidecar_retention },
         Some(merged) if has_explicit_retention(core) => retention(&merged),
@@ -68,6 +68,8 @@ pub fn of_member(core: &Settings, last_call: Option<&ObserveRequest>) -> Option<
     })
 }
 
+/// Whether the operator has set a retention, either with etcd's setting
+/// METASTORE_AUTO_COMPACTION_RETENTION (`has_retention`) or with one of the two below.
 fn has_explicit_retention(settings: &Settings) -> bool {
     settings.sidecar.compaction.has_retention
         || settings.effective.iter().any(|setting| {
@@ -78,7 +80,7 @@ fn has_explicit_retention(settings: &Settings) -> bool {
 
 /// Merges two policies into one that keeps whatever either keeps. Returns `None` if either has
 /// automatic compaction turned off.
-pub fn longer(own: &CompactionSettings, other: &Retention) -> Option<CompactionSettings> {
+pub fn keeping_both(own: &CompactionSettings, other: &Retention) -> Option<CompactionSettings> {
     (own.auto_compact && other.auto_compact).then(|| CompactionSettings {
         keep_revisions: own.keep_revisions.max(other.keep_revisions),
         keep_duration: own.keep_duration.max(Duration::from_millis(other.keep_duration_ms)),
@@ -87,8 +89,9 @@ pub fn longer(own: &CompactionSettings, other: &Retention) -> Option<CompactionS
     })
 }
 
-/// Returns how many revisions are still readable although a compaction at the time `ago` before now
-/// would have removed them. Returns `None` if there are none, or if no mark is that old.
+/// Measures how far compaction lags. Supposes that a compaction ran `ago` before now, and returns
+/// how many of the revisions that it would have removed are still readable. Returns `None` if there
+/// are none, or if no mark is that old.
 pub fn overdue(history: &History, settings: &CompactionSettings, ago: Duration) -> Option<u64> {
     let then_ms = time_before(ago, history.now_ms);
     let revision_then = revision_at(&history.marks, then_ms)?;

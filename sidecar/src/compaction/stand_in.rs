@@ -40,5 +40,5 @@ pub(super) fn retention(
     if !is_silent(leader) || leader.core_compacts {
         return None;
     }
-    policy::longer(own, leader.retention.as_ref()?)
+    policy::keeping_both(own, leader.retention.as_ref()?)
 }

@@ -60,7 +60,9 @@ impl Intervals {
     pub(super) fn covers(&self, range: &KeyRange) -> bool {
         self.find(range.start()).is_some_and(|found| match range.end() {
             Some(end) => found.reaches(end),
-            None => range.as_single().is_some() || found.end.is_none(),
+            None if range.as_single().is_some() => true,
+            // The range is unbounded, so the interval must be unbounded too.
+            None => found.end.is_none(),
         })
     }
 

@@ -41,7 +41,8 @@ impl Default for Switch {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
-    /// `None`: only a certificate or a foreign JWT identifies the user.
+    /// Without a password, the user is identified only by a certificate, or by a JWT that another
+    /// program has signed.
     pub password: Option<PasswordHash>,
     pub roles: BTreeSet<String>,
     /// The auth revision at which the user was added or its password was last set. Tokens that were

@@ -1,7 +1,7 @@
 //! Runs a transaction: chooses its branches, checks their operations, and then executes them.
 
 use crate::command::{DeleteRange, Operation, Put, Range, Txn};
-use crate::effects::{OperationOutcome, OperationResponse, RangeAt, TxnResponse};
+use crate::effects::{OperationResponse, OperationResult, RangeAt, TxnResponse};
 use crate::lease::Leases;
 use crate::mvcc::{Writer, compact, delete, put};
 use crate::{Fault, Rejection, Revision, View};
@@ -119,7 +119,7 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
             TxnStep::DeleteRange(it) => OperationResponse::DeleteRange(delete::range(writer, &it)?),
             TxnStep::Txn(nested) => OperationResponse::Txn(execute(writer, nested)?),
         };
-        results.push(OperationOutcome { revision: writer.revision(), response });
+        results.push(OperationResult { revision: writer.revision(), response });
     }
     Ok(TxnResponse { succeeded: chosen.succeeded, results })
 }

@@ -55,8 +55,9 @@ impl Authenticator {
     pub(super) fn verify(&self, token: &[u8], reader: &Reader) -> Result<Option<Verified>, Fault> {
         let period = self.period.load(Ordering::Acquire);
         if let Some(jwt) = &self.jwt {
-            // A JWT with the auth revision 0 is refused. That revision stands for a client
-            // certificate, so a change of password would not invalidate the token.
+            // A JWT with the auth revision 0 is refused. A caller with that revision counts as
+            // identified by a client certificate, so a change of password would not invalidate the
+            // token.
             let claims = jwt.verify(token, clock::unix_ms() / 1000).filter(|it| it.revision > 0);
             return Ok(claims.map(|claims| {
                 let caller = Caller::client(&claims.user, claims.revision);

@@ -95,7 +95,7 @@ fn decode_object(part: &str) -> Option<Map<String, Value>> {
 }
 
 fn valid_claims(claims: &Map<String, Value>, now_s: i64) -> Option<Claims> {
-    // A time may be missing or have a fraction, but it must be a number.
+    // A time may be missing or have a fraction, but it must be a number. `nbf` means "not before".
     let begins_s = match claims.get("nbf") {
         Some(time) => Some(time.as_f64()? as i64),
         None => None,

@@ -38,14 +38,18 @@ pub enum Serves {
 }
 
 impl Serves {
-    pub fn allows(self, is_grpc: bool, path: &str) -> bool {
+    pub fn allows_grpc(self) -> bool {
+        matches!(self, Self::Everything | Self::Grpc)
+    }
+
+    /// Whether the listener serves a plain HTTP request for `path`.
+    pub fn allows_http(self, path: &str) -> bool {
         match self {
-            Self::Everything => true,
-            Self::Grpc => is_grpc,
-            Self::Http => !is_grpc,
+            Self::Everything | Self::Http => true,
+            Self::Grpc => false,
             Self::Metrics => {
                 let root = path.split('/').nth(1).unwrap_or_default();
-                !is_grpc && ["metrics", "health", "livez", "readyz"].contains(&root)
+                ["metrics", "health", "livez", "readyz"].contains(&root)
             }
         }
     }

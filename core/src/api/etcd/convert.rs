@@ -1,5 +1,6 @@
 //! Converts etcd's request messages to commands, and alarms to and from their wire form. Nothing is
-//! validated here; `check.rs` does that.
+//! validated here; `check.rs` does that. The file also defines the protobuf tags of the response
+//! fields that contain key-value pairs.
 
 use bytes::Bytes;
 use metastore_domain::KeyRange;
@@ -29,8 +30,8 @@ pub fn range(request: pb::RangeRequest) -> Range {
         WireTarget::Value => SortTarget::Value,
     };
     let sort = match request.sort_order() {
-        // A sort target without an order means ascending.
         SortOrder::None if target == SortTarget::Key => None,
+        // Any other sort target without an order means ascending.
         SortOrder::None | SortOrder::Ascend => Some(Sort { target, descending: false }),
         SortOrder::Descend => Some(Sort { target, descending: true }),
     };

@@ -33,15 +33,14 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     let Exchange { worker, remote, head, .. } = &exchange;
     // Only the gateway reads a body. On other paths it is dropped now, so that it does not stay in
     // memory while a probe waits.
-    let body = is_gateway_path(head.uri.path()).then_some(body);
+    let gateway_body = is_gateway_path(head.uri.path()).then_some(body);
     // This is the canonical form of the path, or `None` if the path has that form already.
     let redirect_to = web::clean_path(head.uri.path());
-    let is_grpc = false;
-    if !remote.serves.allows(is_grpc, redirect_to.as_deref().unwrap_or(head.uri.path())) {
+    if !remote.serves.allows_http(redirect_to.as_deref().unwrap_or(head.uri.path())) {
         return not_found();
     }
     // A connection beyond the limit of connections may request only metrics and health.
-    if remote.is_beyond_limit && !Serves::Metrics.allows(is_grpc, head.uri.path()) {
+    if remote.is_beyond_limit && !Serves::Metrics.allows_http(head.uri.path()) {
         return refusal(status::TOO_MANY_CONNECTIONS);
     }
     // As in etcd, a metrics listener skips the host whitelist, because the kubelet sends the pod's
@@ -66,11 +65,11 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
         redirect(&redirect_to, head)
     } else if has_gateway && head.uri.path() == "/v3" {
         redirect("/v3/", head)
-    } else if has_gateway && let Some(body) = body {
+    } else if has_gateway && let Some(body) = gateway_body {
         gateway::serve(exchange, body).await
     } else {
         // Without the gateway, no path reads the body.
-        drop(body);
+        drop(gateway_body);
         Box::pin(serve_endpoint(worker, remote, head)).await
     };
     if let Some(origin) = origin {
@@ -115,15 +114,17 @@ async fn serve_endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Respo
     if let Err(refused) = context.admission.rates.admit_http(&remote.connection).await {
         return too_many(refused);
     }
-    let _turn = if remote.memory.is_limited() && head.version == Version::HTTP_2 {
+    // Only an unauthenticated connection counts against this budget.
+    let is_unauthenticated = remote.memory.is_limited();
+    let _turn = if is_unauthenticated && head.version == Version::HTTP_2 {
         let turn = UNAUTHENTICATED_TURN.lock().await;
         tokio::task::yield_now().await;
         Some(turn)
     } else {
         None
     };
-    // A limit may have required this connection to be closed. Its remaining requests can run before
-    // the task that closes it, and are refused.
+    // This connection may have been evicted to keep unauthenticated callers within their limits.
+    // Its remaining requests can run before the task that closes it, and are refused.
     if remote.memory.is_evicted() {
         return refusal(status::TOO_MUCH_UNAUTHENTICATED);
     }
@@ -141,8 +142,9 @@ async fn serve_endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Respo
 }
 
 fn metrics(context: &Context, remote: &Remote, head: &Parts) -> Response<Body> {
-    // The response is charged as a small message. These have a reserve in the memory budget, so the
-    // metrics stay available while other responses hold all memory.
+    // The response is charged as a small message, by declaring the length 0. Small messages have a
+    // reserve in the memory budget, so the metrics stay available while other responses hold all
+    // memory.
     let mut memory = context
         .admission
         .memory

@@ -12,9 +12,9 @@
 //!   led at some moment *after the call arrived*. That suffices to renew a lease, because any later
 //!   leader restarts the lease's deadline after that moment.
 //!
-//! A call begins with `may_answer`. If `ask_here` then waits for a ReadIndex or a proposal, the
-//! call must also pass `may_renew`, because both succeed on a member that has become a follower
-//! meanwhile.
+//! A call begins with `may_answer`. If `answer_locally` then waits for a ReadIndex or a proposal,
+//! it must check `may_renew` afterwards. The success of such a wait does not prove that this member
+//! still leads, because a follower can complete a ReadIndex or a proposal too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +45,8 @@ const RETRY: Duration = Duration::from_millis(50);
 /// for another one.
 const CONFIRMATION_GAP_MS: i64 = 1000;
 const CONFIRMATION_POLL: Duration = Duration::from_millis(20);
+/// A checkpoint with this remaining time gives the lease its full time again.
+const NO_CHECKPOINT: i64 = 0;
 
 /// What a call wants from a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +55,16 @@ pub enum Question {
     Renew,
     /// Only reads the remaining time.
     TimeToLive,
+}
+
+/// The result of one attempt to ask the leader.
+enum Forwarded {
+    /// The value is `None` if the lease does not exist.
+    Answered(Option<TimeToLive>),
+    /// A retry would get the same error.
+    Refused(RequestError),
+    /// There was no response, or an error after which a retry may succeed.
+    Failed,
 }
 
 /// Whether the leader has rejected the caller's credentials or rights, so that a retry with the
@@ -74,41 +86,55 @@ pub async fn ask(
     let until = Instant::now() + context.request_timeout();
     loop {
         if may_answer(context, clock::monotonic_ms()).await {
-            let result = ask_here(worker, id, question).await;
+            let result = answer_locally(worker, id, question).await;
             // If this member has lost leadership meanwhile, the new leader is asked below.
             if result.is_ok() || context.replica.leases.may_renew(clock::monotonic_ms()) {
                 return result;
             }
         }
-        if let Some(mut leader) = context.peers.client(member_to_ask(context)) {
-            // A leader that is gone does not answer, and a new one is elected soon.
-            let attempt_until =
-                until.min(Instant::now() + context.settings().raft.election_timeout);
-            let renew = question == Question::Renew;
-            let request = LeaseRequest { id, renew, client: client::to_wire(caller) };
-            match timeout_at(attempt_until, leader.lease(request)).await {
-                Ok(Ok(response)) => {
-                    let response = response.into_inner();
-                    let time = TimeToLive { granted: response.granted, remaining: response.left };
-                    // The leader reports a missing lease with a granted time of 0.
-                    let exists = time.granted > 0;
-                    return Ok(exists.then_some(time));
-                }
-                Ok(Err(error)) => match peer_errors::decode(error) {
-                    standby @ RequestError::Rejected(Rejection::Standby) => return Err(standby),
-                    RequestError::Other(status) if is_refusal(&status) => {
-                        return Err(status.into());
-                    }
-                    // Any other error is retried.
-                    _ => {}
-                },
-                Err(_late) => {}
-            }
+        match forward_to_leader(context, caller, id, question, until).await {
+            Forwarded::Answered(time) => return Ok(time),
+            Forwarded::Refused(error) => return Err(error),
+            Forwarded::Failed => {}
         }
         if Instant::now() > until {
             return Err(Unavailable::NoLeader.into());
         }
         sleep(RETRY).await;
+    }
+}
+
+/// Sends the question to the leader once, and waits for the response until `until` at the latest.
+async fn forward_to_leader(
+    context: &Context,
+    caller: &Caller,
+    id: i64,
+    question: Question,
+    until: Instant,
+) -> Forwarded {
+    let Some(mut leader) = context.peers.client(member_to_ask(context)) else {
+        return Forwarded::Failed;
+    };
+    // A leader that is gone does not answer, and a new one is elected soon.
+    let attempt_until = until.min(Instant::now() + context.settings().raft.election_timeout);
+    let renew = question == Question::Renew;
+    let request = LeaseRequest { id, renew, client: client::to_wire(caller) };
+    let Ok(result) = timeout_at(attempt_until, leader.lease(request)).await else {
+        return Forwarded::Failed;
+    };
+    match result.map_err(peer_errors::decode) {
+        Ok(response) => {
+            let response = response.into_inner();
+            let time = TimeToLive { granted: response.granted, remaining: response.left };
+            // The leader reports a missing lease with a granted time of 0.
+            let exists = time.granted > 0;
+            Forwarded::Answered(exists.then_some(time))
+        }
+        Err(standby @ RequestError::Rejected(Rejection::Standby)) => Forwarded::Refused(standby),
+        Err(RequestError::Other(status)) if is_refusal(&status) => {
+            Forwarded::Refused(status.into())
+        }
+        Err(_) => Forwarded::Failed,
     }
 }
 
@@ -196,12 +222,12 @@ pub async fn answer(
             error => status::unreadable(&error),
         })?;
     }
-    ask_here(worker, id, question).await
+    answer_locally(worker, id, question).await
 }
 
 /// Answers from this member's own leases. It reports that a lease does not exist only after a
 /// ReadIndex, and only if it still leads.
-async fn ask_here(
+async fn answer_locally(
     worker: &Worker,
     id: i64,
     question: Question,
@@ -215,9 +241,7 @@ async fn ask_here(
     }
     // The grant or a take-over may be applied at another member, and not here yet.
     worker.linearize().await?;
-    if !replica.leases.may_renew(clock::monotonic_ms()) {
-        return Err(Unavailable::NoLeader.into());
-    }
+    check_still_leader(&worker.context)?;
     let found = renew_or_read(worker, id, question).await?;
     if replica.status.is_standby() { Err(Rejection::Standby.into()) } else { Ok(found) }
 }
@@ -232,9 +256,7 @@ async fn renew_or_read(
     // applied here.
     if leases.is_being_revoked(id) {
         worker.linearize().await?;
-        if !leases.may_renew(clock::monotonic_ms()) {
-            return Err(Unavailable::NoLeader.into());
-        }
+        check_still_leader(&worker.context)?;
     }
     if question == Question::TimeToLive {
         return Ok(leases.time_to_live(id, clock::monotonic_ms()));
@@ -245,11 +267,15 @@ async fn renew_or_read(
             Err(Checkpointed) => {
                 // The log contains a checkpoint of the lease's remaining time. Clear it before the
                 // renewal, or the next leader would end the lease too early.
-                worker.propose(Command::LeaseCheckpoint(vec![(id, 0)]), AS_MEMBER).await?;
-                if !leases.may_renew(clock::monotonic_ms()) {
-                    return Err(Unavailable::NoLeader.into());
-                }
+                let clear = Command::LeaseCheckpoint(vec![(id, NO_CHECKPOINT)]);
+                worker.propose(clear, AS_MEMBER).await?;
+                check_still_leader(&worker.context)?;
             }
         }
     }
+}
+
+fn check_still_leader(context: &Context) -> Result<(), Unavailable> {
+    let may_renew = context.replica.leases.may_renew(clock::monotonic_ms());
+    if may_renew { Ok(()) } else { Err(Unavailable::NoLeader) }
 }

@@ -4,6 +4,7 @@
 //! `linearize.rs`).
 
 pub(super) mod call;
+mod connectivity;
 pub mod context;
 mod disk_space;
 mod dismissal;
@@ -11,6 +12,7 @@ pub mod header;
 pub mod level_check;
 mod linearize;
 pub(super) mod mailbox;
+mod periodic;
 mod proposal_permits;
 pub mod proposals;
 pub(super) mod queues;
@@ -19,6 +21,8 @@ pub mod read_pools;
 mod read_probe;
 pub(super) mod read_rounds;
 pub mod readiness;
+pub(super) mod reclaim;
+mod reporting;
 pub(super) mod request_timeout;
 mod settings;
 mod single_flight;

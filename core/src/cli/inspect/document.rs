@@ -34,6 +34,7 @@ pub(super) struct Document {
     pub users: usize,
     pub auth_enabled: bool,
     pub alarms: Vec<&'static str>,
+    /// Either `usage` or, if the history of a key was requested, `history` is present.
     pub usage: Option<UsageReport>,
     pub history: Option<History>,
     pub warnings: Vec<String>,
@@ -106,8 +107,8 @@ impl Document {
             machine.alarms.is_raised(*kind)
                 || origin.etcd.as_ref().is_some_and(|it| it.alarms.contains(kind))
         };
-        let alarms = [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")].into_iter();
-        let alarms = alarms.filter(|(kind, _)| is_raised(kind)).map(|(_, name)| name);
+        let names = [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")];
+        let alarms = names.into_iter().filter(|(kind, _)| is_raised(kind)).map(|(_, name)| name);
         let (usage, history) = match answer {
             Answer::Usage(scanned) => (Some(report(scanned, None).to_depth(depth)), None),
             Answer::History { key, changes, has_more } => {

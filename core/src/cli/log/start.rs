@@ -39,10 +39,9 @@ struct Held {
     bytes: usize,
 }
 
-impl Held {
-    fn write_all(held: Option<Self>) {
-        held.unwrap_or_default().lines.into_iter().for_each(outputs::write);
-    }
+/// Passes the held lines, if any, to the outputs.
+fn write_held(held: Option<Held>) {
+    held.unwrap_or_default().lines.into_iter().for_each(outputs::write);
 }
 
 /// Gives each line a [`Writer`].
@@ -79,7 +78,7 @@ impl Write for Writer {
             return Ok(text.len());
         }
         // If lines are still held, they have reached the limit, and holding ends here.
-        Held::write_all(held.take());
+        write_held(held.take());
         outputs::write(line);
         Ok(text.len())
     }
@@ -123,7 +122,7 @@ pub(crate) fn announce(revision: Option<i64>) {
         let held = HELD.lock().take();
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(version, data_dir, name, settings_file, revision, "metastore-core starts");
-        Held::write_all(held);
+        write_held(held);
     } else if revision.is_some() {
         tracing::info!(data_dir, name, settings_file, revision, "the data is open");
     }
@@ -132,5 +131,5 @@ pub(crate) fn announce(revision: Option<i64>) {
 /// Writes the lines that were held back, without the first line. This is for the panic hook, which
 /// must not log.
 pub(crate) fn release() {
-    Held::write_all(HELD.try_lock().and_then(|mut held| held.take()));
+    write_held(HELD.try_lock().and_then(|mut held| held.take()));
 }

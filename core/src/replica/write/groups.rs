@@ -114,7 +114,7 @@ impl Decisions {
             self.is_spilled = true;
             self.footprint = footprint;
         }
-        self.mutations.extend(mutations.into_iter().filter(|it| !it.is_of_keys()));
+        self.mutations.extend(mutations.into_iter().filter(|it| !it.is_key_data()));
     }
 }
 

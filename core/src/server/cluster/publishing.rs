@@ -138,7 +138,7 @@ async fn publish_when_led(worker: Arc<Worker>, command: Option<Command>) {
 ///
 /// The target is the result of the first ReadIndex that succeeds, so later writes do not prolong
 /// the wait. `MemberStatus::withholds_data` decides whether calls are refused until then, and
-/// `api/router.rs` refuses them.
+/// `api/member_refusal.rs` refuses them.
 async fn catch_up_with_first_leader(worker: Arc<Worker>) {
     let context = &worker.context;
     let caught_up = async {

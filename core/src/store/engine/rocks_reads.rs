@@ -71,7 +71,7 @@ impl Reads for RocksEngine {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, uncached(from, to));
+        let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, scan_options(from, to));
         Ok(Box::new(RocksCursor::new(self, iterator, column, Order::Ascending, from)?))
     }
 
@@ -108,7 +108,8 @@ impl Reads for RocksEngine {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
-        let iterator = self.db.raw_iterator_cf_opt(self.family(column)?, bounded(order, from, to));
+        let iterator =
+            self.db.raw_iterator_cf_opt(self.family(column)?, cursor_options(order, from, to));
         Ok(Box::new(RocksCursor::new(self, iterator, column, order, from)?))
     }
 }
@@ -142,7 +143,7 @@ impl Reads for RocksSnapshot<'_> {
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let family = self.engine.family(column)?;
-        let iterator = self.snapshot.raw_iterator_cf_opt(family, uncached(from, to));
+        let iterator = self.snapshot.raw_iterator_cf_opt(family, scan_options(from, to));
         Ok(Box::new(RocksCursor::new(self.engine, iterator, column, Order::Ascending, from)?))
     }
 
@@ -179,20 +180,21 @@ impl Reads for RocksSnapshot<'_> {
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let family = self.engine.family(column)?;
-        let iterator = self.snapshot.raw_iterator_cf_opt(family, bounded(order, from, to));
+        let iterator = self.snapshot.raw_iterator_cf_opt(family, cursor_options(order, from, to));
         Ok(Box::new(RocksCursor::new(self.engine, iterator, column, order, from)?))
     }
 }
 
-fn uncached(from: &[u8], to: Option<&[u8]>) -> ReadOptions {
-    let mut options = bounded(Order::Ascending, from, to);
+/// The options of an ascending cursor whose blocks are not added to the block cache.
+fn scan_options(from: &[u8], to: Option<&[u8]>) -> ReadOptions {
+    let mut options = cursor_options(Order::Ascending, from, to);
     options.fill_cache(false);
     options
 }
 
 /// The options of a cursor from `from` to `to`. An ascending cursor gets no lower bound, because it
 /// starts with a seek to `from`.
-fn bounded(order: Order, from: &[u8], to: Option<&[u8]>) -> ReadOptions {
+fn cursor_options(order: Order, from: &[u8], to: Option<&[u8]>) -> ReadOptions {
     let mut options = ReadOptions::default();
     if order == Order::Descending {
         options.set_iterate_lower_bound(from);

@@ -8,6 +8,7 @@
 
 mod effects;
 mod facts;
+mod no_data;
 mod rules;
 mod step;
 #[cfg(test)]

@@ -1,13 +1,23 @@
 //! The rules that choose the next step of a starting member. The first rule that applies gives the
 //! step. The caller performs it, reads the facts again, and asks for the next one.
 //!
-//! A *forced recovery* makes this member the only member of its cluster. Each request for one has a
-//! number, which is recorded so that it takes effect only once. A *standby* is a live copy of
-//! another cluster (`wishes.follows`), and *promoting* it restores its data as a new cluster.
+//! The facts have three parts: `disk` is the contents of the data directory, `wishes` is what the
+//! settings ask for, and `known` is what this process has done or learned. A member runs either as
+//! a *pod* of a StatefulSet or on a *host*. Its *siblings* are the other pods, or the other members
+//! that its settings list. Names in capitals are marker files in the data directory.
+//!
+//! A *forced recovery* makes this member the only member of its cluster. It is requested in one of
+//! two ways. The settings request it with a number, which is recorded so that it takes effect only
+//! once. A pod requests it with the file `RECOVER` (`disk.request`), and then restarts itself.
+//!
+//! A *standby* is a live copy of another cluster (`wishes.follows`), and *promoting* it restores
+//! its data as a new cluster.
+//!
+//! `no_data.rs` decides how a member without data obtains some.
 
-use super::facts::{Data, Facts, Listed, Pod, Rejoin, Request, ToPromote};
+use super::facts::{Data, Disk, Facts, Pod, Rejoin, Request, ToPromote, Wishes};
+use super::no_data::{data_to_promote, without_data};
 use super::step::{Refusal, StartStep, Wait};
-use crate::cluster::bootstrap::{self, BootstrapStep};
 use crate::cluster::siblings::{self, DiscoveryStep, Replicas, Sibling, Siblings};
 
 /// Returns a step, or `None` if the rule does not apply.
@@ -15,22 +25,22 @@ pub(super) type Rule = fn(&Facts) -> Option<StartStep>;
 
 /// The rules in order of precedence. The names are for the tests, which reorder the rules.
 pub(super) const RULES: [(&str, Rule); 16] = [
-    ("set aside", set_aside),
-    ("read", make_readable),
-    ("guard", guard),
-    ("listen", |facts| (!facts.known.is_listening).then_some(StartStep::Listen)),
-    ("unfinished restore", unfinished_restore),
-    ("nothing to force", nothing_to_force),
-    ("restored", restored),
-    ("duplicate", duplicate),
-    ("find cluster", find_cluster),
-    ("fetch", fetch_snapshot),
-    ("prepare", |facts| (!facts.known.is_prepared).then_some(StartStep::Prepare)),
-    ("install", install),
-    ("force", force),
-    ("markers", clear_markers),
-    ("record", settle_force_request),
-    ("promote", begin_promotion),
+    ("set_aside", set_aside),
+    ("make_readable", make_readable),
+    ("guard_against_etcd", guard_against_etcd),
+    ("open_peer_port", open_peer_port),
+    ("settle_unfinished_restore", settle_unfinished_restore),
+    ("reject_force_without_data", reject_force_without_data),
+    ("complete_restore", complete_restore),
+    ("refuse_duplicate", refuse_duplicate),
+    ("find_cluster", find_cluster),
+    ("fetch_snapshot", fetch_snapshot),
+    ("prepare_disk", prepare_disk),
+    ("install_snapshot", install_snapshot),
+    ("force_recovery", force_recovery),
+    ("clear_markers", clear_markers),
+    ("settle_force_request", settle_force_request),
+    ("begin_promotion", begin_promotion),
 ];
 
 pub fn next(facts: &Facts) -> StartStep {
@@ -69,7 +79,8 @@ fn make_readable(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     match disk.data {
         Data::Unusable => Some(StartStep::Refuse(Refusal::Unusable)),
         Data::Unfinished => Some(StartStep::DiscardUnfinished),
-        // If `CREATING` stayed and `IDENTITY` were lost later, the data would count as unfinished.
+        // The data is complete, so `CREATING` must be deleted. With that marker, a later loss of
+        // `IDENTITY` would look like an interrupted creation, and the data would be discarded.
         Data::Old | Data::Member if disk.is_creating => Some(StartStep::FinishCreation),
         Data::Old => Some(StartStep::Migrate),
         Data::None | Data::Member => None,
@@ -77,14 +88,19 @@ fn make_readable(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 }
 
 /// Creates the file that keeps etcd from starting on this directory. The file is created only once
-/// there is data, because release c39ef61 refuses an empty directory with an unknown file.
-fn guard(Facts { disk, known, .. }: &Facts) -> Option<StartStep> {
+/// there is data, so that a downgrade stays possible: release 0.1.0 build 2 refuses a directory
+/// that contains an unknown file and no data.
+fn guard_against_etcd(Facts { disk, known, .. }: &Facts) -> Option<StartStep> {
     let is_due = disk.data == Data::Member && !disk.has_guard;
     (is_due && !known.has_tried_guard).then_some(StartStep::Guard)
 }
 
+fn open_peer_port(Facts { known, .. }: &Facts) -> Option<StartStep> {
+    (!known.is_listening).then_some(StartStep::Listen)
+}
+
 /// Discards an interrupted restore if the settings will repeat it, and otherwise refuses to start.
-fn unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
+fn settle_unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
     if !disk.is_restoring || disk.data == Data::Member {
         return None;
     }
@@ -99,27 +115,37 @@ fn unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
 /// Refuses or uses up a request for a forced recovery if there is no data to recover. A request is
 /// meant for the data that a start finds. It must not apply to the cluster that this start creates
 /// or joins, neither now nor at a later start.
-fn nothing_to_force(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
+fn reject_force_without_data(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
     if disk.has_served() {
         None
     } else if wishes.force_needs_data && disk.data != Data::Member {
+        // These settings ask for a refusal, instead of ignoring the request.
         Some(StartStep::Refuse(Refusal::ForceWithoutData))
-    } else if wishes.force > disk.forced {
+    } else if has_unused_force_number(disk, wishes) {
         Some(StartStep::RecordForce)
     } else {
         (disk.request != Request::None).then_some(StartStep::DropRequest)
     }
 }
 
-/// Turns restored data into a new cluster, but only once no other member can have data. Otherwise
-/// several restored directories would become several clusters behind one list of endpoints.
-fn restored(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
+/// Whether the settings request a forced recovery with a number that has not been recorded as used.
+fn has_unused_force_number(disk: &Disk, wishes: &Wishes) -> bool {
+    wishes.force > disk.forced
+}
+
+/// Turns restored data into a new cluster by naming its members, but only once no other member can
+/// have data. Otherwise several restored directories would become several clusters behind one list
+/// of endpoints.
+fn complete_restore(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if disk.data != Data::Member || !disk.is_restored {
         return None;
     }
-    // Any request for a forced recovery overrides this refusal. The request is not compared with
-    // `disk.forced`, because `nothing_to_force` has already recorded it there.
-    if disk.omits_peers && wishes.force == 0 {
+    // Data that was restored from one etcd member is refused if the settings list too few of that
+    // member's peers. Any request for a forced recovery overrides this refusal. The request is not
+    // compared with `disk.forced`, because `reject_force_without_data` has already recorded it
+    // there.
+    let requests_force = wishes.force != 0;
+    if disk.omits_peers && !requests_force {
         return Some(StartStep::Refuse(Refusal::OmitsPeers));
     }
     let is_alone = wishes.pod.is_none() && !wishes.lists_others;
@@ -146,17 +172,19 @@ fn restored_on_host(others: &Siblings) -> StartStep {
 
 /// A pod with restored data waits in the cases in which an empty pod would join or wait for data.
 fn restored_as_pod(pod: Pod, replicas: &Replicas, others: &Siblings) -> StartStep {
-    match siblings::next(pod.ordinal, &[], replicas, others) {
+    let no_agreement = &[];
+    match siblings::next(pod.ordinal, no_agreement, replicas, others) {
         DiscoveryStep::Join(members) => StartStep::Wait(Wait::WithData(members)),
         DiscoveryStep::WaitFor(silent) => StartStep::Wait(Wait::Silent(silent)),
         DiscoveryStep::WaitForReplicas(why) => StartStep::Wait(Wait::Replicas(why)),
-        _none_has_data => StartStep::NameMembers,
+        // An empty pod would take part in creating a cluster.
+        _ => StartStep::NameMembers,
     }
 }
 
 /// Refuses to start if another process has run with this member's id. A forced recovery is allowed,
 /// because it makes this directory the only member.
-fn duplicate(facts: &Facts) -> Option<StartStep> {
+fn refuse_duplicate(facts: &Facts) -> Option<StartStep> {
     let is_allowed = facts.is_forcing() || facts.known.has_forced;
     (facts.disk.is_duplicate && !is_allowed).then_some(StartStep::Refuse(Refusal::Duplicate))
 }
@@ -175,107 +203,6 @@ fn find_cluster(facts: &Facts) -> Option<StartStep> {
     }
 }
 
-/// The next step of a member that has no data.
-fn without_data(facts: &Facts) -> StartStep {
-    let step = match facts.wishes.pod {
-        Some(_) if to_promote(facts) == ToPromote::Aside => StartStep::Promote,
-        Some(pod) => as_pod(facts, pod),
-        None if facts.wishes.lists_others || facts.disk.has_agreed_names => with_listed(facts),
-        None => alone(facts),
-    };
-    match step {
-        // A complete snapshot contains the data of a cluster, so no other is created beside it.
-        StartStep::Create(_) | StartStep::Copy if facts.disk.has_snapshot => {
-            StartStep::Refuse(Refusal::BesideSnapshot)
-        }
-        step => step,
-    }
-}
-
-/// The next step of a member that has no data and no other members to ask.
-fn alone(Facts { disk, wishes, .. }: &Facts) -> StartStep {
-    if disk.has_etcd_data {
-        StartStep::Refuse(Refusal::BesideEtcd)
-    } else if wishes.only_joins {
-        StartStep::Refuse(Refusal::OnlyJoins)
-    } else if wishes.follows {
-        StartStep::Copy
-    } else {
-        StartStep::Create(Vec::new())
-    }
-}
-
-/// The next step of a member without data that joins, or bootstraps with, the listed members.
-fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
-    let Some(Listed { own, members }) = &known.listed else { return StartStep::AskListed };
-    let step = match bootstrap::next(*own, members) {
-        BootstrapStep::Wait(reason) => return StartStep::Wait(Wait::Bootstrap(reason)),
-        BootstrapStep::Join => return StartStep::Join(Vec::new()),
-        BootstrapStep::Agree(list) => StartStep::Agree(list),
-        BootstrapStep::Begin(list) => StartStep::Create(list),
-    };
-    let mut responses = members.iter().filter_map(|(_, response)| response.as_ref());
-    let has_cluster = responses.any(|it| it.cluster_id != 0);
-    if has_cluster {
-        // Another member has already begun the cluster to which this member has agreed.
-        return step;
-    }
-
-    // The step would lead to a new, empty cluster, which the directory or the settings may forbid.
-    if disk.has_etcd_data {
-        StartStep::Wait(Wait::BesideEtcd)
-    } else if wishes.only_joins {
-        StartStep::Wait(Wait::OnlyJoins)
-    } else if wishes.follows {
-        // A new standby is not bootstrapped: its first member copies the source, and the others
-        // wait to join that member.
-        let is_first_host = *own == 0 && wishes.pod.is_none();
-        if is_first_host { StartStep::Copy } else { StartStep::Wait(Wait::Copy) }
-    } else {
-        step
-    }
-}
-
-/// The next step of a pod that has no data.
-fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
-    let Facts { disk, wishes, known } = facts;
-    let Some((replicas, others)) = &known.siblings else { return StartStep::AskSiblings };
-    let discovery = if pod.restores || wishes.follows {
-        siblings::next_to_restore(pod.ordinal, &disk.agreed, replicas, others)
-    } else {
-        siblings::next(pod.ordinal, &disk.agreed, replicas, others)
-    };
-    match discovery {
-        // A pod records durably that a cluster exists before it joins, and then never creates a new
-        // one.
-        DiscoveryStep::Join(_) if !disk.is_joining => StartStep::MarkJoining,
-        DiscoveryStep::Join(members) => StartStep::Join(members),
-        DiscoveryStep::Bootstrap(_) | DiscoveryStep::Resume | DiscoveryStep::Restore
-            if disk.is_joining =>
-        {
-            StartStep::Wait(Wait::KnownCluster)
-        }
-
-        // A single pod has no other pod to agree with.
-        DiscoveryStep::Bootstrap(1) => alone(facts),
-        DiscoveryStep::Bootstrap(_) | DiscoveryStep::Resume => with_listed(facts),
-
-        DiscoveryStep::Restore if pod.restores => StartStep::Restore,
-        DiscoveryStep::WaitForRestore if pod.restores => StartStep::Wait(Wait::Restore),
-        // Without `pod.restores`, the data to restore is a standby's first copy of its source. Pod
-        // 0 makes that copy, as a single member would.
-        DiscoveryStep::Restore | DiscoveryStep::WaitForRestore if wishes.only_joins => {
-            StartStep::Wait(Wait::OnlyJoins)
-        }
-        DiscoveryStep::Restore => alone(facts),
-        DiscoveryStep::WaitForRestore => StartStep::Wait(Wait::Copy),
-
-        DiscoveryStep::WaitFor(silent) => StartStep::Wait(Wait::Silent(silent)),
-        DiscoveryStep::WaitForReplicas(why) => StartStep::Wait(Wait::Replicas(why)),
-        DiscoveryStep::WaitForCluster => StartStep::Wait(Wait::Cluster),
-    }
-}
-
 /// Fetches a snapshot from another member if the data differs from the majority's or is damaged.
 fn fetch_snapshot(facts: &Facts) -> Option<StartStep> {
     let Facts { disk, known, .. } = facts;
@@ -289,13 +216,19 @@ fn fetch_snapshot(facts: &Facts) -> Option<StartStep> {
     }
 }
 
+/// Measures the disk and deletes temporary files, once in each start.
+fn prepare_disk(Facts { known, .. }: &Facts) -> Option<StartStep> {
+    (!known.is_prepared).then_some(StartStep::Prepare)
+}
+
 /// Installs a received snapshot. This precedes a forced recovery, because the snapshot would bring
 /// back the members that the recovery removes.
-fn install(Facts { disk, .. }: &Facts) -> Option<StartStep> {
+fn install_snapshot(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     (disk.data == Data::Member && disk.has_snapshot).then_some(StartStep::Install)
 }
 
-fn force(facts: &Facts) -> Option<StartStep> {
+/// Performs a requested forced recovery, once in each start.
+fn force_recovery(facts: &Facts) -> Option<StartStep> {
     (facts.is_forcing() && !facts.known.has_forced).then_some(StartStep::Force)
 }
 
@@ -309,11 +242,12 @@ fn clear_markers(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 /// follows the recovery, so that a crash repeats the recovery. It precedes serving, so that no
 /// later start repeats it.
 fn settle_force_request(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
-    if wishes.force > disk.forced {
+    if has_unused_force_number(disk, wishes) {
         Some(StartStep::RecordForce)
     } else if disk.request == Request::None {
         None
     } else if known.has_forced {
+        // The pod's request in `RECOVER` has been carried out.
         Some(StartStep::RecordRecovery)
     } else {
         Some(StartStep::DropRequest)
@@ -324,12 +258,6 @@ fn settle_force_request(Facts { disk, wishes, known }: &Facts) -> Option<StartSt
 /// incomplete is never promoted. The setting names the standby's cluster id and the new cluster
 /// gets another id, so the setting takes effect only once.
 fn begin_promotion(facts: &Facts) -> Option<StartStep> {
-    let is_due = facts.disk.has_served() && to_promote(facts) == ToPromote::InUse;
+    let is_due = facts.disk.has_served() && data_to_promote(facts) == ToPromote::InUse;
     is_due.then_some(StartStep::BeginPromotion)
-}
-
-/// Where the data to promote is. Only pod 0 promotes, and only if its settings ask for that.
-fn to_promote(Facts { disk, wishes, .. }: &Facts) -> ToPromote {
-    let promotes = matches!(wishes.pod, Some(Pod { ordinal: 0, promotes: true, .. }));
-    if promotes { disk.to_promote } else { ToPromote::Nowhere }
 }

@@ -408,18 +408,18 @@ fn no_reachable_state_loses_data_or_forces_twice() {
 #[test]
 fn the_walk_fails_if_a_step_is_moved() {
     for (moved, before) in [
-        ("read", "set aside"),
-        ("find cluster", "read"),
-        ("find cluster", "unfinished restore"),
-        ("find cluster", "nothing to force"),
-        ("restored", "nothing to force"),
-        ("markers", "duplicate"),
-        ("markers", "fetch"),
-        ("markers", "force"),
-        ("force", "install"),
-        ("record", "force"),
-        ("promote", "fetch"),
-        ("promote", "install"),
+        ("make_readable", "set_aside"),
+        ("find_cluster", "make_readable"),
+        ("find_cluster", "settle_unfinished_restore"),
+        ("find_cluster", "reject_force_without_data"),
+        ("complete_restore", "reject_force_without_data"),
+        ("clear_markers", "refuse_duplicate"),
+        ("clear_markers", "fetch_snapshot"),
+        ("clear_markers", "force_recovery"),
+        ("force_recovery", "install_snapshot"),
+        ("settle_force_request", "force_recovery"),
+        ("begin_promotion", "fetch_snapshot"),
+        ("begin_promotion", "install_snapshot"),
     ] {
         let mut rules = RULES.to_vec();
         let at = |name| RULES.iter().position(|(it, _)| *it == name).unwrap();

@@ -1,4 +1,7 @@
 //! Serves one request of the JSON gateway over HTTP, or upgrades it to a websocket.
+//!
+//! A response consists of one message, or of many if the call is a stream. A long message is
+//! produced in several pieces, and `is_last` marks the last piece of each message.
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};

@@ -21,9 +21,7 @@ use crate::store::engine::Reads;
 use crate::store::etcd::layout::{self, revision_key};
 use crate::store::state::StateRow;
 
-type Added = Result<(), WriteError>;
-
-pub(super) fn meta(state: &StateRow, tree: &mut Tree<'_, '_>) -> Added {
+pub(super) fn meta(state: &StateRow, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
     tree.add(layout::CONSISTENT_INDEX, &state.applied_index.to_be_bytes())?;
     if state.compacted >= 0 {
         let compacted = revision_key(Revision::new(state.compacted, 0));
@@ -33,7 +31,7 @@ pub(super) fn meta(state: &StateRow, tree: &mut Tree<'_, '_>) -> Added {
     tree.add(layout::TERM, &state.applied_term.max(1).to_be_bytes())
 }
 
-pub(super) fn leases(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+pub(super) fn leases(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
     let mut cursor = reads.cursor(Column::Lease, &[], None)?;
     while let Some((key, row)) = cursor.row() {
         let (id, ttl, remaining_ttl) =
@@ -47,7 +45,7 @@ pub(super) fn leases(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
 }
 
 /// Adds whether auth is on, and the auth revision.
-pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
     let mut switch = Switch::default();
     visit_auth(reads, &mut |row| {
         if let Row::Switch(found) = row {
@@ -59,7 +57,7 @@ pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
     tree.add(layout::AUTH_REVISION, &switch.revision.to_be_bytes())
 }
 
-pub(super) fn users(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+pub(super) fn users(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
     visit_auth(reads, &mut |row| {
         let Row::User(name, Some(User { password, roles, since: _ })) = row else { return Ok(()) };
         let user = authpb::User {
@@ -72,7 +70,7 @@ pub(super) fn users(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
     })
 }
 
-pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
+pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
     let permission = |Permission { access, range }| authpb::Permission {
         perm_type: access as i32,
         key: range.start().clone(),
@@ -90,7 +88,10 @@ pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Added {
 
 /// Visits the store's auth rows, one at a time. Users are visited in the order of their names, and
 /// so are roles.
-fn visit_auth(reads: &dyn Reads, visit: &mut dyn FnMut(Row) -> Added) -> Added {
+fn visit_auth(
+    reads: &dyn Reads,
+    visit: &mut dyn FnMut(Row) -> Result<(), WriteError>,
+) -> Result<(), WriteError> {
     let keys = auth::TABLES;
     let damaged = || -> Fault { damaged_row(Column::Meta, keys.start) };
     let mut cursor = reads.cursor(Column::Meta, keys.start, Some(keys.end))?;

@@ -6,10 +6,10 @@
 //! range. `events` is in revision order, and also contains the recent changes of all other keys. It
 //! is not known in advance which column has fewer rows to read.
 //!
-//! The cursor therefore begins on `history`. After 32 moves, and whenever the number of moves has
-//! quadrupled, it tries to read all events since the position, within a budget that is proportional
-//! to the moves. If the budget suffices, it builds the remaining rows from the events, and stops
-//! reading `history`.
+//! The cursor therefore begins on `history`. After 32 *moves* (advances or seeks), and whenever the
+//! number of moves has quadrupled, it tries to read all events since the position, within a budget
+//! that is proportional to the moves. If the budget suffices, it builds the remaining rows from the
+//! events, and stops reading `history`.
 
 use metastore_domain::{Fault, KeyRange, Order, Revision};
 
@@ -115,13 +115,15 @@ impl RecentHistory<'_> {
             events_left -= 1;
             let damaged = || codec::damaged_row(Column::Events, at);
             let event = codec::decode_event(at, row).ok_or_else(damaged)?;
-            if !event.ended.is_empty() && self.range.contains(event.key) {
+            // An event that creates its key ends no version.
+            let ends_version = !event.ended.is_empty();
+            if ends_version && self.range.contains(event.key) {
                 // An encoded version begins with the position of the change that wrote it.
-                let made_at = *event.ended.first_chunk().ok_or_else(damaged)?;
+                let written_at = *event.ended.first_chunk().ok_or_else(damaged)?;
                 let mut key = codec::escape_key(event.key);
                 key.extend_from_slice(at);
                 bytes += size_of::<Row>() + key.len();
-                rows.push((key, made_at));
+                rows.push((key, written_at));
             }
             events.advance()?;
         }
@@ -133,7 +135,9 @@ impl Cursor for RecentHistory<'_> {
     fn row(&self) -> Option<(&[u8], &[u8])> {
         match &self.source {
             RowSource::History(cursor) => cursor.row(),
-            RowSource::Events(rows) => rows.last().map(|(key, made_at)| (&key[..], &made_at[..])),
+            RowSource::Events(rows) => {
+                rows.last().map(|(key, written_at)| (&key[..], &written_at[..]))
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! Detects members whose logs belong to different histories, although their indexes and terms
 //! match. That can happen after volumes are restored from old copies. Members compare their
-//! *lineages*: lists of their logs' newest terms, each with a checksum of the term's second entry
-//! (`log/lineage.rs`).
+//! *lineages* (`log/lineage.rs`). A lineage contains one *tenure* for each of the log's newest
+//! terms, with a checksum of the term's second entry. The first entry of a term is empty, but the
+//! second one is unique, because it contains a random id of the process that proposed it.
 //!
 //! A leader attaches its lineage to appends until the follower has accepted one, and to ordinary
 //! heartbeats. A candidate attaches its lineage to each request for a vote. The receiver refuses a
@@ -23,7 +24,10 @@ impl Driver {
     pub fn lacks_second_entry(&self) -> bool {
         let raft = &self.node.raft;
         let before_last = raft.raft_log.last_index().saturating_sub(1);
-        raft.state == StateRole::Leader && !raft.raft_log.match_term(before_last, raft.term)
+        // A leader's last entry belongs to its term, so the term has two entries if the entry
+        // before it does too.
+        let has_second_entry = || raft.raft_log.match_term(before_last, raft.term);
+        raft.state == StateRole::Leader && !has_second_entry()
     }
 
     /// Returns the lineage if its stored copy must be updated when the applied index advances from
@@ -71,13 +75,14 @@ impl Driver {
         if sender_lineage.tenures.len() > TENURES_MAX {
             return Err(Refused::Field("lineage"));
         }
-        let sender_leads = is_append(message) || message.kind == MessageType::MsgHeartbeat as u32;
+        let is_heartbeat = message.kind == MessageType::MsgHeartbeat as u32;
+        let sender_leads = is_append(message) || is_heartbeat;
         // A lagging candidate is not compared: its log may legitimately end in stale entries, and
         // the library does not vote for it anyway.
         let must_compare =
             sender_leads || raft.raft_log.is_up_to_date(message.index, message.log_term);
-        // The comparison excludes the entries that have arrived since the last iteration, because
-        // the lineage does not include them yet.
+        // The comparison excludes the entries that the library has not yet handed over to the log
+        // (`unstable`), because the lineage does not include them.
         let last_in_lineage = raft.raft_log.unstable.offset - 1;
         let committed = raft.raft_log.committed.min(last_in_lineage);
         if !must_compare || !raft.store().lineage.contradicts(&sender_lineage.tenures, committed) {

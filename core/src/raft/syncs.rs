@@ -74,7 +74,7 @@ impl Driver {
             return Ok(None);
         }
         let store = &mut self.node.mut_store().store;
-        let under_way = if wait {
+        let running_syncs = if wait {
             self.unsynced.record_started_sync();
             syncing(true);
             store.sync()?;
@@ -83,9 +83,10 @@ impl Driver {
         } else {
             store.syncs_under_way()?
         };
-        debug_assert!(under_way <= SYNCS_MAX, "I7: too many syncs are under way");
+        // I7 is the invariant "Bounded" in ARCHITECTURE.md.
+        debug_assert!(running_syncs <= SYNCS_MAX, "I7: too many syncs are under way");
         let took_us = store.last_sync_us();
-        let Some(ready_number) = self.unsynced.record_ended_syncs(under_way) else {
+        let Some(ready_number) = self.unsynced.record_ended_syncs(running_syncs) else {
             return Ok(None);
         };
         Failpoint::AfterSync.reach();

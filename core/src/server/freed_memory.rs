@@ -18,8 +18,9 @@ use super::threads::spawn;
 use crate::api::facts::resident_bytes;
 use crate::api::limits::Budget;
 
-/// `mi_option_purge_delay`: the milliseconds for which mimalloc keeps freed pages.
-const PURGE_DELAY: c_int = 15;
+/// The number of the option `mi_option_purge_delay`, whose value is the milliseconds for which
+/// mimalloc keeps freed pages.
+const PURGE_DELAY_OPTION: c_int = 15;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a trim is this many times as long as the trim, because trimming locks RocksDB's
 /// heap.
@@ -39,27 +40,30 @@ pub(super) fn trim() {
     malloc_trim(0);
 }
 
-/// Starts the thread `trim`. The thread returns freed memory to the operating system while the
-/// resident memory and the memory charged to `clients` together reach half of `limit_bytes`.
+/// Starts the thread `trim`, which returns freed memory to the operating system while the resident
+/// memory and the memory charged to `client_budget` together reach half of `limit_bytes`.
 ///
 /// The charges approximate the clients' socket buffers, which count towards the limit but are not
-/// resident. `clients` is set only once the data is open.
-pub(super) fn start(limit_bytes: u64, clients: Arc<OnceLock<Arc<Budget>>>) -> Result<(), Fault> {
-    let usual_delay = mi_option_get(PURGE_DELAY);
+/// resident. `client_budget` is set only once the data is open.
+pub(super) fn start(
+    limit_bytes: u64,
+    client_budget: Arc<OnceLock<Arc<Budget>>>,
+) -> Result<(), Fault> {
+    let usual_delay = mi_option_get(PURGE_DELAY_OPTION);
     // This needs its own thread, because a restore or a migration occupies the only blocking thread
     // of the main runtime.
     spawn("trim".to_owned(), move || {
         loop {
-            let charged_bytes = clients.get().map_or(0, |budget| budget.total_used() as u64);
+            let charged_bytes = client_budget.get().map_or(0, |budget| budget.total_used() as u64);
             if resident_bytes() + charged_bytes < limit_bytes / 2 {
-                mi_option_set(PURGE_DELAY, usual_delay);
+                mi_option_set(PURGE_DELAY_OPTION, usual_delay);
                 sleep(CHECK_INTERVAL);
                 continue;
             }
             // With a delay of 0, mimalloc no longer looks for pages that were freed earlier, so
             // those pages are collected first.
             mi_collect(true);
-            mi_option_set(PURGE_DELAY, 0);
+            mi_option_set(PURGE_DELAY_OPTION, 0);
             let began = Instant::now();
             trim();
             sleep((began.elapsed() * TRIM_PAUSE_FACTOR).clamp(CHECK_INTERVAL, TRIM_PAUSE_MAX));
@@ -74,6 +78,6 @@ mod tests {
 
     #[test]
     fn the_number_of_the_option_is_that_of_the_purge_delay() {
-        assert_eq!(mi_option_get(PURGE_DELAY), 1000, "mimalloc's default");
+        assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 1000, "mimalloc's default");
     }
 }

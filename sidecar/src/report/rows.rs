@@ -10,8 +10,8 @@ use metastore_messages::words::{
 };
 
 use super::model::{
-    Backup, Compaction, Database, Disk, Expiry, Heard, Member, Memory, Reading, Report,
-    RequestRate, Requests, Space, Standby, Status, TlsPort, Work,
+    Backup, Compaction, Database, Disk, Expiry, Member, Memory, Reading, Report, RequestRate,
+    Requests, Space, Standby, Status, TlsPort, Work,
 };
 use crate::findings::certificates::EXPIRY_NEAR_SECONDS;
 use crate::findings::standby::LAG_LONG_MS;
@@ -53,41 +53,44 @@ impl Row {
     }
 }
 
-fn age(heard: &Heard) -> String {
-    heard.age_ms.map_or_else(|| "never".to_owned(), milliseconds)
-}
-
 /// Formats the measured value of a check and its limit; empty if the check has no reading.
-pub fn reading(reading: Option<&Reading>) -> String {
+pub fn format_reading(reading: Option<&Reading>) -> String {
     let Some(Reading { value, threshold, unit }) = reading else { return String::new() };
     match unit.as_str() {
-        "seconds" => format!("{}, at most {}", seconds(*value), seconds(*threshold)),
-        "bytes" => format!("{}, at least {}", bytes(whole(*value)), bytes(whole(*threshold))),
+        "seconds" => format!("{}, at most {}", format_seconds(*value), format_seconds(*threshold)),
+        "bytes" => format!("{}, at least {}", bytes(truncate(*value)), bytes(truncate(*threshold))),
         // The value counts the consecutive results that contradict the check's present status.
         "answers" => {
             format!(
                 "changes after {} results in a row, now {}",
-                count(whole(*threshold)),
-                count(whole(*value))
+                count(truncate(*threshold)),
+                count(truncate(*value))
             )
         }
-        "inodes" => format!("{}, at least {}", count(whole(*value)), count(whole(*threshold))),
-        unit => format!("{} of {} {unit}", count(whole(*value)), count(whole(*threshold))),
+        "inodes" => {
+            format!("{}, at least {}", count(truncate(*value)), count(truncate(*threshold)))
+        }
+        unit => format!("{} of {} {unit}", count(truncate(*value)), count(truncate(*threshold))),
     }
 }
 
-fn seconds(number: f64) -> String {
+fn format_seconds(number: f64) -> String {
     Duration::try_from_secs_f64(number).map_or_else(|_| "unknown".to_owned(), duration)
 }
 
 /// Drops the fraction. The cast saturates, so a negative number becomes 0.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
-fn whole(number: f64) -> u64 {
+fn truncate(number: f64) -> u64 {
     number as u64
 }
 
+/// Formats the age of an event, which is `None` if the event has not happened.
+fn ago(age_ms: Option<u64>) -> String {
+    age_ms.map_or_else(|| "never".to_owned(), |ms| format!("{} ago", milliseconds(ms)))
+}
+
 /// The level of a check, and its word.
-pub fn status(status: Status) -> (Level, &'static str) {
+pub fn level_and_word(status: Status) -> (Level, &'static str) {
     match status {
         Status::Ok => (Level::Good, "ok"),
         Status::Failed => (Level::Bad, "failed"),
@@ -97,9 +100,10 @@ pub fn status(status: Status) -> (Level, &'static str) {
 
 /// Returns a note with the age of core's newest response, if that response is too old for the
 /// probes.
-pub fn stale(report: &Report) -> Option<String> {
-    let is_old = report.heard.age_ms.is_some() && !report.heard.is_current;
-    is_old.then(|| format!("Core's values below are {} old.", age(&report.heard)))
+pub fn staleness_note(report: &Report) -> Option<String> {
+    let age_ms = report.heard.age_ms?;
+    let is_stale = !report.heard.is_current;
+    is_stale.then(|| format!("Core's values below are {} old.", milliseconds(age_ms)))
 }
 
 /// All sections that have rows.
@@ -173,9 +177,6 @@ fn backups(backup: &Backup) -> Vec<Row> {
             row("last backup", "unknown", "not listed yet").with_level(Level::Unknown),
         ];
     }
-    let ago = |age_ms: Option<u64>| {
-        age_ms.map_or_else(|| "never".to_owned(), |ms| format!("{} ago", milliseconds(ms)))
-    };
     let every = |ms| format!("every {}", milliseconds(ms));
     let note = if backup.is_running { "one is running".into() } else { every(backup.interval_ms) };
     let is_late = backup.is_late || backup.backup_age_ms.is_none();
@@ -208,10 +209,10 @@ fn member(member: &Member) -> Vec<Row> {
             None => row("leader", id, ""),
         },
     };
-    let behind = member.commit_index.saturating_sub(member.applied_index);
-    let log = match behind {
+    let unapplied = member.commit_index.saturating_sub(member.applied_index);
+    let applied_note = match unapplied {
         0 => "all committed entries".to_owned(),
-        _ => format!("{} of {} entries to apply", count(behind), count(member.commit_index)),
+        _ => format!("{} of {} entries to apply", count(unapplied), count(member.commit_index)),
     };
 
     let mut rows = vec![row("name", &member.name, "")];
@@ -223,7 +224,7 @@ fn member(member: &Member) -> Vec<Row> {
         row("cluster", &member.cluster_id, ""),
         row("role", &member.role, format!("term {}", count(member.term))),
         leader,
-        row("applied index", count(member.applied_index), log),
+        row("applied index", count(member.applied_index), applied_note),
     ]);
     rows
 }
@@ -231,32 +232,33 @@ fn member(member: &Member) -> Vec<Row> {
 fn revisions(report: &Report) -> Vec<Row> {
     let mut rows = Vec::new();
     if let Some(history) = &report.history {
-        let number = |signed: i64| u64::try_from(signed).unwrap_or_default();
-        let newest = number(history.revision);
-        let compacted = number(history.compacted_revision);
+        let unsigned = |signed: i64| u64::try_from(signed).unwrap_or_default();
+        let newest = unsigned(history.revision);
+        let compacted = unsigned(history.compacted_revision);
         let kept = counted(newest.saturating_sub(compacted), "revision", "revisions");
-        let time = history.kept_ms.map(|ms| format!("at least {}", milliseconds(ms)));
+        let kept_time = history.kept_ms.map(|ms| format!("at least {}", milliseconds(ms)));
         rows.extend([
-            row("current", count(newest), counted(number(history.keys), "live key", "live keys")),
+            row("current", count(newest), counted(unsigned(history.keys), "live key", "live keys")),
             match compacted {
                 0 => row("compacted", "never", ""),
                 _ => row("compacted", count(compacted), "reads of older revisions fail"),
             },
-            row("kept history", kept, time.unwrap_or_default()),
+            row("kept history", kept, kept_time.unwrap_or_default()),
         ]);
     }
     if report.standby.is_some() {
         rows.push(row("policy", "that of the source", ""));
         return rows;
     }
-    let is_follower = |it: &Member| it.leader_id.as_ref().is_some_and(|id| *id != it.member_id);
-    let has_other_leader = report.member.as_ref().is_some_and(is_follower);
-    rows.extend(compaction(&report.compaction, has_other_leader));
+    let has_other_leader =
+        |it: &Member| it.leader_id.as_ref().is_some_and(|id| *id != it.member_id);
+    let is_follower = report.member.as_ref().is_some_and(has_other_leader);
+    rows.extend(compaction(&report.compaction, is_follower));
     rows
 }
 
-/// `has_other_leader` means that another member leads, whose sidecar normally runs the compaction.
-fn compaction(compaction: &Compaction, has_other_leader: bool) -> Vec<Row> {
+/// `is_follower` means that another member leads, whose sidecar normally runs the compaction.
+fn compaction(compaction: &Compaction, is_follower: bool) -> Vec<Row> {
     let lag = match compaction.lag {
         Some(0) => "nothing to compact now".to_owned(),
         Some(lag) => format!("{} to compact", counted(lag, "revision", "revisions")),
@@ -275,17 +277,21 @@ fn compaction(compaction: &Compaction, has_other_leader: bool) -> Vec<Row> {
         }
     });
     if let Some(due_in_ms) = compaction.next_due_in_ms {
-        let note =
-            if compaction.stands_in { "here, because the leader has no sidecar" } else { "" };
-        rows.push(if has_other_leader && !compaction.stands_in {
-            row("next run", "at the leader", "its sidecar compacts for all")
-        } else if due_in_ms < 0 {
-            row("next run", "overdue", note)
-        } else {
-            row("next run", format!("in {}", milliseconds(due_in_ms.unsigned_abs())), note)
-        });
+        rows.push(next_compaction(due_in_ms, is_follower, compaction.stands_in));
     }
     rows
+}
+
+/// `stands_in` means that this sidecar compacts in place of the leader's.
+fn next_compaction(due_in_ms: i64, is_follower: bool, stands_in: bool) -> Row {
+    if is_follower && !stands_in {
+        return row("next run", "at the leader", "its sidecar compacts for all");
+    }
+    let note = if stands_in { "here, because the leader has no sidecar" } else { "" };
+    if due_in_ms < 0 {
+        return row("next run", "overdue", note);
+    }
+    row("next run", format!("in {}", milliseconds(due_in_ms.unsigned_abs())), note)
 }
 
 fn storage(report: &Report) -> Vec<Row> {
@@ -299,36 +305,29 @@ fn storage(report: &Report) -> Vec<Row> {
     }
     let mut rows = vec![directory];
     rows.extend(disk(&report.disk));
-    if let Some(found) = &report.database {
-        rows.extend(database(found));
-    }
+    rows.extend(report.database.iter().flat_map(database));
     rows
 }
 
 fn disk(disk: &Disk) -> Vec<Row> {
-    let level = match disk.level.as_str() {
-        "warn" => Level::Warn,
-        "low" => Level::Bad,
-        _ => Level::Plain,
-    };
     let Some(space) = &disk.space else {
         return vec![row("disk", "the sidecar cannot measure it", "").with_level(Level::Warn)];
     };
-    let prefix = match disk.level.as_str() {
-        "warn" => "nearly full: ",
-        "low" => "full: ",
-        _ => "",
+    let (level, prefix) = match disk.level.as_str() {
+        "warn" => (Level::Warn, "nearly full: "),
+        "low" => (Level::Bad, "full: "),
+        _ => (Level::Plain, ""),
     };
     let note = format!("{prefix}{}", free_share(space, bytes));
     let mut rows = vec![row("disk, free", bytes(space.free), note).with_level(level)];
     if let Some(inodes) = &disk.inodes {
         rows.push(row("inodes, free", count(inodes.free), free_share(inodes, count)));
     }
-    if let (Some(warn), Some(kept)) = (space.warn, disk.kept) {
+    if let (Some(warn_below), Some(refuse_below)) = (space.warn, disk.kept) {
         rows.push(row(
             "limits",
-            format!("warning below {}", bytes(warn)),
-            format!("core refuses writes below {}", bytes(kept)),
+            format!("warning below {}", bytes(warn_below)),
+            format!("core refuses writes below {}", bytes(refuse_below)),
         ));
     }
     rows
@@ -365,9 +364,9 @@ fn database(database: &Database) -> Vec<Row> {
 /// Each row always has a note, so that a refresh of the page changes only texts and not its
 /// structure.
 fn requests(requests: &Requests) -> Vec<Row> {
-    let failed = requests.failures.iter().map(|it| format!("{} {}", count(it.calls), it.code));
-    let failed: Vec<_> = failed.collect();
-    let failed = if failed.is_empty() { "none".to_owned() } else { failed.join(", ") };
+    let by_code: Vec<_> =
+        requests.failures.iter().map(|it| format!("{} {}", count(it.calls), it.code)).collect();
+    let failed = if by_code.is_empty() { "none".to_owned() } else { by_code.join(", ") };
     vec![
         rate("read calls", requests.reads),
         rate("write calls", requests.writes),
@@ -470,10 +469,7 @@ fn processes(report: &Report) -> Vec<Row> {
         let level = if is_near_limit { Level::Warn } else { Level::Plain };
         rows.push(row("core's memory", bytes(used_bytes), limit).with_level(level));
     }
-    let answered = match report.heard.age_ms {
-        Some(_) => format!("{} ago", age(&report.heard)),
-        None => "never".to_owned(),
-    };
+    let answered = ago(report.heard.age_ms);
     let level = if report.heard.is_current { Level::Plain } else { Level::Warn };
     rows.push(
         row("last response", answered, report.heard.silence.clone().unwrap_or_default())

@@ -4,7 +4,7 @@ use metastore_messages::admin::{
 
 use super::headline::headline;
 use super::model::Status;
-use super::rows::{Level, sections, stale};
+use super::rows::{Level, sections, staleness_note};
 use super::samples::{AT, Sample, hostile, members};
 use super::*;
 use crate::disk;
@@ -182,10 +182,10 @@ fn runs_that_failed_or_wait() {
 
 #[test]
 fn old_values_of_core_are_marked() {
-    assert_eq!(stale(&Sample::healthy().report()), None);
-    assert_eq!(stale(&Sample::nothing().report()), None);
+    assert_eq!(staleness_note(&Sample::healthy().report()), None);
+    assert_eq!(staleness_note(&Sample::nothing().report()), None);
     let report = Sample::healthy().silent(5).report();
-    assert_eq!(stale(&report).unwrap(), "Core's values below are 5 s old.");
+    assert_eq!(staleness_note(&report).unwrap(), "Core's values below are 5 s old.");
     assert!(report.member.is_some(), "old values stay");
 }
 

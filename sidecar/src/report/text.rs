@@ -9,7 +9,7 @@ use super::headline::{Item, headline, items};
 use super::may_stop::MayStop;
 use super::model::{Alarm, Report};
 use super::quotas;
-use super::rows::{Level, Row, reading, sections, stale, status};
+use super::rows::{Level, Row, format_reading, level_and_word, sections, staleness_note};
 use super::traffic::{Table, events, members, tables};
 use super::usage;
 use crate::health::checks::label;
@@ -169,7 +169,7 @@ impl Page {
                 self.paragraph("  Runbook: ", Level::Plain, &finding.runbook);
             }
         }
-        if let Some(old) = stale(report) {
+        if let Some(old) = staleness_note(report) {
             self.paragraph("", Level::Warn, &old);
         }
     }
@@ -190,9 +190,9 @@ impl Page {
     fn checks(&mut self, report: &Report) {
         self.title("CHECKS");
         for check in &report.checks {
-            let (level, word) = status(check.status);
+            let (level, word) = level_and_word(check.status);
             let word = self.colour.paint(level, &format!("{word:<CHECK_STATUS_WIDTH$}"));
-            let measured = reading(check.reading.as_ref());
+            let measured = format_reading(check.reading.as_ref());
             let probes = format!("({})", check.probes.join(", "));
             let detail = check.reason.clone().unwrap_or(measured);
             let begin = format!("  {:<CHECK_NAME_WIDTH$}{word}", harmless(label(&check.name)));

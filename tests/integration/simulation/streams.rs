@@ -164,7 +164,7 @@ fn long_parcels(
     let mut parcels = Vec::new();
     let revision = all.revision();
     for (spec, id) in watchers {
-        let mut long = all.again();
+        let mut long = all.rewound();
         let mut events = Vec::new();
         while long.has_more() {
             let slice = long.read(256 << 10, &mut |event| {

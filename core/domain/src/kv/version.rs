@@ -6,9 +6,9 @@
 //! copy them. Prefixing them with the encoded key gives a complete `KeyValue`.
 //!
 //! A large value *lies apart*: it is stored in the column `values`, not in its row. Instead of the
-//! value, the row has the value's length and checksum (0, length, CRC-32C): enough to list keys, to
-//! delete them, to count bytes and to hash, without reading the value. A version is *whole* when
-//! its value is among its fields.
+//! value, the row has the value's length and checksum (CRC-32C), after the tag 0. That is enough to
+//! list keys, to delete them, to count bytes and to hash, without reading the value. A version is
+//! *whole* when its value is among its fields.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -98,6 +98,7 @@ impl Version {
         Fields::decode(&self.fields).unwrap_or_default()
     }
 
+    /// Returns the value, which is empty if it lies apart.
     pub fn value(&self) -> Bytes {
         self.fields.slice_ref(self.fields().value)
     }
@@ -208,8 +209,8 @@ impl RowRef<'_> {
         before.put_u8(VALUE_TAG);
         put_varint(&mut before, apart.len as u64);
         // In the row, the checksum is where the value would be.
-        let after = before.len() + CRC_LEN;
-        Some((before, apart, self.fields.get(after..)?))
+        let tail_offset = before.len() + CRC_LEN;
+        Some((before, apart, self.fields.get(tail_offset..)?))
     }
 
     pub fn to_owned(&self) -> KeyValue {

@@ -115,7 +115,9 @@ impl Keys {
     /// Verifies that the private and the public key belong together, by signing a test message.
     fn check_pair(self) -> Result<Self, KeyError> {
         let message = b"a test of the keys";
-        if self.can_sign() && !self.sign(message).is_some_and(|it| self.verify(message, &it)) {
+        let verifies_own_signature =
+            || self.sign(message).is_some_and(|it| self.verify(message, &it));
+        if self.can_sign() && !verifies_own_signature() {
             let reason = "pub-key and priv-key do not belong together";
             return Err(KeyError::new(reason, "name the files of one pair"));
         }
@@ -234,8 +236,8 @@ impl KeyFile {
         verifying: Verifying,
     ) -> Result<ParsedPublicKey, KeyError> {
         let parse = |pem: Pem| {
-            let certified = pem.parse_x509().ok().map(|it| it.public_key().raw.to_vec());
-            ParsedPublicKey::new(verifying, certified.unwrap_or(pem.contents)).ok()
+            let key_of_certificate = pem.parse_x509().ok().map(|it| it.public_key().raw.to_vec());
+            ParsedPublicKey::new(verifying, key_of_certificate.unwrap_or(pem.contents)).ok()
         };
         let key = self.blocks().find_map(parse);
         let is_rsa = matches!(signing, Signing::Rsa(_));

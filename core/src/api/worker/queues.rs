@@ -248,7 +248,7 @@ impl Inner {
     /// Tells all mirrors that they have missed events up to `revision`.
     fn note_gap(&mut self, revision: i64) {
         for id in self.by_id.keys().copied().collect::<Vec<_>>() {
-            self.update_mirror(id, |queue, _| queue.mirror.gap(revision));
+            self.update_mirror(id, |queue, _| queue.mirror.record_gap(revision));
         }
     }
 

@@ -25,7 +25,7 @@ impl LongEvents {
     /// Creates a cursor at the first event of `revision`. It takes a new hold, unless the revision
     /// is compacted by now and the caller passes an earlier `hold` that still protects the events.
     pub fn new(reader: &Reader, revision: i64, hold: Option<Hold>) -> Self {
-        let fresh = reader.hold();
+        let fresh = reader.hold_events();
         let hold = match hold {
             Some(earlier) if revision <= fresh.compacted() => earlier,
             _ => fresh,
@@ -36,7 +36,7 @@ impl LongEvents {
     }
 
     /// Returns a new cursor at the first event of the same revision.
-    pub fn again(&self) -> Self {
+    pub fn rewound(&self) -> Self {
         Self { next: Some(Revision::start_of(self.revision)), ..self.clone() }
     }
 
@@ -64,6 +64,7 @@ impl LongEvents {
         let Some(from) = self.next.take() else { return Ok(Vec::new()) };
         let (events, next) =
             self.reader.events_within(from, self.last, self.hold.compacted(), bytes, wanted)?;
+        // The hold is checked after the read, because it may end while the read is running.
         let is_over = self.hold.is_over();
         let compacted = self.reader.status.compacted();
         if is_over && self.revision < compacted {

@@ -24,7 +24,7 @@ impl Replica {
         let origin = self.status.state().origin;
         for section in self.own_sums.take_unsent(raft_status.term, raft_status.leader) {
             if raft_status.role == Role::Leader {
-                self.compare(self.config.member, origin, section, outputs);
+                self.compare_section(self.config.member, origin, section, outputs);
             } else {
                 let packet = outputs.packet_to(raft_status.leader);
                 packet.section_sums.push(section);
@@ -35,7 +35,7 @@ impl Replica {
 
     /// On the leader: compares a section checksum with those of the other members. `origin` is the
     /// [`Vote::origin`] of the member's data.
-    pub(super) fn compare(
+    pub(super) fn compare_section(
         &mut self,
         member: u64,
         origin: u64,
@@ -109,7 +109,9 @@ impl Replica {
     /// member has since installed a snapshot that includes that entry, it confirms the repair, and
     /// the leader stops repeating the report. Otherwise it requests a snapshot through `outputs`.
     pub(super) fn handle_difference(&mut self, leader: u64, at: u64, outputs: &mut Outputs) {
-        if self.status.state().was_different && at <= self.applied_at_open {
+        let is_repaired = self.status.state().was_different && at <= self.applied_at_open;
+        if is_repaired {
+            // Sending the index back is the confirmation.
             outputs.packet_to(leader).different_at = at;
         } else {
             outputs.differs_from_majority = true;

@@ -234,7 +234,7 @@ impl Replica {
             changes_members: proposal.changes_members,
             payload: proposal.payload.clone(),
         };
-        if let Err(fault) = forwarded.iter().try_for_each(|it| payload::check(&data(it))) {
+        if let Err(fault) = forwarded.iter().try_for_each(|it| payload::validate(&data(it))) {
             refuse(from, "proposal", fault.cause(), outputs);
             return;
         }
@@ -258,7 +258,7 @@ impl Replica {
             leadership.consistency.record_repaired(from, repaired_at);
         }
         for section in section_sums.into_iter().take(SECTIONS_MAX) {
-            self.compare(from, origin, section, outputs);
+            self.compare_section(from, origin, section, outputs);
         }
     }
 
@@ -291,7 +291,7 @@ fn check_entry(entry: &Entry) -> Result<(), Fault> {
     // The kind 0 is raft's `EntryNormal`. The other kinds change the configuration.
     let changes_members = entry.kind != 0;
     let payload = entry.data.clone();
-    payload::read(&EntryData { changes_members, payload }).map(drop)
+    payload::decode_entry(&EntryData { changes_members, payload }).map(drop)
 }
 
 /// Logs why a packet is refused, and requests that the connection of its sender is closed.

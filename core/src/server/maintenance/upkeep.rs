@@ -10,7 +10,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
 
 use super::flushes::Flushes;
-use super::reclaim::{self, Reclamation};
+use super::reclaim_plan::{self, Reclamation};
 use crate::api::{Context, Freed};
 use crate::clock;
 use crate::replica::{Input, Level};
@@ -69,7 +69,7 @@ pub(crate) fn start(
     let durable = store.durable()?.applied;
     let mut rounds = Rounds {
         flushes: Flushes::new(Arc::clone(&context.replica.status), durable),
-        reclamation: reclaim::start(context, store.clone(), freed, faults.clone())?,
+        reclamation: reclaim_plan::start(context, store.clone(), freed, faults.clone())?,
         context: Arc::clone(context),
         store,
         reported_durable: 0,
@@ -125,7 +125,7 @@ impl Rounds {
         self.report_durable(durable.applied);
         // Without space for a flush, there is no space to rewrite files either.
         if is_reclaim_due && has_flushed {
-            self.reclamation.begin(durable.compacted);
+            self.reclamation.assign_run(durable.compacted);
         }
         Ok(())
     }

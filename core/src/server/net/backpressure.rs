@@ -18,16 +18,20 @@ use tonic::Status;
 use crate::api::limits::{Held, Share, Supply, guarded};
 use crate::api::router::CountedBody;
 
-/// Frames shorter than this may be copies that nothing else has charged to the memory budget. They
-/// are charged together each time that they add up to this length, because a charge for each frame
-/// would slow down watches.
+/// A frame below this length is *short*. It may be a copy of the response's data, which nothing
+/// else has charged to the memory budget, so this file charges it. Longer frames are not charged
+/// here.
 const SHORT_BYTES: usize = 9 << 10;
+/// Short frames are charged together each time that they add up to this length, because a charge
+/// for each frame would slow down watches.
+const CHARGE_BATCH_BYTES: usize = SHORT_BYTES;
 /// The memory that the libraries need for a frame, besides its data.
-const FRAME_BYTES: usize = 400;
+const FRAME_OVERHEAD_BYTES: usize = 400;
 
 pub(super) struct Backpressure {
     body: CountedBody,
-    /// An empty share of the memory budget for buffers, from which the charges are created.
+    /// The client's access to the memory budget for buffers. This share stays empty, because each
+    /// charge is a new share that a guard owns.
     memory: Arc<Share>,
     /// The memory of the short frames since the last charge.
     uncharged_bytes: usize,
@@ -35,7 +39,8 @@ pub(super) struct Backpressure {
     unsent: Option<Arc<Unsent>>,
 }
 
-/// The guarded frames that the library has taken and not yet written. One thread uses it.
+/// The guarded frames that the library has taken and not yet written. Only one thread uses it,
+/// but the owner of a `Bytes` must be `Send`, hence the atomics.
 #[derive(Default)]
 struct Unsent {
     frames: AtomicUsize,
@@ -65,7 +70,8 @@ impl Backpressure {
     /// Whether there is enough memory to yield a frame before the earlier ones are written.
     fn may_run_ahead(&self) -> bool {
         let is_scarce = |kind| self.memory.supply_of(kind) <= Supply::Scarce;
-        self.memory.is_ample() && !is_scarce(Held::Responses) && !is_scarce(Held::Events)
+        let has_ample_buffers = self.memory.is_ample();
+        has_ample_buffers && !is_scarce(Held::Responses) && !is_scarce(Held::Events)
     }
 
     /// Attaches a guard to a long frame, or to the short frame with which a charge becomes due.
@@ -73,8 +79,8 @@ impl Backpressure {
     fn attach_guard(&mut self, frame: Bytes) -> Bytes {
         let mut memory = None;
         if frame.len() < SHORT_BYTES {
-            self.uncharged_bytes += FRAME_BYTES + frame.len();
-            if self.uncharged_bytes < SHORT_BYTES {
+            self.uncharged_bytes += FRAME_OVERHEAD_BYTES + frame.len();
+            if self.uncharged_bytes < CHARGE_BATCH_BYTES {
                 return frame;
             }
             let mut share = self.memory.another();
@@ -99,7 +105,8 @@ impl Body for Backpressure {
             && unsent.frames.load(Relaxed) > 0
             && !self.may_run_ahead()
         {
-            // Guards are dropped on this same thread, so none can go between the check and here.
+            // No wake-up is lost between the check and the registration, because guards are dropped
+            // on this same thread.
             unsent.task.register(cx.waker());
             return Poll::Pending;
         }

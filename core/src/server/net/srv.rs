@@ -24,6 +24,12 @@ const RECORDS_MAX: usize = 32;
 /// The scheme of each `host:port`.
 type Records = BTreeMap<String, &'static str>;
 
+/// The `host:port` of a record, and that of an advertised URL with the same scheme.
+struct Candidate<'a> {
+    record: &'a String,
+    own_authority: &'a str,
+}
+
 /// Returns the members that DNS lists, and this member's name in that list. `advertised` contains
 /// this member's peer URLs, which must match exactly one record.
 pub(crate) async fn discover(
@@ -36,18 +42,18 @@ pub(crate) async fn discover(
         peer_urls: vec![format!("{scheme}://{name}")],
     };
     let cluster: Vec<_> = records.iter().map(member).collect();
-    let listed = cluster.iter().flat_map(|it| it.peer_urls.clone()).collect::<Vec<_>>().join(",");
+    let urls = cluster.iter().flat_map(|it| it.peer_urls.clone()).collect::<Vec<_>>().join(",");
     let own = own_records(&records, advertised).await;
     let [name] = own.as_slice() else {
         return Err(Fault::setting(format!(
-            "{} of the SRV records of {} ({listed}) lead to this member's peer URL {}, and exactly \
+            "{} of the SRV records of {} ({urls}) lead to this member's peer URL {}, and exactly \
              one must; correct the records, or METASTORE_INITIAL_ADVERTISE_PEER_URLS",
             own.len(),
             discovery.domain,
             advertised.join(",")
         )));
     };
-    tracing::info!(domain = discovery.domain, members = listed, "DNS lists the first members");
+    tracing::info!(domain = discovery.domain, members = urls, "DNS lists the first members");
     Ok((cluster, name.clone()))
 }
 
@@ -61,13 +67,12 @@ async fn look_up(discovery: &DiscoverySettings, advertised: &[String]) -> Result
     for (scheme, name) in discovery.records() {
         let found = match timeout(TIMEOUT, resolver.srv_lookup(name.as_str())).await {
             Ok(Ok(found)) => found,
+            Ok(Err(error)) if error.is_no_records_found() => {
+                failures.push(format!("{name}: no records"));
+                continue;
+            }
             Ok(Err(error)) => {
-                let why = if error.is_no_records_found() {
-                    "no records".to_owned()
-                } else {
-                    error.to_string()
-                };
-                failures.push(format!("{name}: {why}"));
+                failures.push(format!("{name}: {error}"));
                 continue;
             }
             Err(_elapsed) => {
@@ -126,12 +131,6 @@ async fn own_records(records: &Records, advertised: &[String]) -> Vec<String> {
         }
     }
     matches
-}
-
-/// The `host:port` of a record, and that of an advertised URL with the same scheme.
-struct Candidate<'a> {
-    record: &'a String,
-    own_authority: &'a str,
 }
 
 /// Resolves `host:port`. A failure gives an empty list, because that member may not be running yet.

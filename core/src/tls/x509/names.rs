@@ -6,6 +6,12 @@ use std::net::IpAddr;
 use x509_parser::asn1_rs::{Any, Class, Tag};
 use x509_parser::prelude::{AttributeTypeAndValue, X509Name};
 
+// The tags of a GeneralName.
+const MAILBOX_TAG: u32 = 1;
+const HOST_TAG: u32 = 2;
+const URI_TAG: u32 = 6;
+const ADDRESS_TAG: u32 = 7;
+
 /// The four types of names that Go supports, from a subjectAltName or from name constraints.
 #[derive(Debug, Default)]
 pub(super) struct GeneralNames {
@@ -25,10 +31,10 @@ impl GeneralNames {
         let text = || str::from_utf8(name.data).ok().filter(|it| it.is_ascii()).map(str::to_owned);
         let is_simple = name.class() == Class::ContextSpecific && name.header.is_primitive();
         match name.tag().0 {
-            1 if is_simple => self.mailboxes.push(text()?),
-            2 if is_simple => self.hosts.push(text()?.to_ascii_lowercase()),
-            6 if is_simple => self.uris.push(text()?),
-            7 if is_simple => self.addresses.push(name.data.to_vec()),
+            MAILBOX_TAG if is_simple => self.mailboxes.push(text()?),
+            HOST_TAG if is_simple => self.hosts.push(text()?.to_ascii_lowercase()),
+            URI_TAG if is_simple => self.uris.push(text()?),
+            ADDRESS_TAG if is_simple => self.addresses.push(name.data.to_vec()),
             _ => self.has_others = true,
         }
         Some(())
@@ -39,6 +45,7 @@ impl GeneralNames {
     }
 }
 
+/// Decodes an IPv4 or IPv6 address. Returns `None` for any other length.
 pub(super) fn address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
@@ -58,9 +65,10 @@ pub(super) fn is_uri(text: &str) -> bool {
         None => target,
     };
     let is_escape = |it: &str| it.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    let authority = rest.strip_prefix("//").and_then(|it| it.split('/').next()?.rsplit('@').next());
+    let authority = rest.strip_prefix("//").and_then(|it| it.split('/').next());
+    let server = authority.and_then(|it| it.rsplit('@').next());
     rest.split('%').skip(1).all(is_escape)
-        && authority.is_none_or(|it| it.is_empty() || is_host_and_port(it))
+        && server.is_none_or(|it| it.is_empty() || is_host_and_port(it))
 }
 
 fn is_scheme(text: &str) -> bool {
@@ -139,7 +147,7 @@ impl Names {
         if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             return self.addresses.contains(&address.to_canonical());
         }
-        // A trailing dot in `host` is ignored, but a name with the same dot matches too.
+        // `host` matches both with and without its trailing dot.
         let written = host.to_ascii_lowercase();
         let host = written.trim_end_matches('.');
         let is_wildcard_for_host = |name: &str| match host.split_once('.') {

@@ -120,8 +120,8 @@ impl Upload {
             pieces.push(self.add_piece(piece)?);
             unread_bytes -= length;
         }
-        // The manifest records the size of the pieces only if the file was split differently than
-        // with the usual size.
+        // The manifest records the size of the pieces only if the usual size would have split the
+        // file differently.
         let has_small_pieces = piece_bytes_max < PIECE_BYTES && piece_bytes_max < bytes;
         let piece_bytes = has_small_pieces.then_some(piece_bytes_max);
         let name = name.to_owned();
@@ -137,7 +137,7 @@ impl Upload {
             let path = piece_path(self.recipients.id(), &hash);
             let piece = self.recipients.encrypt(piece)?;
             let bytes = piece.len() as u64;
-            self.wait_until_in_flight(PIECES_IN_FLIGHT - 1)?;
+            self.wait_until_in_flight_at_most(PIECES_IN_FLIGHT - 1)?;
             let request = self.archive.objects.put_immutable(&path, vec![piece.into()]);
             self.in_flight.push_back((request, bytes));
             self.stored_sizes.insert(PieceKey::of(&path), bytes);
@@ -145,7 +145,7 @@ impl Upload {
         Ok(hash)
     }
 
-    fn wait_until_in_flight(&mut self, in_flight_max: usize) -> Result<()> {
+    fn wait_until_in_flight_at_most(&mut self, in_flight_max: usize) -> Result<()> {
         while self.in_flight.len() > in_flight_max {
             let Some((request, bytes)) = self.in_flight.pop_front() else { break };
             // The renewals show other members that this one still uploads.
@@ -158,7 +158,7 @@ impl Upload {
 
     /// Waits until all pieces have arrived.
     pub fn flush(&mut self) -> Result<()> {
-        self.wait_until_in_flight(0)
+        self.wait_until_in_flight_at_most(0)
     }
 
     /// Writes `manifest`, with the cluster id, the recipients and the files of this upload.

@@ -50,7 +50,7 @@ impl PodSettings {
         errors: &mut Vec<ConfigError>,
     ) -> Option<Self> {
         let kubernetes_urls = fields.kubernetes_url.take_optional(errors, urls::advertised_urls);
-        let survivor = fields.recover_from.take_optional(errors, parse_survivor);
+        let recovery = fields.recover_from.take_optional(errors, parse_recover_from);
         // All values are parsed first, so that their errors are reported outside a StatefulSet too.
         // The fields that identify the pod are placeholders until they are derived below.
         let mut pod = Self {
@@ -76,27 +76,20 @@ impl PodSettings {
         };
 
         pod.stateful_set = stateful_set;
-        if let Some((survivor_name, number)) = &survivor
-            && let Some(ordinal) = pod.ordinal_of(survivor_name)
-        {
-            pod.recover_from = Some(RecoverFrom { ordinal, number: *number });
+        if let Some((survivor_name, number)) = recovery {
+            match pod.ordinal_of(&survivor_name) {
+                Some(ordinal) => pod.recover_from = Some(RecoverFrom { ordinal, number }),
+                None => {
+                    let (reason, remedy) = pod.unknown_pod_texts();
+                    errors.push(fields.recover_from.finding(reason, remedy));
+                }
+            }
         }
-        let no_pod = format!("this is no pod of the StatefulSet {}", pod.stateful_set);
-        let example = format!("write a name such as {}", pod.name_of(0));
-        if survivor.is_some() && pod.recover_from.is_none() {
-            errors.push(fields.recover_from.finding(&no_pod, &example));
-        }
-        if fields.discovery_srv.is_given() {
-            let reason = "a pod of a StatefulSet finds the other members by itself";
-            errors.push(fields.discovery_srv.finding(reason, "remove it"));
-        }
-        if !fields.initial_cluster.text().is_empty() {
-            let reason = "the members are the pods of METASTORE_STATEFUL_SET";
-            errors.push(fields.initial_cluster.finding(reason, "remove one of the two variables"));
-        }
+        refuse_other_member_lists(fields, errors);
 
         let Some(ordinal) = pod.ordinal_of(name) else {
-            errors.push(fields.name.finding(no_pod, example));
+            let (reason, remedy) = pod.unknown_pod_texts();
+            errors.push(fields.name.finding(reason, remedy));
             return None;
         };
         let Some(url) = url_pattern(name, peer_urls) else {
@@ -106,6 +99,12 @@ impl PodSettings {
             return None;
         };
         Some(Self { ordinal, url, ..pod })
+    }
+
+    /// Returns the reason and the remedy of the error for a name that belongs to no pod.
+    fn unknown_pod_texts(&self) -> (String, String) {
+        let reason = format!("this is no pod of the StatefulSet {}", self.stateful_set);
+        (reason, format!("write a name such as {}", self.name_of(0)))
     }
 
     pub fn name_of(&self, ordinal: u32) -> String {
@@ -119,14 +118,18 @@ impl PodSettings {
     /// Returns the ordinal of the pod that has one of these peer URLs, ignoring the scheme. Returns
     /// `None` for a member outside the StatefulSet.
     pub fn ordinal_at(&self, peer_urls: &[String]) -> Option<u32> {
-        let after = &self.url.after;
-        let at = |url: &String| self.ordinal_of(urls::authority(url).strip_suffix(after)?);
-        peer_urls.iter().find_map(at)
+        peer_urls.iter().find_map(|url| {
+            let pod_name = urls::authority(url).strip_suffix(&self.url.after)?;
+            self.ordinal_of(pod_name)
+        })
     }
 
     /// The first `count` pods, sorted by name as every list of members is.
     pub fn first_members(&self, count: u32) -> Vec<ListedMember> {
-        let listed = |at| ListedMember { name: self.name_of(at), peer_urls: vec![self.url_of(at)] };
+        let listed = |ordinal| ListedMember {
+            name: self.name_of(ordinal),
+            peer_urls: vec![self.url_of(ordinal)],
+        };
         let mut members: Vec<_> = (0..count).map(listed).collect();
         members.sort_by(|one, other| one.name.cmp(&other.name));
         members
@@ -136,6 +139,18 @@ impl PodSettings {
     pub fn ordinal_of(&self, name: &str) -> Option<u32> {
         let ordinal = name.strip_prefix(&self.stateful_set)?.strip_prefix('-')?.parse().ok()?;
         (self.name_of(ordinal) == name).then_some(ordinal)
+    }
+}
+
+/// Refuses the settings that list the members, because those are the pods of the StatefulSet.
+fn refuse_other_member_lists(fields: &Fields, errors: &mut Vec<ConfigError>) {
+    if fields.discovery_srv.is_given() {
+        let reason = "a pod of a StatefulSet finds the other members by itself";
+        errors.push(fields.discovery_srv.finding(reason, "remove it"));
+    }
+    if !fields.initial_cluster.text().is_empty() {
+        let reason = "the members are the pods of METASTORE_STATEFUL_SET";
+        errors.push(fields.initial_cluster.finding(reason, "remove one of the two variables"));
     }
 }
 
@@ -152,12 +167,13 @@ fn url_pattern(name: &str, peer_urls: &[String]) -> Option<UrlPattern> {
 
 /// Parses METASTORE_RECOVER_FROM into a pod's name and the number of the recovery: `POD` is the
 /// first recovery from that pod, and `POD:2` is the second.
-fn parse_survivor(text: &str) -> parse::Parsed<(String, u32)> {
+fn parse_recover_from(text: &str) -> parse::Parsed<(String, u32)> {
     let (name, number) = text.split_once(':').unwrap_or((text, "1"));
     let remedy = "write the name of a pod, or the value that its log gives for a further recovery";
     // The highest number is excluded, so that a further recovery can always be numbered.
-    let number = parse::count(1..=u32::MAX - 1)(number);
-    let number = number.map_err(|_| parse::refusal("no number follows the colon", remedy))?;
+    let parse_number = parse::count(1..=u32::MAX - 1);
+    let number =
+        parse_number(number).map_err(|_| parse::refusal("no number follows the colon", remedy))?;
     Ok((parse::name(name)?, number))
 }
 

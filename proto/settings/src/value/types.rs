@@ -53,6 +53,7 @@ impl ListenUrl {
 /// Whether a socket at `wide` receives all connections to `narrow`. Port 0 is a different free port
 /// for each socket.
 pub fn covers(wide: SocketAddr, narrow: SocketAddr) -> bool {
+    // The IPv6 wildcard also receives IPv4 connections, but not the other way round.
     let is_wildcard = wide.ip().is_unspecified() && (wide.is_ipv6() || narrow.is_ipv4());
     wide.port() != 0 && wide.port() == narrow.port() && (is_wildcard || wide.ip() == narrow.ip())
 }
@@ -172,7 +173,7 @@ choice! {
     ReadinessMode { Quorum "quorum" Local "local" }
 }
 choice! {
-    /// What etcd's retention counts.
+    /// Whether etcd's `--auto-compaction-retention` is a time or a number of revisions.
     CompactionMode { Periodic "periodic" Revision "revision" }
 }
 choice! {

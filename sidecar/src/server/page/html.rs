@@ -12,7 +12,9 @@ use crate::report::drawing::{WINDOW_NOTE, drawings};
 use crate::report::headline::{Headline, Item, headline, items};
 use crate::report::model::{Alarm, Check, Probe};
 use crate::report::quotas;
-use crate::report::rows::{Level, Row, Section, reading, sections, stale, status};
+use crate::report::rows::{
+    Level, Row, Section, format_reading, level_and_word, sections, staleness_note,
+};
 use crate::report::traffic::{Bar, Table, events, members, tables};
 use crate::report::usage;
 
@@ -149,7 +151,7 @@ fn verdict(page: &mut Markup, report: &Report, headline: &Headline) {
         finding(page, &item);
     }
     page.raw("</ul>");
-    if let Some(old) = stale(report) {
+    if let Some(old) = staleness_note(report) {
         page.element("<p class=\"advice\">", &old, "</p>");
     }
     probes(page, &report.probes);
@@ -266,12 +268,13 @@ fn checks(page: &mut Markup, checks: &[Check]) {
          <tbody role=\"rowgroup\">",
     );
     for check in checks {
-        let (level, word) = status(check.status);
+        let (level, word) = level_and_word(check.status);
         page.raw("<tr role=\"row\"><th role=\"rowheader\" scope=\"row\">").text(label(&check.name));
         page.element(" <span class=\"note\">", &check.meaning, "</span>");
         page.raw("</th><td role=\"cell\"><b").attribute("class", class(level)).raw(">");
         level_icon(page, level);
-        let measured = check.reason.clone().unwrap_or_else(|| reading(check.reading.as_ref()));
+        let measured =
+            check.reason.clone().unwrap_or_else(|| format_reading(check.reading.as_ref()));
         page.text(word).element("</b></td><td role=\"cell\">", &measured, "</td>");
         page.element("<td role=\"cell\" class=\"note\">", &check.probes.join(", "), "</td></tr>");
     }

@@ -1,5 +1,9 @@
 //! How each step of a member's start changes the facts from which the next step is chosen.
 //!
+//! The [`Facts`] include the contents of the data directory ([`Disk`]), and what this process has
+//! done and learned ([`Known`]). Most flags of [`Disk`] stand for a marker file. `facts.rs`
+//! describes each fact, and `step.rs` each step.
+//!
 //! A real start reads the disk again after each step, so it needs only [`Known::note`]. The test
 //! that visits all states and `validate --explain` perform no steps, so they use [`Facts::assume`],
 //! which also predicts the changes on the disk.
@@ -20,21 +24,30 @@ impl Known {
             StartStep::Force => self.has_forced = true,
             // The data is about to be replaced, so `Prepare` runs again.
             StartStep::BeginPromotion => self.is_prepared = false,
+            // A member that has just joined has the data of its siblings' cluster, so it need not
+            // check that it belongs to that cluster.
+            StartStep::Join(_) => {
+                self.forget_responses();
+                self.has_checked_cluster = true;
+            }
             StartStep::Wait(_)
             | StartStep::Agree(_)
-            | StartStep::Join(_)
             | StartStep::Restore
             | StartStep::Copy
             | StartStep::Promote => {
-                // The other members' responses are stale after these steps.
-                self.siblings = None;
-                self.listed = None;
-                // A member that has just joined has the data of its siblings' cluster, so it need
-                // not check that again.
-                self.has_checked_cluster = matches!(step, StartStep::Join(_));
+                self.forget_responses();
+                self.has_checked_cluster = false;
             }
+            // The other steps leave no record in the process.
             _ => {}
         }
+    }
+
+    /// Discards the other members' responses, which are stale after a step that waits or that
+    /// changes this member's state.
+    fn forget_responses(&mut self) {
+        self.siblings = None;
+        self.listed = None;
     }
 }
 
@@ -44,50 +57,65 @@ impl Facts {
         self.known.note(step);
         let disk = &mut self.disk;
         match step {
-            // The request to set the data aside is withdrawn.
+            // Steps that give up the data, or decide to keep it. `rejoin` is the request to move
+            // the data into `set-aside/`.
+            StartStep::BeginPromotion => disk.rejoin = Some(Rejoin::Promoted),
             StartStep::KeepDamaged => disk.rejoin = None,
             StartStep::SetAside(_) => *disk = after_setting_aside(disk),
+
+            // Steps that clean up after an interrupted start.
             StartStep::DiscardUnfinished => {
                 disk.data = Data::None;
                 disk.is_restored = false;
             }
             StartStep::FinishCreation => disk.is_creating = false,
-            StartStep::Migrate => disk.data = Data::Member,
-            StartStep::Guard => disk.has_guard = true,
             StartStep::DiscardRestore => disk.is_restoring = false,
+
+            // Steps that use up a request for a forced recovery, so that it works only once.
             StartStep::RecordForce => disk.forced = self.wishes.force,
             StartStep::RecordRecovery | StartStep::DropRequest => disk.request = Request::None,
-            StartStep::NameMembers => {
-                disk.is_restored = false;
-                disk.is_restoring = false;
-                disk.omits_peers = false;
-            }
-            StartStep::Agree(list) => {
-                disk.agreed = list.clone();
+
+            // Steps by which a member without data gets some.
+            StartStep::Agree(incarnations) => {
+                disk.agreed = incarnations.clone();
                 disk.has_agreed_names = true;
             }
             StartStep::MarkJoining => disk.is_joining = true,
-            StartStep::BeginPromotion => disk.rejoin = Some(Rejoin::Promoted),
             StartStep::Join(_)
             | StartStep::Create(_)
             | StartStep::Restore
             | StartStep::Copy
             | StartStep::Promote => assume_new_data(disk, step),
-            // Both steps only fetch a snapshot. `Install` then replaces the data with it.
+            // This turns restored data into a new cluster, which completes the restore.
+            StartStep::NameMembers => {
+                disk.is_restored = false;
+                disk.is_restoring = false;
+                disk.omits_peers = false;
+            }
+
+            // Steps that replace wrong or damaged data. The first two only fetch a snapshot, and
+            // `Install` then replaces the data with it.
             StartStep::Replace | StartStep::Repair => disk.has_snapshot = true,
-            StartStep::Prepare if self.wishes.pod.is_some() => disk.is_joining = false,
             StartStep::Install => clear_incoming(disk),
             StartStep::ClearMarkers => {
                 disk.differs = false;
                 disk.is_damaged = false;
                 disk.is_duplicate = false;
             }
+
+            // Steps that make the directory ready for use.
+            StartStep::Migrate => disk.data = Data::Member,
+            StartStep::Guard => disk.has_guard = true,
+            // A pod that has its data no longer needs the marker `JOINING`.
+            StartStep::Prepare if self.wishes.pod.is_some() => disk.is_joining = false,
+
+            // The other steps change none of the facts about the disk.
             _ => {}
         }
     }
 }
 
-/// Changes `disk` as a `step` does that fills an empty directory with the data of a member.
+/// Predicts the effect of `step`, which fills an empty directory with the data of a member.
 fn assume_new_data(disk: &mut Disk, step: &StartStep) {
     disk.data = Data::Member;
     disk.is_creating = false;
@@ -111,7 +139,8 @@ fn clear_incoming(disk: &mut Disk) {
 }
 
 /// The state of the directory after its data has been moved into `set-aside/`. The member then has
-/// no data, and is marked as joining.
+/// no data, and is marked as joining. If the data was moved in order to promote a standby,
+/// `to_promote` records where it is now.
 fn after_setting_aside(disk: &Disk) -> Disk {
     let Disk { is_restoring, has_guard, has_etcd_data, request, .. } = *disk;
     let is_promoted = disk.rejoin == Some(Rejoin::Promoted);

@@ -3,7 +3,11 @@
 //!
 //! The queue contains the keys below the lock's name, ordered by create revision. A *place* is a
 //! key with its create revision. The first place holds the lock or *leads* the election, and an
-//! *observer* is a client that watches the leader's value. `bytes_max` limits the queue's memory.
+//! *observer* is a client that watches the leader's value.
+//!
+//! The functions that add keys take `bytes_max`, the limit of the queue's memory. Above that limit
+//! the queue drops its last places. If only dropped places are left, the queue is *exhausted*, and
+//! must be read from the store again.
 
 use std::collections::VecDeque;
 
@@ -76,8 +80,8 @@ impl Mirror {
         matches!(self.state, State::Current)
     }
 
-    /// The first place, and a revision since which it has been the first. `None`: the queue is
-    /// empty, or the mirror is not current.
+    /// Returns the first place, and a revision since which it has been the first. Returns `None` if
+    /// the queue is empty, or if the mirror is not current.
     pub fn first(&self) -> Option<(&Place, i64)> {
         self.queue.first().map(|place| (place, self.first_since))
     }
@@ -87,11 +91,10 @@ impl Mirror {
     }
 
     /// Returns the next message for an observer that has seen everything up to the revision `seen`,
-    /// or `None` if it is up to date. `floor` is the revision at which the observer began. Versions
-    /// up to `floor` are not replayed, because each is either obsolete or is reported as
-    /// [`News::Leads`].
-    pub fn news(&self, seen: i64, floor: i64) -> Option<News> {
-        let is_new = |kv: &&KeyValue| kv.version.modified.main > seen.max(floor);
+    /// or `None` if it is up to date. Versions up to the revision `began_at`, at which the observer
+    /// began, are not replayed, because each is either obsolete or is reported as [`News::Leads`].
+    pub fn news(&self, seen: i64, began_at: i64) -> Option<News> {
+        let is_new = |kv: &&KeyValue| kv.version.modified.main > seen.max(began_at);
         if let Some(kv) = self.recent_versions.iter().find(is_new) {
             return Some(News::Put(kv.clone()));
         }
@@ -107,8 +110,8 @@ impl Mirror {
     /// were collected meanwhile. The mirror is then current, unless it has missed a later change.
     pub fn finish_load(&mut self, queue: Queue, revision: i64, bytes_max: usize) {
         // The mirror is reset first, so both early returns leave it stale.
-        let before = std::mem::take(self);
-        let State::Loading(backlog) = before.state else { return };
+        let previous = std::mem::take(self);
+        let State::Loading(backlog) = previous.state else { return };
         if backlog.missing_until > revision {
             return;
         }
@@ -134,7 +137,7 @@ impl Mirror {
 
     /// Records that events up to `revision` were dropped. If the mirror needed any of them, it must
     /// be loaded again.
-    pub fn gap(&mut self, revision: i64) {
+    pub fn record_gap(&mut self, revision: i64) {
         match &mut self.state {
             State::Loading(backlog) => backlog.missing_until = backlog.missing_until.max(revision),
             State::Current if revision > self.read_at => self.invalidate(),
@@ -144,6 +147,8 @@ impl Mirror {
 
     /// Applies an event for a key of this queue. Returns whether the first place or its version has
     /// changed. The mirror must not be queried until all events of the revision have been applied.
+    ///
+    /// If the queue has observers (`is_observed`), a new version of the leader is kept for them.
     pub fn follow(&mut self, event: &Event, is_observed: bool, bytes_max: usize) -> bool {
         let at = event.at.main;
         let key = &event.key;
@@ -190,7 +195,7 @@ impl Mirror {
         was_first || is_first
     }
 
-    /// Keeps a version of the leading key for observers.
+    /// Keeps for observers the version that the leading key has just got, at `changed_at`.
     fn keep_for_observers(&mut self, key: &Bytes, version: &Version) {
         // If one transaction creates several keys, only the smallest ever leads. A version that was
         // kept for the same revision is therefore replaced.
@@ -273,7 +278,7 @@ mod tests {
         for (read_at, is_current) in [(6, false), (7, true)] {
             let mut mirror = Mirror::default();
             mirror.begin_load();
-            mirror.gap(7);
+            mirror.record_gap(7);
             mirror.finish_load(Queue::default(), read_at, usize::MAX);
             assert_eq!(mirror.is_current(), is_current);
         }
@@ -295,7 +300,7 @@ mod tests {
                     store.remove(&key);
                 }
                 match chance {
-                    0 => mirror.gap(at),
+                    0 => mirror.record_gap(at),
                     _ => drop(mirror.follow(&event(at, key, create), true, bytes_max)),
                 }
                 if let Some((queue, revision)) = read.take_if(|_| chance < 10) {

@@ -162,10 +162,10 @@ impl Value<'_> {
         let has_breaks = text.contains('\r') || text.contains('\n');
         let joined = has_breaks.then(|| text.replace(['\r', '\n'], ""));
         let text = joined.as_deref().unwrap_or(text);
-        let digits = text.trim_end_matches('=').len();
+        let digit_count = text.trim_end_matches('=').len();
         // Four digits of base64 encode three bytes.
-        self.begin_bytes(digits * 3 / 4);
-        let is_padded_well = digits == text.len() || text.len().is_multiple_of(4);
+        self.begin_bytes(digit_count * 3 / 4);
+        let is_padded_well = digit_count == text.len() || text.len().is_multiple_of(4);
         if !is_padded_well {
             return Err(self.refusal());
         }
@@ -273,6 +273,7 @@ impl<'de> Visitor<'de> for Value<'_> {
             return Err(self.refusal());
         }
         let Self { field, out, .. } = self;
+        // Each element appends itself to `out` as it is parsed.
         while list.next_element_seed(Value { field, is_element: true, out })?.is_some() {}
         Ok(())
     }

@@ -2,7 +2,8 @@
 //!
 //! A client can ask with a *progress request*, whose response covers all watchers of its stream. A
 //! single watcher can also ask for periodic *progress notifications*. Both report the revision of
-//! the hub, which is the newest revision whose events the worker has passed to its watchers.
+//! the hub, which is the newest revision whose events the worker has passed to its watchers. A
+//! watcher is *live* if it has received all those events, and *lags* otherwise.
 
 use std::sync::Arc;
 

@@ -25,6 +25,23 @@ pub(super) struct Recovered {
     pub contents: Contents,
 }
 
+struct ReadSegment {
+    /// Whether the segment is marked as full, so that the log continues in the next segment.
+    is_full: bool,
+    outcome: RecordsOutcome,
+}
+
+/// What became of the records of a segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RecordsOutcome {
+    Added,
+    /// A record replaces entries that precede the first segment, which a crash during the removal
+    /// of old segments can cause. That record and the rest of its segment were skipped, and the log
+    /// starts afresh with the next segment. The skipped segments stay on disk until the next
+    /// truncation.
+    Skipped,
+}
+
 /// Reads and verifies every record. `found` contains all segments, in the order of their numbers.
 pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<Recovered, Fault> {
     let mut remaining = retire_segments_before_reset(directory, found)?;
@@ -35,68 +52,55 @@ pub(super) fn recover(directory: &LogDirectory, found: Vec<Segment>) -> Result<R
     let mut contents = Contents::after(first.base, first.hard_state);
     let mut next_number = first.number;
     let mut full = VecDeque::new();
-    let mut previous_records = Records::Added;
+    let mut previous_outcome = RecordsOutcome::Added;
     while let Some(mut segment) = remaining.pop_front() {
         let header = *segment.header();
         if header.number != next_number {
-            break;
+            return Err(missing_segment(directory, next_number));
         }
-        if previous_records == Records::Skipped {
+        if previous_outcome == RecordsOutcome::Skipped {
             contents = Contents::after(header.base, header.hard_state);
         }
         if header.base != contents.terms.last() {
             return Err(segment.damaged(0, "it does not continue the file before it"));
         }
-        let ReadSegment { is_full, records } = read_segment(&mut segment, &mut contents)?;
+        let ReadSegment { is_full, outcome } = read_segment(&mut segment, &mut contents)?;
         if is_full {
-            previous_records = records;
+            previous_outcome = outcome;
             full.push_back(segment.closed());
             next_number += 1;
             continue;
         }
-        if records == Records::Skipped {
+        if outcome == RecordsOutcome::Skipped {
             return Err(segment.damaged(0, "it replaces entries from before the oldest file"));
         }
         segment.erase_torn_end()?;
-        remove_prepared(directory, &segment, remaining)?;
+        remove_unused_successor(directory, &segment, remaining)?;
         return Ok(Recovered { full, active: segment, contents });
     }
     // The last segment that was read is marked as full, so its successor must exist.
-    let missing = directory.path_of(next_number);
-    Err(damaged(format!("{}: this file of the raft log is missing", missing.display())))
+    Err(missing_segment(directory, next_number))
 }
 
-struct ReadSegment {
-    /// Whether the segment is marked as full, so that the log continues in the next segment.
-    is_full: bool,
-    records: Records,
-}
-
-/// What became of the records of a segment.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Records {
-    Added,
-    /// A record replaces entries that precede the first segment, which a crash during the removal
-    /// of old segments can cause. That record and the rest of its segment were skipped, and the log
-    /// starts afresh with the next segment. The skipped segments stay on disk until the next
-    /// truncation.
-    Skipped,
+fn missing_segment(directory: &LogDirectory, number: u64) -> Fault {
+    let path = directory.path_of(number);
+    damaged(format!("{}: this file of the raft log is missing", path.display()))
 }
 
 /// Reads all records of `segment`, and adds them to `contents` unless they must be skipped.
 fn read_segment(segment: &mut Segment, contents: &mut Contents) -> Result<ReadSegment, Fault> {
     let number = segment.header().number;
-    let mut records = Records::Added;
+    let mut outcome = RecordsOutcome::Added;
     let is_full = segment.read_all(&mut |offset, record| {
         if contents.replaces_truncated_entries(record) {
-            records = Records::Skipped;
+            outcome = RecordsOutcome::Skipped;
         }
-        match records {
-            Records::Added => contents.add(number, offset, record),
-            Records::Skipped => Ok(()),
+        match outcome {
+            RecordsOutcome::Added => contents.add(number, offset, record),
+            RecordsOutcome::Skipped => Ok(()),
         }
     })?;
-    Ok(ReadSegment { is_full, records })
+    Ok(ReadSegment { is_full, outcome })
 }
 
 /// Retires the segments that precede the newest reset of the log, and returns the other segments.
@@ -105,26 +109,26 @@ fn retire_segments_before_reset(
     directory: &LogDirectory,
     mut found: Vec<Segment>,
 ) -> Result<VecDeque<Segment>, Fault> {
-    let first = found.iter().rposition(|segment| segment.header().resets).unwrap_or(0);
-    for old in found.drain(..first) {
+    let newest_reset = found.iter().rposition(|segment| segment.header().resets).unwrap_or(0);
+    for old in found.drain(..newest_reset) {
         directory.retire(&old)?;
     }
     Ok(found.into())
 }
 
-/// Removes the segment that an interrupted rollover has created after `active`, if there is one.
-/// That segment must be empty, because records are written to it only after `active` is marked as
-/// full. Anything else in `newer` is damage.
-fn remove_prepared(
+/// Removes the segment that an interrupted switch to a new file has created after `active`, if
+/// there is one. That segment must be empty, because records are written to it only after `active`
+/// is marked as full. Anything else in `newer` is damage.
+fn remove_unused_successor(
     directory: &LogDirectory,
     active: &Segment,
     mut newer: VecDeque<Segment>,
 ) -> Result<(), Fault> {
-    let Some(prepared) = newer.pop_front() else { return Ok(()) };
-    if !newer.is_empty() || !prepared.is_empty()? {
+    let Some(successor) = newer.pop_front() else { return Ok(()) };
+    if !newer.is_empty() || !successor.is_empty()? {
         return Err(active.damaged(active.end(), "a record is damaged, and there are newer files"));
     }
-    directory.remove(&prepared)
+    directory.remove(&successor)
 }
 
 /// The in-memory summary of the log: its hard state, and the terms and positions of its entries.

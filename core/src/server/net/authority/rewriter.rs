@@ -52,7 +52,7 @@ enum Mode {
 
 /// The header of a frame.
 #[derive(Clone, Copy)]
-struct Head {
+struct FrameHead {
     length: usize,
     kind: u8,
     flags: u8,
@@ -61,7 +61,7 @@ struct Head {
 
 /// A header block, put together from its frames.
 struct Block<'f> {
-    first: Head,
+    first: FrameHead,
     priority: &'f [u8],
     fields: Vec<u8>,
 }
@@ -113,11 +113,11 @@ impl Rewriter {
 
     fn pull_frame(&mut self) -> Option<Bytes> {
         if self.passing_bytes == 0 {
-            let head = Head::read(&self.input)?;
+            let head = FrameHead::read(&self.input)?;
             if head.kind == HEADERS {
                 return self.pull_headers(head);
             }
-            self.passing_bytes = Head::BYTES + head.length;
+            self.passing_bytes = FrameHead::BYTES + head.length;
         }
         let count = self.passing_bytes.min(self.input.len());
         self.passing_bytes -= count;
@@ -126,11 +126,11 @@ impl Rewriter {
 
     /// Collects the header block that begins with the frame `first`, and returns the bytes for h2.
     /// Returns `None` while the block is incomplete.
-    fn pull_headers(&mut self, first: Head) -> Option<Bytes> {
+    fn pull_headers(&mut self, first: FrameHead) -> Option<Bytes> {
         loop {
-            let head = Head::read(self.input.get(self.held_bytes..)?)?;
+            let head = FrameHead::read(self.input.get(self.held_bytes..)?)?;
             let continues = head.kind == CONTINUATION && head.stream == first.stream;
-            let end = self.held_bytes + Head::BYTES + head.length;
+            let end = self.held_bytes + FrameHead::BYTES + head.length;
             let is_too_large = head.length > PAYLOAD_MAX || end > self.header_bytes_max;
             let is_interrupted = self.held_bytes > 0 && !continues;
             if is_too_large || is_interrupted {
@@ -141,10 +141,7 @@ impl Rewriter {
             }
             self.held_bytes = end;
             if head.flags & END_HEADERS != 0 {
-                return match self.rewrite_held_block() {
-                    Some(frames) => Some(frames),
-                    None => Some(self.stop_rewriting()),
-                };
+                return Some(self.rewrite_held_block().unwrap_or_else(|| self.stop_rewriting()));
             }
         }
     }
@@ -179,18 +176,21 @@ impl Rewriter {
         }
         self.mode = Mode::Refused;
         let mut frame = Vec::new();
-        Head { length: 0, kind: CONTINUATION, flags: END_HEADERS, stream: 0 }.write(&mut frame);
+        FrameHead { length: 0, kind: CONTINUATION, flags: END_HEADERS, stream: 0 }
+            .write(&mut frame);
         frame.into()
     }
 }
 
-impl Head {
+impl FrameHead {
     const BYTES: usize = 9;
+    /// The size of the field `length`.
+    const LENGTH_BYTES: usize = 3;
 
     fn read(bytes: &[u8]) -> Option<Self> {
         let mut bytes = bytes.get(..Self::BYTES)?;
         Some(Self {
-            length: bytes.get_uint(3) as usize,
+            length: bytes.get_uint(Self::LENGTH_BYTES) as usize,
             kind: bytes.get_u8(),
             flags: bytes.get_u8(),
             // The highest bit is reserved.
@@ -199,7 +199,7 @@ impl Head {
     }
 
     fn write(self, output: &mut Vec<u8>) {
-        output.put_uint(self.length as u64, 3);
+        output.put_uint(self.length as u64, Self::LENGTH_BYTES);
         output.put_slice(&[self.kind, self.flags]);
         output.put_u32(self.stream);
     }
@@ -223,26 +223,27 @@ impl<'f> Block<'f> {
     }
 }
 
-fn take_frame<'f>(frames: &mut &'f [u8]) -> Option<(Head, &'f [u8])> {
-    let head = Head::read(frames.split_off(..Head::BYTES)?)?;
+fn take_frame<'f>(frames: &mut &'f [u8]) -> Option<(FrameHead, &'f [u8])> {
+    let head = FrameHead::read(frames.split_off(..FrameHead::BYTES)?)?;
     Some((head, frames.split_off(..head.length)?))
 }
 
 /// Encodes a HEADERS frame like `first` but without padding, followed by as many CONTINUATION
 /// frames as `payload` needs.
-fn encode_frames(first: Head, mut payload: &[u8]) -> Bytes {
-    let mut output = Vec::with_capacity(payload.len() + Head::BYTES);
+fn encode_frames(first: FrameHead, mut payload: &[u8]) -> Bytes {
+    let mut output = Vec::with_capacity(payload.len() + FrameHead::BYTES);
     let mut kind = HEADERS;
     let mut flags = first.flags & (END_STREAM | PRIORITY);
     while payload.len() > PAYLOAD_MAX {
         let (part, rest) = payload.split_at(PAYLOAD_MAX);
-        Head { length: part.len(), kind, flags, ..first }.write(&mut output);
+        FrameHead { length: part.len(), kind, flags, ..first }.write(&mut output);
         output.extend_from_slice(part);
         kind = CONTINUATION;
         flags = 0;
         payload = rest;
     }
-    Head { length: payload.len(), kind, flags: flags | END_HEADERS, ..first }.write(&mut output);
+    FrameHead { length: payload.len(), kind, flags: flags | END_HEADERS, ..first }
+        .write(&mut output);
     output.extend_from_slice(payload);
     output.into()
 }
@@ -260,7 +261,7 @@ mod tests {
 
     fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
         let mut frame = Vec::new();
-        Head { length: payload.len(), kind, flags, stream }.write(&mut frame);
+        FrameHead { length: payload.len(), kind, flags, stream }.write(&mut frame);
         [&frame, payload].concat()
     }
 
@@ -280,7 +281,7 @@ mod tests {
             for part in input.chunks(size) {
                 rewriter.push(part);
                 output.extend(std::iter::from_fn(|| rewriter.pull()).flatten());
-                assert!(rewriter.input.len() <= LIMIT + Head::BYTES);
+                assert!(rewriter.input.len() <= LIMIT + FrameHead::BYTES);
             }
             (output, rewriter.is_done())
         });

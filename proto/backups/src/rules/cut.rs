@@ -458,7 +458,13 @@ impl<'a> Search<'a> {
         let mut revision = self.stretch.first.revision;
         while low < high {
             let middle = low + (high - low) / 2;
-            let writes = self.reader.writes_of(middle)?;
+            // A link without writes gives no direction, so the nearest one before it decides.
+            let mut link_at = middle;
+            let mut writes = self.reader.writes_of(link_at)?;
+            while writes.is_empty() && link_at > low {
+                link_at -= 1;
+                writes = self.reader.writes_of(link_at)?;
+            }
             let is_past = |write: &&Write| {
                 write.position.index <= last
                     && write.time.map_or(write.latest_ms, clock) <= self.target_ms
@@ -468,9 +474,8 @@ impl<'a> Search<'a> {
                     revision = write.revision;
                     low = middle + 1;
                 }
-                // A link without writes gives no direction, and the search goes on after it.
                 None if writes.is_empty() => low = middle + 1,
-                None => high = middle,
+                None => high = link_at,
             }
         }
         Ok(revision)

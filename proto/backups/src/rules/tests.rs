@@ -458,3 +458,43 @@ fn a_timeline_has_ended_when_it_is_silent_for_two_of_its_log_intervals() {
         assert!(!is_clear(interval_s, silent_s - 1) && is_clear(interval_s, silent_s));
     }
 }
+
+#[test]
+fn segments_without_writes_do_not_lower_the_revisions_that_an_uncertain_time_offers() {
+    /// Only these entries are writes. The object store's clock is 6 hours ahead of the leader's.
+    struct Skewed(Vec<u64>);
+    impl Contents for Skewed {
+        fn manifest(&self, name: &BackupName) -> Result<Manifest> {
+            ByNames.manifest(name)
+        }
+
+        fn entries(&self, link: &Link) -> Result<Vec<Entry>> {
+            let mut entries = ByNames.entries(link)?;
+            for entry in &mut entries {
+                let mut data = Vec::new();
+                if self.0.contains(&entry.index) {
+                    prost::encoding::sint64::encode(11, &(6 * HOUR), &mut data);
+                }
+                entry.data = data.into();
+            }
+            Ok(entries)
+        }
+
+        fn now_ms(&self) -> i64 {
+            ByNames.now_ms()
+        }
+    }
+    let segments = (11..=20).map(|index| segment(1, index, index)).collect();
+    let catalog = listing(vec![backup(1, 10)], segments);
+    for pattern in 0..1 << 7 {
+        let mut writes: Vec<u64> = (11..18).filter(|it| pattern >> (it - 11) & 1 == 1).collect();
+        writes.extend([18, 20]);
+        let by_store = writes.iter().copied().rfind(|it| it + 6 <= 18).unwrap_or(10);
+        let until = Until::Time(at(18) + HOUR / 2);
+        let error = super::plan::plan(&catalog, until, &Skewed(writes), &command).unwrap_err();
+        let by_leader = "by the leader's clock it is revision 18:";
+        let by_store = format!("by the object store's clock it is revision {by_store}:");
+        let offers_both = error.message.contains(by_leader) && error.message.contains(&by_store);
+        assert!(offers_both, "{pattern:07b}: {error}");
+    }
+}

@@ -29,6 +29,7 @@ pub struct RaftStatus {
     pub term: u64,
     /// The id of the leader; 0: unknown.
     pub leader: u64,
+    /// The index of the newest entry that this member knows to be committed.
     pub commit: u64,
     /// This member votes, and no other member does.
     pub is_sole_voter: bool,
@@ -91,6 +92,7 @@ impl Driver {
                 id,
                 votes: voters.contains(&id),
                 matched: progress.matched,
+                // Responses that are older than an election timeout are removed from this map.
                 is_active: self.responded_at.contains_key(&id),
             })
             .collect();

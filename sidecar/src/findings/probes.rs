@@ -19,6 +19,8 @@ const NO_QUORUM_IN_POD: &str = "Writes and linearizable reads fail. Check why th
     of members. If their volumes are lost, name the surviving pod in the \
     chart's value recoverFrom: docs/operations/recovery.md, \"When a majority is lost\".";
 
+/// Returns `None` if no probe fails. Outside a pod, a member that was removed from its cluster gets
+/// the advice for that case, whichever probe fails.
 pub(super) fn finding(facts: &Facts<'_>) -> Option<Finding> {
     let mut found = most_serious(facts)?;
     if is_removed(facts) && !facts.tunable.is_in_pod {
@@ -82,8 +84,9 @@ fn silence(facts: &Facts<'_>) -> Option<Finding> {
 fn no_quorum(facts: &Facts<'_>) -> Option<Finding> {
     let quorum = Quorum::of(facts.members());
     let mut checks = facts.verdict.checks_of(Probe::Health);
+    let lacks_majority = quorum.spare().is_none();
     let is_lost = !quorum.unreachable.is_empty()
-        && quorum.spare().is_none()
+        && lacks_majority
         && checks.any(|check| check.name == "linearizable_read" && check.failure().is_some());
     if !is_lost {
         return None;

@@ -1,10 +1,6 @@
 //! Computes the result of each health check from what the sidecar has observed of core.
 //! `evaluate_tests.rs` is the specification. The table shows which probes each check affects.
-//!
-//! Liveness fails only on positive evidence that lasted for the whole window: core answered before
-//! and does not answer any more, or its loops make no progress although core reports no long
-//! operation (such as a sync), or its reads of its own store fail. It never fails because of a lost
-//! quorum, a full or slow disk, an alarm, or a pause of the sidecar itself.
+//! The checks of the probe `live` are in `liveness.rs`.
 //!
 //! | check | startup | live | ready | health |
 //! |---|---|---|---|---|
@@ -29,9 +25,10 @@
 //! started is not ready until it has caught up, because a rollout would otherwise restart the next
 //! member too early.
 //!
-//! A missing leader or a failed read counts after several consecutive responses (`trend.rs`); all
-//! other facts count at once. A field that an older core does not send is `unknown`, which fails no
-//! probe. In a phase that this sidecar does not know, core is not ready, but it is not restarted.
+//! A missing leader or a failed local read counts after several consecutive responses (`trend.rs`);
+//! all other facts count at once. A field that an older core does not send is `unknown`, which
+//! fails no probe. In a phase that this sidecar does not know, core is not ready, but it is not
+//! restarted.
 
 use std::time::Duration;
 
@@ -39,35 +36,33 @@ use metastore_messages::admin::{AlarmKind, Consensus, Liveness, ObserveResponse,
 use metastore_settings::{HealthSettings, ReadinessMode};
 use tokio::time::Instant;
 
+use super::liveness::LivenessChecks;
 use super::observation::Observation;
-use super::response::{
-    declares_operation, is_same_process, lag_behind_leader, phase, phase_in_words,
-};
-use super::trend::{Debounced, LAG_MAX, Streak, Thresholds};
+use super::response::{is_same_process, lag_behind_leader, phase, phase_in_words};
+use super::trend::{Debounced, LAG_MAX, Thresholds};
 use super::verdict::{Check, OBSERVED, Part, Probe, Reading, Status, Verdict};
 use crate::admin::client::CoreError;
 
-/// Liveness fails only after this many consecutive bad observations. Fewer prove nothing, because
-/// the sidecar or the machine may have been paused between two observations.
-const PROOF_MIN: u32 = 3;
+/// For 10 s after its start, a member may not have heard from an existing leader yet.
+const LEADER_HEARD_MS: u64 = 10_000;
 
 /// Evaluates all checks for an observation.
 pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Instant) -> Verdict {
     let age = observation.latest.as_ref().map(|latest| now.duration_since(latest.at));
-    let freshness = observed(observation, age, settings.observation_max_age);
-    let fresh_response = if freshness == Status::Ok { observation.response() } else { None };
+    let observed = observed_status(observation, age, settings.observation_max_age);
+    let fresh_response = if observed == Status::Ok { observation.response() } else { None };
     let state = StateChecks { observation, settings, fresh_response, response_age: age };
-    let progress = LivenessChecks {
+    let liveness = LivenessChecks {
         observation,
         window: settings.liveness_window,
         is_response_fresh: fresh_response.is_some(),
     };
 
     let checks = [
-        state.observed(freshness),
-        progress.answering(),
-        progress.ticking(),
-        progress.applying(),
+        state.observed(observed),
+        liveness.answering(),
+        liveness.ticking(),
+        liveness.applying(),
         state.opened(),
         state.serving(),
         state.accepting(),
@@ -76,7 +71,7 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
         state.linearizable_read(),
         state.non_learner(),
         state.serializable_read(),
-        progress.local_read(),
+        liveness.serializable_read(),
         state.caught_up(),
         state.disk_responds(),
         state.writable(),
@@ -90,7 +85,7 @@ pub fn evaluate(observation: &Observation, settings: &HealthSettings, now: Insta
 }
 
 /// The checks that do not affect liveness. Each method builds the check of the same name: it names
-/// the probes, and takes the status from one of the functions below.
+/// the probes, and takes the status from the function `<name>_status` below.
 struct StateChecks<'a> {
     observation: &'a Observation,
     settings: &'a HealthSettings,
@@ -108,26 +103,31 @@ impl StateChecks<'_> {
     }
 
     fn opened(&self) -> Check {
-        let status = self.status_by(|response| opened(response, self.observation));
+        let status = self.status_by(|response| opened_status(response, self.observation));
         Check::new("opened", Part::Store, &[Probe::Startup], status)
     }
 
     fn serving(&self) -> Check {
-        Check::new("serving", Part::Store, &[Probe::Ready, Probe::Health], self.status_by(serving))
+        Check::new(
+            "serving",
+            Part::Store,
+            &[Probe::Ready, Probe::Health],
+            self.status_by(serving_status),
+        )
     }
 
     fn accepting(&self) -> Check {
-        let status = accepting(self.consensus_while_serving());
+        let status = accepting_status(self.consensus_while_serving());
         Check::new("accepting", Part::Store, &[Probe::Ready, Probe::Health], status)
     }
 
     fn data_corruption(&self) -> Check {
-        let status = self.status_by(no_corruption);
+        let status = self.status_by(data_corruption_status);
         Check::new("data_corruption", Part::Store, &[Probe::Ready, Probe::Health], status)
     }
 
     fn space(&self) -> Check {
-        Check::new("space", Part::Disk, &[Probe::Health], self.status_by(no_other_alarm))
+        Check::new("space", Part::Disk, &[Probe::Health], self.status_by(space_status))
     }
 
     fn linearizable_read(&self) -> Check {
@@ -136,31 +136,31 @@ impl StateChecks<'_> {
             ReadinessMode::Local => &[Probe::Health],
         };
         let consensus = self.consensus_while_serving();
-        let has_leader = self.observation.trend.leader;
+        let leader_trend = self.observation.trend.leader;
         let thresholds = Thresholds::from(self.settings);
-        let status = linearizable_read(consensus, has_leader);
+        let status = linearizable_read_status(consensus, leader_trend);
         Check::new("linearizable_read", Part::Raft, probes, status)
-            .with_reading(consensus.is_some().then(|| contrary_responses(has_leader, thresholds)))
+            .with_reading(consensus.is_some().then(|| contrary_responses(leader_trend, thresholds)))
     }
 
     fn non_learner(&self) -> Check {
         let consensus = self.fresh_response.and_then(|response| response.consensus.as_ref());
-        Check::new("non_learner", Part::Raft, &[Probe::Ready], non_learner(consensus))
+        Check::new("non_learner", Part::Raft, &[Probe::Ready], non_learner_status(consensus))
     }
 
     fn serializable_read(&self) -> Check {
         let probes = &[Probe::Startup, Probe::Ready, Probe::Health];
-        let can_read = self.observation.trend.local_read;
+        let read_trend = self.observation.trend.local_read;
         let thresholds = Thresholds::from(self.settings);
         let liveness = self.fresh_response.and_then(|response| response.liveness.as_ref());
-        let status = serializable_read(self.fresh_response, can_read);
+        let status = serializable_read_status(self.fresh_response, read_trend);
         Check::new("serializable_read", Part::Store, probes, status)
-            .with_reading(liveness.is_some().then(|| contrary_responses(can_read, thresholds)))
+            .with_reading(liveness.is_some().then(|| contrary_responses(read_trend, thresholds)))
             .with_age(read_age(liveness, self.response_age))
     }
 
     fn caught_up(&self) -> Check {
-        let status = caught_up(self.fresh_response, self.observation.trend.has_caught_up);
+        let status = caught_up_status(self.fresh_response, self.observation.trend.has_caught_up);
         let lag = self.fresh_response.map(lag_behind_leader);
         Check::new("caught_up", Part::Raft, &[Probe::Ready], status)
             .with_reading(lag.map(|lag| Reading::count(lag, LAG_MAX, "entries")))
@@ -168,12 +168,12 @@ impl StateChecks<'_> {
 
     fn disk_responds(&self) -> Check {
         let liveness = self.fresh_response.and_then(|response| response.liveness.as_ref());
-        let status = liveness.map_or(Status::Unknown, disk_responds);
+        let status = liveness.map_or(Status::Unknown, disk_responds_status);
         Check::new("disk_responds", Part::Disk, &[Probe::Health], status)
     }
 
     fn writable(&self) -> Check {
-        Check::new("writable", Part::Disk, &[Probe::Health], self.status_by(writable))
+        Check::new("writable", Part::Disk, &[Probe::Health], self.status_by(writable_status))
     }
 
     /// Applies `rule` to the fresh response. Without one, the status is unknown.
@@ -188,7 +188,7 @@ impl StateChecks<'_> {
 }
 
 /// Fails at once if core does not listen, and otherwise if no response is newer than `age_max`.
-fn observed(observation: &Observation, age: Option<Duration>, age_max: Duration) -> Status {
+fn observed_status(observation: &Observation, age: Option<Duration>, age_max: Duration) -> Status {
     let Some(age) = age else {
         return Status::Failed(match &observation.refusal {
             None => "core has not answered yet".to_owned(),
@@ -201,131 +201,8 @@ fn observed(observation: &Observation, age: Option<Duration>, age_max: Duration)
     ok_if(age <= age_max, || "stale".to_owned())
 }
 
-/// The checks of liveness.
-struct LivenessChecks<'a> {
-    observation: &'a Observation,
-    window: Duration,
-    /// Whether core's newest response is fresh. In a stale response a failure still counts, and a
-    /// success becomes unknown.
-    is_response_fresh: bool,
-}
-
-impl LivenessChecks<'_> {
-    /// Fails if core was silent for the whole window. The silence is measured up to the last failed
-    /// call, not up to now: while the sidecar does not call core, it has no evidence.
-    fn answering(&self) -> Check {
-        let silence = self.observation.silence.as_ref();
-        let lasted = silence.map(|silence| silence.until.duration_since(silence.since));
-        let is_proven = silence.is_some_and(|silence| {
-            // A core that never answered and does not listen has not been started yet: the startup
-            // probe decides about it. A core that accepts a connection and says nothing hangs.
-            let was_there =
-                self.observation.latest.is_some() || matches!(silence.cause, CoreError::Silent(_));
-            was_there && silence.calls >= PROOF_MIN && lasted >= Some(self.window)
-        });
-        let status = match silence {
-            Some(silence) if is_proven => Status::Failed(format!(
-                "core has not answered for {}s: {}",
-                lasted.unwrap_or_default().as_secs(),
-                silence.cause
-            )),
-            Some(_) | None => Status::Ok,
-        };
-        Check::new("answering", Part::Store, &[Probe::Live], status)
-            .with_reading(Reading::seconds(lasted.unwrap_or_default(), self.window))
-    }
-
-    /// Fails if the consensus loop is stuck in two consecutive responses of the same process. One
-    /// is not enough: after a pause of the whole machine, core may answer before its loop runs
-    /// again.
-    fn ticking(&self) -> Check {
-        let stuck = |response| stuck_for(response).filter(|age| *age > self.window);
-        let previous = self.observation.previous.as_ref();
-        let status = self.response_with_liveness().map_or(Status::Unknown, |newest| {
-            let previous = previous.filter(|previous| is_same_process(previous, newest));
-            match (stuck(newest), previous.and_then(stuck)) {
-                (Some(age), Some(_)) => Status::Failed(format!(
-                    "the consensus loop has not moved for {}s",
-                    age.as_secs()
-                )),
-                _ => self.success(),
-            }
-        });
-        let liveness =
-            self.response_with_liveness().and_then(|response| response.liveness.as_ref());
-        let age = liveness.map(|liveness| Duration::from_millis(liveness.tick_age_ms));
-        Check::new("ticking", Part::Raft, &[Probe::Live, Probe::Health], status)
-            .with_reading(age.map(|age| Reading::seconds(age, self.window)))
-    }
-
-    fn applying(&self) -> Check {
-        let streak = self.observation.trend.unapplied.as_ref();
-        let (status, reading) = self.lasting(streak, |seconds| {
-            format!("committed entries wait, and core has applied none for {seconds}s")
-        });
-        Check::new("applying", Part::Raft, &[Probe::Live, Probe::Health], status)
-            .with_reading(reading)
-    }
-
-    /// The liveness check `serializable_read`, named as in etcd. It fails only when core's local
-    /// reads have failed for the whole window.
-    fn local_read(&self) -> Check {
-        let streak = self.observation.trend.failed_reads.as_ref();
-        let (status, reading) =
-            self.lasting(streak, |seconds| format!("local reads have failed for {seconds}s"));
-        Check::new("serializable_read", Part::Store, &[Probe::Live], status).with_reading(reading)
-    }
-
-    fn success(&self) -> Status {
-        if self.is_response_fresh { Status::Ok } else { Status::Unknown }
-    }
-
-    /// Core's newest response, however old it is, if it has the field `liveness`.
-    fn response_with_liveness(&self) -> Option<&ObserveResponse> {
-        self.observation.response().filter(|response| response.liveness.is_some())
-    }
-
-    /// The status and the duration of a streak of bad responses. The status is a failure, with the
-    /// text `reason(seconds)`, once the streak has [`PROOF_MIN`] responses and covers the window.
-    fn lasting(
-        &self,
-        streak: Option<&Streak>,
-        reason: impl FnOnce(u64) -> String,
-    ) -> (Status, Option<Reading>) {
-        if self.response_with_liveness().is_none() {
-            return (Status::Unknown, None);
-        }
-        let lasted = streak.map(|streak| streak.until.duration_since(streak.since));
-        let lasted = lasted.unwrap_or_default();
-        let is_enough = streak.is_some_and(|streak| streak.responses >= PROOF_MIN);
-        let status = if is_enough && lasted >= self.window {
-            Status::Failed(reason(lasted.as_secs()))
-        } else {
-            self.success()
-        };
-        (status, Some(Reading::seconds(lasted, self.window)))
-    }
-}
-
-/// How long the consensus loop has been stuck while it should move: while core serves and is not
-/// inside a declared operation.
-fn stuck_for(response: &ObserveResponse) -> Option<Duration> {
-    let liveness = response.liveness.as_ref()?;
-    let should_move = match phase(response) {
-        Phase::Serving | Phase::Draining => !declares_operation(response),
-        Phase::Unspecified
-        | Phase::Starting
-        | Phase::Opening
-        | Phase::Restoring
-        | Phase::Migrating
-        | Phase::Replaying
-        | Phase::Faulted => false,
-    };
-    should_move.then(|| Duration::from_millis(liveness.tick_age_ms))
-}
-
 /// A restore, migration or replay with progress counts as opened: a restart would begin it again.
-fn opened(response: &ObserveResponse, observation: &Observation) -> Status {
+fn opened_status(response: &ObserveResponse, observation: &Observation) -> Status {
     match phase(response) {
         Phase::Serving | Phase::Draining => Status::Ok,
         Phase::Restoring | Phase::Migrating | Phase::Replaying
@@ -353,21 +230,22 @@ fn makes_progress(response: &ObserveResponse, observation: &Observation) -> bool
     })
 }
 
-fn serving(response: &ObserveResponse) -> Status {
+fn serving_status(response: &ObserveResponse) -> Status {
     if phase(response) != Phase::Serving {
         return Status::Failed(phase_in_words(response));
     }
-    let unfit = response.consensus.as_ref().map_or("", |consensus| &consensus.unfit);
-    ok_if(unfit.is_empty(), || unfit.to_owned())
+    // `unfit` is the reason why core sends its clients to other members, and is otherwise empty.
+    let unfit_reason = response.consensus.as_ref().map_or("", |consensus| &consensus.unfit);
+    ok_if(unfit_reason.is_empty(), || unfit_reason.to_owned())
 }
 
-fn no_corruption(response: &ObserveResponse) -> Status {
+fn data_corruption_status(response: &ObserveResponse) -> Status {
     let raised = response.alarms.iter().any(|alarm| alarm.kind() == AlarmKind::Corrupt);
     ok_if(!raised, || "ALARM CORRUPT".to_owned())
 }
 
 /// Fails for any alarm other than CORRUPT. All messages are the same as etcd's.
-fn no_other_alarm(response: &ObserveResponse) -> Status {
+fn space_status(response: &ObserveResponse) -> Status {
     let raised = |kind| response.alarms.iter().any(|alarm| alarm.kind() == kind);
     if raised(AlarmKind::Nospace) {
         return Status::Failed("ALARM NOSPACE".to_owned());
@@ -376,7 +254,7 @@ fn no_other_alarm(response: &ObserveResponse) -> Status {
 }
 
 /// Unknown while core does not serve: then the check `serving` fails.
-fn linearizable_read(consensus: Option<&Consensus>, leader: Debounced) -> Status {
+fn linearizable_read_status(consensus: Option<&Consensus>, leader: Debounced) -> Status {
     match consensus {
         None => Status::Unknown,
         Some(_) if !leader.holds() => Status::Failed("RAFT NO LEADER".to_owned()),
@@ -388,12 +266,12 @@ fn linearizable_read(consensus: Option<&Consensus>, leader: Debounced) -> Status
     }
 }
 
-fn accepting(consensus: Option<&Consensus>) -> Status {
+fn accepting_status(consensus: Option<&Consensus>) -> Status {
     let failure = consensus.map(|consensus| &consensus.accept_failure);
     failure.map_or(Status::Unknown, |why| ok_if(why.is_empty(), || why.clone()))
 }
 
-fn non_learner(consensus: Option<&Consensus>) -> Status {
+fn non_learner_status(consensus: Option<&Consensus>) -> Status {
     match consensus.map(Consensus::role) {
         None | Some(Role::Unspecified) => Status::Unknown,
         Some(Role::Learner) => Status::Failed("the member is a learner".to_owned()),
@@ -402,7 +280,10 @@ fn non_learner(consensus: Option<&Consensus>) -> Status {
 }
 
 /// Core reads its own store only while it serves.
-fn serializable_read(fresh_response: Option<&ObserveResponse>, local_read: Debounced) -> Status {
+fn serializable_read_status(
+    fresh_response: Option<&ObserveResponse>,
+    local_read: Debounced,
+) -> Status {
     match fresh_response {
         Some(response) if response.liveness.is_some() && phase(response) == Phase::Serving => {
             ok_if(local_read.holds(), || "RANGE ERROR:a local read failed".to_owned())
@@ -416,17 +297,13 @@ fn read_age(liveness: Option<&Liveness>, age: Option<Duration>) -> Option<Durati
     Some(Duration::from_millis(liveness?.local_read_age_ms) + age?)
 }
 
-/// For 10 s after its start, a member may not have heard from an existing leader yet.
-const LEADER_HEARD_MS: u64 = 10_000;
-
-fn caught_up(fresh_response: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
+fn caught_up_status(fresh_response: Option<&ObserveResponse>, has_caught_up: bool) -> Status {
     let Some(response) = fresh_response.filter(|response| phase(response) == Phase::Serving) else {
         return Status::Unknown;
     };
     let Some(consensus) = &response.consensus else { return Status::Unknown };
     // Without a leader, a member receives no more entries, so it has caught up once it has applied
-    // nearly all that it knows of. This applies only after 10 s of uptime, because until then the
-    // member may not have heard from an existing leader.
+    // nearly all that it knows of.
     let uptime_ms = response.process.as_ref().map_or(0, |process| process.uptime_ms);
     let has_no_leader = consensus.leader_id == 0 && uptime_ms > LEADER_HEARD_MS;
     let lag = lag_behind_leader(response);
@@ -437,7 +314,7 @@ fn caught_up(fresh_response: Option<&ObserveResponse>, has_caught_up: bool) -> S
     Status::Failed(format!("catching up, {applied} of {} entries applied", applied + lag))
 }
 
-fn disk_responds(liveness: &Liveness) -> Status {
+fn disk_responds_status(liveness: &Liveness) -> Status {
     let seconds = liveness.operation_age_ms / 1000;
     ok_if(!liveness.disk_hangs, || {
         format!("the disk of this member hangs: a {} has taken {seconds}s", liveness.operation)
@@ -445,7 +322,7 @@ fn disk_responds(liveness: &Liveness) -> Status {
 }
 
 /// Unknown before core serves: core tests its data directory only after it has opened it.
-fn writable(response: &ObserveResponse) -> Status {
+fn writable_status(response: &ObserveResponse) -> Status {
     match response.disk {
         Some(disk) if phase(response) == Phase::Serving => {
             ok_if(disk.writable, || "the data directory is not writable".to_owned())
@@ -457,7 +334,7 @@ fn writable(response: &ObserveResponse) -> Status {
 /// How many consecutive responses contradict the debounced value, and how many would flip it.
 fn contrary_responses(fact: Debounced, thresholds: Thresholds) -> Reading {
     let needed = if fact.holds() { thresholds.failures } else { thresholds.successes };
-    // The unit is a published value in JSON.
+    // The word "answers" is published in JSON, so it must not be changed.
     Reading::count(fact.contrary().into(), needed.into(), "answers")
 }
 

@@ -6,6 +6,7 @@
 
 pub mod checks;
 pub mod evaluate;
+mod liveness;
 pub mod observation;
 pub mod observer;
 pub mod response;

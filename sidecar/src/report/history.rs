@@ -67,6 +67,7 @@ impl CoreSample {
         let disk = response.disk.as_ref()?;
         let at_least_zero = |number: i64| u64::try_from(number).unwrap_or_default();
         let requests = response.requests.as_ref();
+        // `most_within_ms` is the 99th percentile. It is unset if that is beyond the histogram.
         let p99_ms = |rate: RequestRate| {
             (rate.per_minute > 0).then(|| rate.most_within_ms.unwrap_or(LATENCY_BEYOND_MS))
         };

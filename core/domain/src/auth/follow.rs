@@ -88,7 +88,7 @@ impl Auth {
 
         let tables = self.tables.with_rows(&rows)?;
         // The result must satisfy the invariants that all other commands preserve.
-        if !tables.is_possible() {
+        if !tables.satisfies_invariants() {
             return Err(Rejection::OutOfOrder);
         }
         rows.extend(self.tokens.removals(|token| tables.is_outdated(&token.caller())));

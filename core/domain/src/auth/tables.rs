@@ -25,6 +25,7 @@ const ENTRY_BYTES: usize = 128;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tables {
+    /// Whether auth is on, and the counters of its changes.
     switch: Switch,
     accounts: SharedMap<Arc<str>, Arc<Account>>,
     roles: SharedMap<Arc<str>, Arc<Role>>,
@@ -116,9 +117,10 @@ impl Tables {
     }
 
     /// Whether the tables satisfy the invariants that every command preserves.
-    pub fn is_possible(&self) -> bool {
+    pub fn satisfies_invariants(&self) -> bool {
         let Switch { is_enabled, revision, disabled_at, .. } = self.switch;
         let exists = |role: &String| role == ROOT || self.role(role).is_some();
+        // `since` is the auth revision at which the user was added or its password was set.
         let is_consistent = |user: &User| user.since <= revision && user.roles.iter().all(exists);
         let is_empty = self.accounts.is_empty() && self.roles.is_empty();
         let has_root = self.account(ROOT).is_some_and(|root| root.is_root);

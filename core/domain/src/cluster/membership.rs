@@ -28,8 +28,8 @@ pub enum MemberChange {
     Remove { id: u64 },
     /// Changes the peer URLs of a member.
     Update { id: u64, peer_urls: Vec<String> },
-    /// Binds a member that has not started to a data directory. No other directory can get this id
-    /// afterwards, because it would lack the entries that the member has acknowledged.
+    /// A data directory takes the id of a member that has not started. No other directory can get
+    /// this id afterwards, because it would lack the entries that the member has acknowledged.
     Take { id: u64, incarnation: u64 },
 }
 
@@ -83,12 +83,8 @@ impl Membership {
         if id == 0 || self.members.contains_key(&id) || self.removed.contains(&id) {
             return Err(Rejection::MemberExists);
         }
-        if member.incarnation == 0 {
-            self.check_urls(id, &member.peer_urls)?;
-            if member.is_learner && learners.len() >= LEARNERS_MAX {
-                return Err(Rejection::TooManyLearners);
-            }
-        } else {
+        let is_bound_to_directory = member.incarnation != 0;
+        if is_bound_to_directory {
             // A member that is added with an incarnation is a directory that has asked to join. It
             // replaces any members at its URL, which are removed next, so it may share their URL.
             // A repeated request must not give the same directory a second id, however.
@@ -96,6 +92,11 @@ impl Membership {
                 |other: &Member| !other.has_started() && other.incarnation == member.incarnation;
             if self.members.values().any(is_same_directory) {
                 return Err(Rejection::MemberExists);
+            }
+        } else {
+            self.check_urls(id, &member.peer_urls)?;
+            if member.is_learner && learners.len() >= LEARNERS_MAX {
+                return Err(Rejection::TooManyLearners);
             }
         }
         if !member.is_learner && voters.len() >= VOTERS_MAX {

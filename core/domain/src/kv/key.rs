@@ -49,7 +49,9 @@ impl KeyRange {
         // The end is the prefix without its trailing 0xff bytes, with its last byte incremented. If
         // no byte is left, the range is unbounded.
         let mut end = prefix.to_vec();
-        while end.pop_if(|last| *last == u8::MAX).is_some() {}
+        while end.last() == Some(&u8::MAX) {
+            end.pop();
+        }
         if let Some(last) = end.last_mut() {
             *last += 1;
         }

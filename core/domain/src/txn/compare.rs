@@ -50,11 +50,15 @@ pub fn holds(view: &impl View, compare: &Compare) -> Result<bool, Fault> {
 }
 
 /// Estimates the cost of the conditions, as a number of rows to read. Counting stops once the cost
-/// exceeds `most`.
-pub fn rows(view: &impl Timeline, compares: &[Compare], most: i64) -> Result<i64, Fault> {
+/// exceeds `cost_max`.
+pub fn estimate_rows(
+    view: &impl Timeline,
+    compares: &[Compare],
+    cost_max: i64,
+) -> Result<i64, Fault> {
     let mut cost = 0;
     for compare in compares {
-        if cost > most {
+        if cost > cost_max {
             break;
         }
         cost += SCAN_START_ROWS;
@@ -65,7 +69,7 @@ pub fn rows(view: &impl Timeline, compares: &[Compare], most: i64) -> Result<i64
         view.scan_at(Order::Ascending, &compare.range, At::Now, Detail::Heads, &mut |row| {
             let apart_bytes = row.fields().apart.map_or(0, |apart| apart.len);
             cost += 1 + (apart_bytes / APART_BYTES_PER_ROW) as i64;
-            if cost > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if cost > cost_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
     Ok(cost)

@@ -28,7 +28,7 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
     }
     // This future is boxed, so that it does not make the future of every read larger.
     let outcome = Box::pin(catch_up(&call.worker)).await;
-    call.record.pass(Stage::Linear);
+    call.record.pass(Stage::Linearized);
     Ok(outcome?)
 }
 

@@ -129,7 +129,7 @@ impl CallMemory {
         refusal: StaticStatus,
     ) -> Result<Arc<Self>, StaticStatus> {
         let charge = connection.charge();
-        if !charge.grow(UNAUTHENTICATED_CALL_BYTES + metadata_bytes(head)) {
+        if !charge.try_add(UNAUTHENTICATED_CALL_BYTES + metadata_bytes(head)) {
             return Err(refusal);
         }
         copy_out_of_read_buffer(head);
@@ -152,7 +152,7 @@ impl CallMemory {
     /// Charges received bytes until the call ends, if the connection is limited. They count twice,
     /// because the handler may keep a decoded copy.
     pub fn charge_received(&self, bytes: usize) -> Result<(), StaticStatus> {
-        let fits = self.limited_charge().is_none_or(|charge| charge.grow(2 * bytes));
+        let fits = self.limited_charge().is_none_or(|charge| charge.try_add(2 * bytes));
         if fits { Ok(()) } else { Err(self.refusal) }
     }
 

@@ -45,8 +45,9 @@ impl RequestMemory {
         let wait = if granted.grow(len) {
             None
         } else {
+            // The wait consumes a second empty share, which later replaces `granted`.
             let wait = timeout(WAIT_MAX, granted.another().wait_for(len, Turn::Begins));
-            Some(wait.map(|granted| granted.ok().flatten()).boxed())
+            Some(wait.map(|outcome| outcome.ok().flatten()).boxed())
         };
         let incoming = share.of_kind(Held::Incoming).for_message(len);
         let stall = StallTimer::default();

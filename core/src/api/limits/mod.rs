@@ -10,6 +10,7 @@ mod capacity;
 mod clients;
 mod eviction;
 mod lanes;
+mod ledger;
 mod limiter;
 mod memory;
 mod names;

@@ -66,9 +66,9 @@ struct RuleSet {
 
 fn applies(rule: &RateRule, call_type: usize) -> bool {
     match RPCS.get(call_type) {
-        Some(rpc) => rule.names(rpc, rpc.class),
+        Some(rpc) => rule.applies_to(rpc, rpc.class),
         None if call_type == READING_TXN => {
-            RPCS.iter().any(|rpc| rpc.method == "Txn" && rule.names(rpc, Class::Read))
+            RPCS.iter().any(|rpc| rpc.method == "Txn" && rule.applies_to(rpc, Class::Read))
         }
         // Plain HTTP has no method and no class.
         None => rule.what == Limited::All,

@@ -5,12 +5,9 @@
 //! it has held at any time, because the libraries for HTTP and TLS do not shrink their buffers.
 //!
 //! A full budget evicts connections instead of refusing new ones: every user begins as an
-//! unauthenticated caller, and must still be able to log in. Here a client is an address. The
-//! victim is the largest connection of the client that holds the most memory. Small connections
-//! count as equally large, and the oldest of them is evicted first.
+//! unauthenticated caller, and must still be able to log in. `ledger.rs` sums up the charges, and
+//! chooses the connections to evict.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -18,31 +15,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::eviction::Eviction;
-use super::memory::{Share, connection_bytes};
+use super::ledger::{Entry, Ledger, PLAIN_BYTES, Rank, TLS_BYTES};
+use super::memory::Share;
 use super::names::Address;
 
 /// The budget of all clients is 64 MiB, or a sixteenth of the memory limit if that is more.
 const BYTES_MIN: usize = 64 << 20;
 const MEMORY_LIMIT_DIVISOR: usize = 16;
-/// A client that holds more than this loses connections even if the budget is not full.
-const CLIENT_BYTES_MAX: usize = 32 << 20;
 /// The most bytes that the unauthenticated calls of one connection may hold. Further calls are
 /// refused, even if other calls on the connection have a user.
 const CALL_BYTES_MAX: usize = 16 << 20;
-/// The charge of an idle connection without TLS.
-const PLAIN_BYTES: usize = 32 << 10;
-/// The charge of an idle connection with TLS.
-const TLS_BYTES: usize = 48 << 10;
-/// A connection is small if it has held at most this much beyond its idle charge. A login stays
-/// below this size.
-const SMALL_BYTES: usize = 32 << 10;
 const EVICTED: &str = "connections without a user exceed their budget, so this one was closed";
 
 pub struct UnauthenticatedBudget {
     /// Whether auth is on.
     is_enforced: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Counts the connections, to number them in the order of their arrival.
-    connected: AtomicU64,
+    /// Connections are numbered in the order of their arrival.
+    next_number: AtomicU64,
     ledger: Mutex<Ledger>,
 }
 
@@ -61,17 +50,9 @@ impl UnauthenticatedBudget {
         is_enforced: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         let bytes_max = BYTES_MIN.max(memory_limit / MEMORY_LIMIT_DIVISOR);
-        let ledger = Ledger {
-            bytes_max,
-            connections_max: usize::MAX,
-            memory,
-            bytes: 0,
-            connections: 0,
-            clients: HashMap::new(),
-        };
         let is_enforced = Box::new(is_enforced);
-        let ledger = Mutex::new(ledger);
-        Arc::new(Self { is_enforced, connected: AtomicU64::new(0), ledger })
+        let ledger = Mutex::new(Ledger::new(memory, bytes_max));
+        Arc::new(Self { is_enforced, next_number: AtomicU64::new(0), ledger })
     }
 
     /// Limits unauthenticated connections to three quarters of `accepted_max`, the number of
@@ -85,7 +66,7 @@ impl UnauthenticatedBudget {
         let connection = ConnectionMemory {
             budget: Arc::clone(self),
             address,
-            number: self.connected.fetch_add(1, Ordering::Relaxed),
+            number: self.next_number.fetch_add(1, Ordering::Relaxed),
             idle_bytes: if has_tls { TLS_BYTES } else { PLAIN_BYTES },
             call_bytes: AtomicUsize::new(0),
             buffer_bytes: AtomicUsize::new(0),
@@ -187,7 +168,7 @@ impl ConnectionMemory {
     }
 
     fn rank(&self) -> Rank {
-        Rank { size: self.peak.load(Ordering::Relaxed).max(SMALL_BYTES), age: Reverse(self.number) }
+        Rank::new(self.peak.load(Ordering::Relaxed), self.number)
     }
 }
 
@@ -207,7 +188,7 @@ pub struct Charge {
 impl Charge {
     /// Adds bytes if they fit into [`CALL_BYTES_MAX`]. Returns `false` if the call has to be
     /// refused, because they do not fit or the connection has been evicted.
-    pub fn grow(&self, bytes: usize) -> bool {
+    pub fn try_add(&self, bytes: usize) -> bool {
         let fits = self.connection.call_bytes.load(Ordering::Relaxed) + bytes <= CALL_BYTES_MAX;
         if fits {
             self.add(bytes);
@@ -215,7 +196,7 @@ impl Charge {
         fits && !self.connection.is_evicted()
     }
 
-    /// Adds bytes that are in memory already.
+    /// Adds bytes regardless of [`CALL_BYTES_MAX`], because they are in memory already.
     pub fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.connection.call_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -229,104 +210,12 @@ impl Drop for Charge {
     }
 }
 
-/// The highest rank is evicted first: the largest connection, and among equals the oldest.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    size: usize,
-    /// An older connection has a lower number.
-    age: Reverse<u64>,
-}
-
-/// Clients are compared by their bytes, and then by the highest rank among their connections.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct ClientRank {
-    bytes: usize,
-    highest_connection: Option<Rank>,
-}
-
-/// The charges of all connections that count against the budget.
-struct Ledger {
-    memory: Share,
-    bytes: usize,
-    bytes_max: usize,
-    connections: usize,
-    connections_max: usize,
-    clients: HashMap<Address, ClientAccount>,
-}
-
-#[derive(Default)]
-struct ClientAccount {
-    bytes: usize,
-    connections: BTreeMap<Rank, Entry>,
-}
-
-struct Entry {
-    bytes: usize,
-    eviction: Arc<Eviction>,
-}
-
-impl Ledger {
-    fn insert(&mut self, address: Address, rank: Rank, entry: Entry) {
-        let client = self.clients.entry(address).or_default();
-        client.bytes += entry.bytes;
-        self.bytes += entry.bytes;
-        self.connections += 1;
-        client.connections.insert(rank, entry);
-        self.charge_member_budget();
-    }
-
-    /// Charges the ledger's total to the member's budget, less the connections themselves, which
-    /// the listener has already charged.
-    fn charge_member_budget(&mut self) {
-        let has_tls = false;
-        let already_charged = self.connections * connection_bytes(has_tls);
-        self.memory.resize(self.bytes.saturating_sub(already_charged));
-    }
-
-    fn remove(&mut self, address: Address, rank: Rank) -> Option<Entry> {
-        let client = self.clients.get_mut(&address)?;
-        let entry = client.connections.remove(&rank)?;
-        client.bytes -= entry.bytes;
-        self.bytes -= entry.bytes;
-        self.connections -= 1;
-        if client.connections.is_empty() {
-            self.clients.remove(&address);
-        }
-        self.charge_member_budget();
-        Some(entry)
-    }
-
-    /// Removes and returns the next connection to evict after the client at `grown` has grown.
-    /// Returns `None` if all limits hold.
-    fn take_victim(&mut self, grown: Address) -> Option<Entry> {
-        let address = if self.clients.get(&grown).is_some_and(|it| it.bytes > CLIENT_BYTES_MAX) {
-            grown
-        } else if self.bytes > self.bytes_max || self.connections > self.connections_max {
-            let (largest, _) = self.clients.iter().max_by_key(|(_, client)| client.rank())?;
-            *largest
-        } else {
-            return None;
-        };
-        let (rank, _) = self.clients.get(&address)?.connections.last_key_value()?;
-        self.remove(address, *rank)
-    }
-}
-
-impl ClientAccount {
-    /// The client with the highest rank loses a connection first. The bytes are rounded up so that
-    /// all clients with one small connection tie, and the oldest connection decides. A login in
-    /// progress is therefore not the first to be evicted.
-    fn rank(&self) -> ClientRank {
-        let highest_connection = self.connections.last_key_value().map(|(rank, _)| *rank);
-        ClientRank { bytes: self.bytes.max(TLS_BYTES + SMALL_BYTES), highest_connection }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use super::*;
+    use crate::api::limits::ledger::CLIENT_BYTES_MAX;
     use crate::api::limits::{Budget, Held};
 
     fn memory() -> Share {
@@ -348,11 +237,11 @@ mod tests {
         let budget = UnauthenticatedBudget::new(0, memory(), || true);
         let all = [(); 3].map(|()| connect(&budget, 1));
         let login = all[0].charge();
-        assert!(login.grow(LOGIN_BYTES) && all[1].charge().grow(CALL_BYTES_MAX));
-        assert!(!all[2].charge().grow(CALL_BYTES_MAX + 1) && evicted(&all).is_empty());
-        assert!(all[2].charge().grow(CALL_BYTES_MAX - 1));
+        assert!(login.try_add(LOGIN_BYTES) && all[1].charge().try_add(CALL_BYTES_MAX));
+        assert!(!all[2].charge().try_add(CALL_BYTES_MAX + 1) && evicted(&all).is_empty());
+        assert!(all[2].charge().try_add(CALL_BYTES_MAX - 1));
         assert_eq!(evicted(&all), [1]);
-        assert!(!all[1].charge().grow(1));
+        assert!(!all[1].charge().try_add(1));
     }
 
     #[test]
@@ -361,7 +250,7 @@ mod tests {
             let budget = UnauthenticatedBudget::new(0, memory(), || true);
             let hosts = (0..=bytes / PLAIN_BYTES).map(|number| number * step);
             let all: Vec<_> = hosts.map(|host| connect(&budget, host)).collect();
-            assert!(all.last().unwrap().charge().grow(LOGIN_BYTES));
+            assert!(all.last().unwrap().charge().try_add(LOGIN_BYTES));
             assert_eq!(evicted(&all), [0, 1]);
         }
     }

@@ -22,7 +22,7 @@ pub enum Stage {
     /// The call's wait for a rate limit, or for a permit, has ended.
     Admitted,
     /// A linearizable read has finished waiting for all acknowledged writes to be applied.
-    Linear,
+    Linearized,
     /// bcrypt has computed or verified the hash of a password.
     Hashed,
     /// The keys were read. For a long response, only the first keys were.
@@ -48,7 +48,7 @@ impl Stage {
     pub const ALL: [Self; Self::COUNT] = [
         Self::Received,
         Self::Admitted,
-        Self::Linear,
+        Self::Linearized,
         Self::Hashed,
         Self::Read,
         Self::Proposed,
@@ -62,13 +62,13 @@ impl Stage {
     ];
 
     /// Whether each member of a cluster passes this stage for the same command.
-    pub const fn is_of_each_member(self) -> bool {
+    pub const fn is_passed_by_every_member(self) -> bool {
         matches!(self, Self::Appended | Self::Synced | Self::Committed | Self::Applied)
     }
 
     /// Whether the time before this point may include waiting for other members.
     const fn needs_members(self) -> bool {
-        self.is_of_each_member() || matches!(self, Self::Linear | Self::NoOutcome)
+        self.is_passed_by_every_member() || matches!(self, Self::Linearized | Self::NoOutcome)
     }
 
     /// The name of the activity that ends at this point.
@@ -76,7 +76,7 @@ impl Stage {
         match self {
             Self::Received => "receive",
             Self::Admitted => "wait for turn",
-            Self::Linear => "read index",
+            Self::Linearized => "read index",
             Self::Hashed => "password",
             Self::Read => "read",
             Self::Proposed => "check",
@@ -108,7 +108,7 @@ pub struct CallRecord {
     /// For each stage, the microseconds from `received_at` to its end, or 0 if the call has not
     /// passed it.
     stage_ends_us: [AtomicU32; Stage::COUNT],
-    /// The sequence number (*counter*) of the call's newest proposal. It is 0 before the first
+    /// The counter (the sequence number) of the call's newest proposal. It is 0 before the first
     /// proposal, and [`WITHDRAWN`] after a cancellation.
     proposal: AtomicU64,
     pub request_bytes: AtomicU64,
@@ -218,12 +218,12 @@ impl CallRecord {
     /// The time from the arrival of the whole request to the newest stage, in microseconds. It
     /// excludes the waits for admission, and the time that a slow client takes to send or to read.
     pub fn took_us(&self) -> u32 {
-        let worked = self.worked_us();
-        worked.end - worked.start
+        let period = self.work_period_us();
+        period.end - period.start
     }
 
     /// When the time of [`Self::took_us`] began and ended, in microseconds since `received_at`.
-    fn worked_us(&self) -> Range<u32> {
+    fn work_period_us(&self) -> Range<u32> {
         let received = self.passed_us(Stage::Received);
         let from = received.max(self.passed_us(Stage::Admitted));
         if received == 0 {
@@ -239,9 +239,9 @@ impl CallRecord {
     /// members.
     pub fn note_late_members(&self, status: &MemberStatus) {
         if self.spans().any(|span| span.stage.needs_members()) {
-            let worked = self.worked_us();
+            let period = self.work_period_us();
             let monotonic_ms = |since: u32| (self.received_at + i64::from(since)) / 1000;
-            let late = status.late_members(monotonic_ms(worked.start), monotonic_ms(worked.end));
+            let late = status.late_members(monotonic_ms(period.start), monotonic_ms(period.end));
             // `set` cannot fail, because a call ends only once.
             drop(self.late_members.set(late));
         }

@@ -27,9 +27,9 @@ use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::replica::Unreadable;
 
-pub(crate) static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+pub(crate) static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Metadata by which etcd's clients ask for an error when the member knows no leader.
-static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+static HAS_LEADER_HEADER: HeaderName = HeaderName::from_static("hasleader");
 
 /// One call of an RPC.
 pub struct Call {
@@ -65,8 +65,10 @@ impl Call {
         let headers = &metadata.headers;
         let (credentials, connection) = identify(context, &remote, headers)?;
         let tables = context.replica.status.auth();
+        // `note_caller` returns whether the caller is a valid user. If so, it also stops counting
+        // the connection against the memory budget for unauthenticated callers.
         let is_unauthenticated =
-            tables.is_enabled() && !remote.note_caller(credentials.caller.as_ref(), &tables);
+            tables.is_enabled() && !remote.recognize_user(credentials.caller.as_ref(), &tables);
         let trace = context.telemetry.traces.ids(headers, rpc.rpc);
         let record = Arc::new(CallRecord::new(rpc, connection, deadline(headers), trace));
         let metadata = Box::new(metadata);
@@ -87,6 +89,7 @@ impl Call {
     /// request, the handler must check it instead.
     pub async fn authorize_rpc(&self) -> Result<(), Status> {
         let need = match self.record.rpc.rpc.right {
+            // The last two depend on the keys, the user or the role that the request names.
             Right::Open | Right::Keys | Right::RootOrSelf => return Ok(()),
             Right::User => Need::User,
             Right::Root => Need::Root,
@@ -146,7 +149,7 @@ impl Call {
         let context = &self.worker.context;
         let (credentials, _connection) = identify(context, &self.remote, &self.metadata.headers)?;
         let tables = context.replica.status.auth();
-        self.remote.note_caller(credentials.caller.as_ref(), &tables);
+        self.remote.recognize_user(credentials.caller.as_ref(), &tables);
         *self.credentials.lock() = credentials;
         Ok(())
     }
@@ -162,7 +165,7 @@ impl Call {
     /// Keeps the call's simple token (a random token, as opposed to a JWT) from expiring while the
     /// result is alive.
     pub fn hold_token(&self) -> Option<Arc<()>> {
-        let hash = self.credentials.lock().token?;
+        let hash = self.credentials.lock().token_hash?;
         Some(self.worker.context.auth.in_use.note(hash))
     }
 
@@ -184,7 +187,7 @@ impl Call {
     /// member, this first catches up. Auth may already be enabled on the other members, which would
     /// refuse a write that names no user.
     pub async fn authorize_write(&self, request: &(impl Needs + Sync)) -> Result<Caller, Status> {
-        if self.credentials.lock().has_unread_token {
+        if self.credentials.lock().has_unverified_token {
             Box::pin(self.worker.catch_up()).await?;
             self.identify_again()?;
         }
@@ -221,13 +224,16 @@ impl Call {
     /// Waits until the store has every write that was acknowledged before this call.
     pub async fn linearize(&self) -> Result<(), Status> {
         let outcome = self.worker.linearize().await;
-        self.record.pass(Stage::Linear);
+        self.record.pass(Stage::Linearized);
         Ok(outcome?)
     }
 
     /// Whether the client wants an error when this member knows no leader.
     pub fn needs_leader(&self) -> bool {
-        self.metadata.headers.get(&HAS_LEADER).is_some_and(|value| value.as_bytes() == b"true")
+        self.metadata
+            .headers
+            .get(&HAS_LEADER_HEADER)
+            .is_some_and(|value| value.as_bytes() == b"true")
     }
 }
 
@@ -262,12 +268,12 @@ fn identify(
 
 /// When the client stops waiting for the response.
 pub(crate) fn deadline(metadata: &HeaderMap) -> Option<Instant> {
-    let timeout = metadata.get(&TIMEOUT).and_then(timeout)?;
+    let timeout = metadata.get(&TIMEOUT_HEADER).and_then(parse_timeout)?;
     Instant::now().checked_add(timeout)
 }
 
 /// Parses a `grpc-timeout` value, which consists of at most eight digits and a unit.
-fn timeout(value: &HeaderValue) -> Option<Duration> {
+fn parse_timeout(value: &HeaderValue) -> Option<Duration> {
     let (digits, unit) = value.to_str().ok()?.split_at_checked(value.len().checked_sub(1)?)?;
     let is_number = digits.len() <= 8 && digits.bytes().all(|digit| digit.is_ascii_digit());
     if !is_number {
@@ -305,7 +311,7 @@ mod tests {
             ("", None),
             ("5s", None),
         ] {
-            assert_eq!(timeout(&HeaderValue::from_static(text)), expected, "{text}");
+            assert_eq!(parse_timeout(&HeaderValue::from_static(text)), expected, "{text}");
         }
     }
 }

@@ -3,8 +3,12 @@
 //!
 //! A read never waits for writes. A linearizable read must first check
 //! [`MemberStatus::reads_are_linear`], or wait for its read index.
+//!
+//! A compaction removes rows even from a snapshot. A read that needs old versions therefore holds a
+//! *guard* ([`Kept`]), which delays the removal. A guard *expires* if the compaction stops waiting
+//! for it (`store/kept.rs`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,13 +17,14 @@ use bytes::Bytes;
 use metastore_domain::command::{Compare, Txn};
 use metastore_domain::effects::TxnResponse;
 use metastore_domain::kv::key::successor;
+use metastore_domain::kv::tally::Tally;
 use metastore_domain::lease::Leases;
 use metastore_domain::mvcc::{Writer, compact, range};
 use metastore_domain::quota::{Growth, Prefixes, growth_in};
 use metastore_domain::txn::{Context, compare, evaluate};
-use metastore_domain::{Command, Fault, KeyRange, Overlay, Rejection, Revision, Version, View};
-use parking_lot::Mutex;
+use metastore_domain::{Command, Fault, Overlay, Rejection, Version, View};
 
+use super::page_counts::PageCounts;
 use crate::replica::outputs::Hold;
 use crate::replica::status::MemberStatus;
 use crate::store::read::hash::{Entries, KvHash};
@@ -65,7 +70,7 @@ pub enum Unreadable {
     NoMemory,
 }
 
-/// An error that may be a fault.
+/// An error that may be a [`Fault`]: a failure that stops the member, unlike a refused request.
 pub(super) trait AsFault {
     fn as_fault(&self) -> Option<&Fault>;
 }
@@ -86,22 +91,6 @@ impl AsFault for Unreadable {
 }
 
 impl Reader {
-    /// Makes a directory with the files of the store at this moment.
-    pub fn checkpoint(&self, data_dir: &Path, id: u64) -> Result<Checkpoint, Fault> {
-        Checkpoint::create(&self.store, data_dir, id)
-    }
-
-    /// Whether a large delete is being written in parts. A checkpoint that is made now would
-    /// contain only some of the parts.
-    pub fn has_unfinished_change(&self) -> Result<bool, Fault> {
-        has_unfinished_change(self.store.engine().snapshot().as_ref())
-    }
-
-    /// Reads and checks every block of the store. Damage does not stop the member.
-    pub fn verify(&self) -> Result<(), Fault> {
-        self.store.engine().verify()
-    }
-
     pub fn new(store: Store, status: Arc<MemberStatus>) -> Self {
         Self { store, status, page_counts: Arc::default(), on_fault: None }
     }
@@ -113,7 +102,7 @@ impl Reader {
     }
 
     /// Calls the fault hook if the result is a fault. Returns the result as it is.
-    pub(super) fn report<T, E>(&self, result: Result<T, E>) -> Result<T, E>
+    pub(super) fn report_fault<T, E>(&self, result: Result<T, E>) -> Result<T, E>
     where
         E: AsFault,
     {
@@ -127,18 +116,25 @@ impl Reader {
 
     /// The newest version of a key, and the store's revision at the time of the read.
     pub fn get(&self, key: &[u8]) -> Result<(Option<Version>, i64), Fault> {
+        // First try without a snapshot. The visible revision is read before the row, and the
+        // writing revision, which rises before any row of a new revision is written, after it. If
+        // the two are equal, no write has come in between, so the row belongs to that revision.
         let revision = self.status.visible_revision();
-        let version = self.report(self.store.newest().live(key))?;
+        let version = self.report_fault(self.store.newest().live(key))?;
+        // A large value is stored apart from its version, and takes a second read.
         let is_value_apart =
             version.as_ref().is_some_and(|version| version.fields().apart.is_some());
         if !is_value_apart && self.status.writing_revision() == revision {
-            // No newer revision was being written, so the version belongs to this one.
             return Ok((version, revision));
         }
-        // A large value is stored apart from its version. Without this guard, a compaction could
-        // remove the value between the two reads, once the version is replaced.
+        self.get_from_snapshot(key)
+    }
+
+    fn get_from_snapshot(&self, key: &[u8]) -> Result<(Option<Version>, i64), Fault> {
+        // Without this guard, a compaction could remove a large value after its version was read,
+        // if the version is replaced meanwhile.
         let _kept = self.keep();
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             let version = rows.live(key)?.map(|version| rows.whole(version)).transpose()?;
             Ok((version, rows.state()?.revision))
         }))
@@ -156,7 +152,7 @@ impl Reader {
 
     /// Runs a transaction that only reads. Also returns the newest revision.
     pub fn txn(&self, txn: Txn) -> Result<(TxnResponse, i64), Unreadable> {
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             let state = rows.state()?;
             // The evaluator requires leases and a writer. The transaction only reads, so it needs
             // no lease, and the overlay stays empty.
@@ -168,16 +164,23 @@ impl Reader {
                 Context { leases: &leases, now: state.revision, compacted: state.compacted };
             let outcome = evaluate::run(&mut writer, &context, txn)?;
             // The operations are counted even if the transaction was rejected.
-            let responds_to_client = true;
-            self.status.counters.add([(writer.tally().read_only(), responds_to_client)]);
+            self.count_operations(writer.tally().read_only());
             let response = outcome?;
             Ok((response, state.revision))
         }))
     }
 
-    /// The number of rows that the conditions may read. Counting stops when it is more than `most`.
-    pub fn rows_compared(&self, compares: &[Compare], most: i64) -> Result<i64, Fault> {
-        self.report(self.store.at_one_moment(|rows| compare::rows(rows, compares, most)))
+    /// Adds the operations of a request that this member answers to the metrics.
+    fn count_operations(&self, tally: Tally) {
+        let responds_to_client = true;
+        self.status.counters.add([(tally, responds_to_client)]);
+    }
+
+    /// The number of rows that the conditions may read. Counting stops above `rows_max`.
+    pub fn rows_compared(&self, compares: &[Compare], rows_max: i64) -> Result<i64, Fault> {
+        self.report_fault(
+            self.store.at_one_moment(|rows| compare::estimate_rows(rows, compares, rows_max)),
+        )
     }
 
     /// Computes what a command would add to each quota prefix. The result is keyed by the prefix's
@@ -187,8 +190,9 @@ impl Reader {
         command: &Command,
         prefixes: &Prefixes<T>,
     ) -> Result<BTreeMap<usize, Growth>, Fault> {
-        // Only a snapshot skips the keys of large deletes quickly.
-        self.report(if command.needs_own_write() {
+        // A command that may delete many keys is among those that need their own write batch. It is
+        // measured on a snapshot, because only a snapshot skips already deleted ranges quickly.
+        self.report_fault(if command.needs_own_write() {
             self.store.at_one_moment(|rows| growth_in(rows, command, prefixes))
         } else {
             growth_in(&self.store.newest(), command, prefixes)
@@ -199,7 +203,7 @@ impl Reader {
     /// newest revision.
     pub fn hash_kv(&self, revision: i64) -> Result<(KvHash, i64), Unreadable> {
         let kept = self.keep();
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             let state = rows.state()?;
             if revision > 0 {
                 compact::readable(revision, state.compacted, state.revision)?;
@@ -221,7 +225,7 @@ impl Reader {
         mut from: Bytes,
         mut visit: impl FnMut(&Bytes) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             loop {
                 let (keys, has_more) = rows.lease_keys(lease, &from, LEASE_KEYS_AT_ONCE)?;
                 let has_stopped = keys.iter().try_for_each(&mut visit).is_break();
@@ -234,14 +238,31 @@ impl Reader {
         }))
     }
 
-    /// Keeps everything readable that can be read now, until the guard is dropped. A compaction
-    /// waits for the guard for a limited time (`store/kept.rs`).
+    /// Makes a directory with the files of the store at this moment.
+    pub fn checkpoint(&self, data_dir: &Path, id: u64) -> Result<Checkpoint, Fault> {
+        Checkpoint::create(&self.store, data_dir, id)
+    }
+
+    /// Whether a large delete is being written in parts. A checkpoint that is made now would
+    /// contain only some of the parts.
+    pub fn has_unfinished_change(&self) -> Result<bool, Fault> {
+        has_unfinished_change(self.store.engine().snapshot().as_ref())
+    }
+
+    /// Reads and checks every block of the store. Damage does not stop the member.
+    pub fn verify(&self) -> Result<(), Fault> {
+        self.store.engine().verify()
+    }
+
+    /// Returns a guard that delays the removal of all rows that are readable now, until the guard
+    /// is dropped or expires.
     pub fn keep(&self) -> Kept {
         self.store.keep()
     }
 
-    /// Keeps the events readable that can be read now.
-    pub fn hold(&self) -> Hold {
+    /// Like [`Self::keep`], for watchers. The result also records the present compacted revision,
+    /// so that its holder can read events regardless of later compactions.
+    pub fn hold_events(&self) -> Hold {
         Hold::new(&self.store, &self.status)
     }
 
@@ -258,64 +279,20 @@ impl Reader {
         // This check comes first. If a compaction has removed rows, an error of `read` does not
         // prove damage, and must not be reported as a fault.
         self.check_still_readable(kept, oldest)?;
-        self.report(result)
+        self.report_fault(result)
     }
 
     /// Fails with `Compacted` if the guard `kept` has expired, and the revision `oldest` is
     /// compacted by now.
     fn check_still_readable(&self, kept: &Kept, oldest: i64) -> Result<(), Rejection> {
-        // The guard is read first, so `compacted` includes the compaction that has ended the guard.
-        let is_over = kept.is_over();
+        // The guard is read first, so `compacted` includes the compaction that made it expire.
+        let has_expired = kept.is_over();
         let compacted = self.status.compacted();
-        if is_over && oldest < compacted {
-            // `oldest` is only a lower bound, so the error names the newest unreadable revision.
-            return Err(Rejection::Compacted { asked: compacted - 1, compacted });
+        if has_expired && oldest < compacted {
+            // `oldest` is only a lower bound of what was read, so the error does not name it.
+            let newest_unreadable = compacted - 1;
+            return Err(Rejection::Compacted { asked: newest_unreadable, compacted });
         }
         Ok(())
-    }
-}
-
-/// The maximum number of cached counts. The oldest count is evicted first, and its list then has to
-/// count its keys again.
-const LISTS_MAX: usize = 256;
-/// A count is not cached if the start and the end of its range are longer than this together. That
-/// limits the cache to about 1 MiB.
-const BOUNDS_BYTES_MAX: usize = 4 << 10;
-
-/// A cache of key counts for paginated lists. Each count is the number of keys that a range
-/// contained before a position in the history.
-///
-/// A client reads all pages of a list at one revision, and each response reports the number of keys
-/// from its page to the end of the range. Counting at an older revision is expensive: it reads
-/// either all creations and deletions since then, or the rest of the range. But a count at a
-/// revision never changes, so each page caches the count for the next page.
-#[derive(Debug, Default)]
-pub(super) struct PageCounts(Mutex<VecDeque<PageCount>>);
-
-#[derive(Debug)]
-struct PageCount {
-    before: Revision,
-    range: KeyRange,
-    count: i64,
-}
-
-impl PageCounts {
-    /// Removes and returns a cached count. A list reads each page only once.
-    pub(super) fn take(&self, before: Revision, range: &KeyRange) -> Option<i64> {
-        let mut counts = self.0.lock();
-        let at = counts.iter().rposition(|page| page.before == before && page.range == *range)?;
-        counts.remove(at).map(|page| page.count)
-    }
-
-    pub(super) fn note(&self, before: Revision, range: &KeyRange, count: i64) {
-        if range.start().len() + range.end().map_or(0, |end| end.len()) > BOUNDS_BYTES_MAX {
-            return;
-        }
-        let range = range.detached();
-        let mut counts = self.0.lock();
-        if counts.len() == LISTS_MAX {
-            counts.pop_front();
-        }
-        counts.push_back(PageCount { before, range, count });
     }
 }

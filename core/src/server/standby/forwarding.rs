@@ -17,12 +17,13 @@ use std::time::Duration;
 use metastore_domain::role::AuthVersion;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::retry::Retry;
 use super::session::{
-    CHECK_TIMEOUT, Failure, Retry, Session, connect_with_last_token, revision_with_timeout, within,
+    CHECK_TIMEOUT, Failure, Session, connect_with_last_token, revision_with_timeout, within,
 };
 use crate::api::standby::Task;
 use crate::api::{Context, Worker};
-use crate::source::{Connected, Link, SourceClient, SourceError};
+use crate::source::{Link, LinkState, SourceClient, SourceError, Traffic};
 
 /// How often the connection is checked. A request that fails causes an earlier check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,15 +66,15 @@ pub(super) async fn connect(worker: &Worker, urls: &[String]) {
 async fn check_renewal_connection(link: &Link) -> Infallible {
     loop {
         sleep(RENEWAL_CHECK_PAUSE).await;
-        let Some(source) = link.for_renewals() else { continue };
+        let Some(source) = link.renewal_connection() else { continue };
         // `keep_connection` checks a connection that all requests use.
         if link.is_connected() {
             continue;
         }
         let has_failed = within(RENEWAL_CHECK_TIMEOUT, &source.url, source.status()).await.is_err();
         // Renewals may have moved to another connection during the call.
-        if has_failed && link.renews_at(&source) {
-            link.set_for_renewals(None);
+        if has_failed && link.is_renewal_connection(&source) {
+            link.set_renewal_connection(None);
         }
     }
 }
@@ -95,14 +96,20 @@ async fn try_each_url(worker: &Worker, urls: &[String]) {
 
         // Requests learn whether all members have failed, or another one remains to be tried.
         let has_failed = following.is_failing(Task::Forwarding);
-        link.suspend(if has_failed { Connected::Failed } else { Connected::Soon });
+        link.set_keeping_renewals(if has_failed {
+            LinkState::Failed
+        } else {
+            LinkState::Connecting
+        });
         if !rights.allow_renewals() {
-            link.set_for_renewals(None);
+            link.set_renewal_connection(None);
         }
 
-        match link.for_renewals() {
+        match link.renewal_connection() {
             // The pause ends early if renewals lose their connection: leases could expire in it.
-            Some(source) => drop(timeout(pause, link.until_renewals_leave(&source)).await),
+            Some(source) => {
+                drop(timeout(pause, link.until_given_up(&source, Traffic::Renewals)).await)
+            }
             None => sleep(pause).await,
         }
     }
@@ -133,14 +140,14 @@ async fn keep_connection(
     if !rights.allow_renewals() {
         check_rights(context, &source, rights).await?;
     }
-    link.set_for_renewals(Some(Arc::clone(&source)));
+    link.set_renewal_connection(Some(Arc::clone(&source)));
 
     // All other requests require a recent check of the rights, and a verified history. If the
     // rights were just checked above, this call reuses that result.
     check_rights(context, &source, rights).await?;
-    let renewals_have_left = link.until_renewals_leave(&source);
+    let renewals_have_left = link.until_given_up(&source, Traffic::Renewals);
     Session::verify(worker, SourceClient::clone(&source), renewals_have_left).await?;
-    link.set(Connected::To(Arc::clone(&source)));
+    link.set(LinkState::Connected(Arc::clone(&source)));
 
     loop {
         context.following.succeed(Task::Forwarding);

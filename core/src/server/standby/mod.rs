@@ -4,15 +4,20 @@
 //! standby, until its take-over has finished; `supervise` in `thread.rs` starts it.
 //!
 //! Every member measures its lag (`thread.rs`), and may forward requests (`forwarding.rs`). The
-//! leader also opens a session with one member of the source (`session.rs`), in which it copies
-//! revisions (`revisions.rs`), leases and users, follows compactions, and compares hashes
-//! (`history.rs`). `take_over/` replaces the source. Outside the thread, `role.rs` reports the
-//! role, and `unwritten.rs` keeps clients away from a cluster that should have been a copy.
-//! `validate.rs` checks before a start that the settings fit the role.
+//! leader also opens a session with one member of the source (`follow.rs`, `session.rs`), in which
+//! it copies revisions (`revisions.rs`), leases and users, follows compactions, and compares hashes
+//! (`history.rs`). A leader that cannot reach the source transfers the leadership (`cut_off.rs`).
+//! `take_over/` replaces the source. Outside the thread, `role.rs` reports the role, and
+//! `unwritten.rs` keeps clients away from a cluster that should have been a copy. `validate.rs`
+//! checks before a start that the settings fit the role. `retry.rs` decides how a task continues
+//! after a failure.
 
+mod cut_off;
+mod follow;
 mod forwarding;
 mod history;
 mod leases;
+mod retry;
 mod revisions;
 mod role;
 mod session;

@@ -1,6 +1,6 @@
 //! A standby is a live copy of another cluster, its source. A `Session` is a connection to one
-//! member of the source, whose cluster id and history have been verified. `Retry` decides how a
-//! task continues after it has failed at one member.
+//! member of the source, whose cluster id and history have been verified. A task that fails
+//! returns a `Failure`, and `retry.rs` decides how it continues.
 
 use std::future::pending;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use metastore_domain::{Command, Fault, Rejection, Revision, Version};
 use metastore_messages::mvccpb::KeyValue;
 use tokio::time::{Instant, sleep};
 
-use crate::api::standby::{NEW_COPY, Task};
+use crate::api::standby::NEW_COPY;
 use crate::api::{AS_MEMBER, Context, RequestError, Worker};
 use crate::replica::Unavailable;
 use crate::source::{ANY_KEY, Access, Described, PastRead, SourceClient, SourceError, Token};
@@ -34,10 +34,11 @@ pub(super) enum Failure {
     /// The revision after `revision` can never be applied.
     #[error("{}", crate::api::standby::explain_stop(*.reason, *.revision))]
     Stop { revision: i64, reason: Stop },
-    /// An earlier proposal, or one of another leader, has changed the standby meanwhile.
-    /// [`Retry`] neither counts nor reports this failure.
+    /// A proposal no longer applies: another proposal has changed the standby meanwhile, or this
+    /// member is stopping. This failure is neither counted nor reported.
     #[error("another proposal has changed the standby meanwhile")]
     Outdated,
+    /// The standby itself has failed.
     #[error("{0}")]
     Local(String),
 }
@@ -45,10 +46,8 @@ pub(super) enum Failure {
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Self {
         match error {
-            RequestError::Rejected(Rejection::OutOfOrder) => Self::Outdated,
-            // This member is stopping, and ends this thread in a moment. Nothing is outdated, but
-            // with that variant, `Retry` does not report the failure.
-            RequestError::Unavailable(Unavailable::Stopping) => Self::Outdated,
+            RequestError::Rejected(Rejection::OutOfOrder)
+            | RequestError::Unavailable(Unavailable::Stopping) => Self::Outdated,
             other => Self::Local(format!("the standby cannot apply a change: {other}")),
         }
     }
@@ -153,8 +152,11 @@ pub(super) async fn connect_without_waiting(
 }
 
 impl<'w> Session<'w> {
+    /// Connects to the member at `url`, and verifies its history.
     pub(super) async fn open(worker: &'w Worker, url: &str) -> Result<Self, Failure> {
-        Self::verify(worker, connect_with_last_token(&worker.context, url).await?, pending()).await
+        let source = connect_with_last_token(&worker.context, url).await?;
+        let never_given_up = pending();
+        Self::verify(worker, source, never_given_up).await
     }
 
     /// Opens a session after verifying the source's history. That needs a linearizable read of the
@@ -166,7 +168,8 @@ impl<'w> Session<'w> {
         given_up: impl Future<Output = ()>,
     ) -> Result<Self, Failure> {
         let context = &*worker.context;
-        // At a member whose disk hangs, the reads below would wait for the source's own timeout.
+        // This read only tests that the member responds. If its disk hangs, the reads of the
+        // history would wait for the source's own timeout.
         revision_with_timeout(&source).await?;
         tokio::select! {
             biased;
@@ -185,6 +188,7 @@ impl<'w> Session<'w> {
     /// may keep its id, and may have passed the standby's revision since.
     pub(super) async fn verify_history(&self) -> Result<(), Failure> {
         let keys = self.context.replica.reader.last_written_keys()?;
+        // Even without a written key, a read shows whether the source has the standby's revision.
         let keys = if keys.is_empty() { vec![ANY_KEY] } else { keys };
         for key in keys {
             self.verify_key(key).await?;
@@ -263,7 +267,8 @@ impl<'w> Session<'w> {
     }
 
     pub(super) async fn propose(&self, follow: Follow) -> Result<(), Failure> {
-        Ok(self.worker.propose(Command::Follow(follow), AS_MEMBER).await.map(drop)?)
+        self.worker.propose(Command::Follow(follow), AS_MEMBER).await?;
+        Ok(())
     }
 }
 
@@ -276,120 +281,5 @@ fn key_value(key: Bytes, version: &Version) -> KeyValue {
         version: fields.version,
         value: version.value(),
         lease: fields.lease,
-    }
-}
-
-/// The pause doubles after each round in which all members have failed.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3);
-/// The longest pause if the standby has failed itself. Each attempt costs the source a watch.
-const PAUSE_MAX_LOCAL: Duration = Duration::from_secs(20);
-/// The pause after a failure that an operator must fix. Each login costs the source a bcrypt hash.
-const PAUSE_REFUSED: Duration = Duration::from_secs(10);
-/// This many doublings exceed both maximum pauses. The limit prevents an overflow.
-const DOUBLINGS_MAX: u32 = 8;
-/// A single URL may be a Service, at which the next connection reaches another member.
-const TRIES_OF_ONE_URL: usize = 3;
-
-/// The kinds of failure that [`Retry`] treats differently.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum FailureKind {
-    /// The standby itself has failed, so another member of the source would not help.
-    Local,
-    /// The source refuses the standby until an operator intervenes.
-    Refused,
-    Other,
-}
-
-impl FailureKind {
-    fn of(failure: &Failure) -> Self {
-        match failure {
-            Failure::Local(_) => Self::Local,
-            Failure::Source(SourceError::Refused(_)) => Self::Refused,
-            Failure::Source(_) | Failure::Stop { .. } | Failure::Outdated => Self::Other,
-        }
-    }
-
-    /// Whether a failure of this kind ends a round that now has `failure_count` failures.
-    fn ends_round(self, failure_count: usize, url_count: usize) -> bool {
-        match self {
-            Self::Local => true,
-            Self::Other if url_count == 1 => failure_count >= TRIES_OF_ONE_URL,
-            Self::Refused | Self::Other => failure_count >= url_count,
-        }
-    }
-
-    /// The pause after a failure of this kind has ended a round.
-    fn pause(self, earlier_failed_rounds: u32) -> Duration {
-        let doubled = PAUSE_MIN * 2_u32.pow(earlier_failed_rounds.min(DOUBLINGS_MAX));
-        match self {
-            Self::Local => doubled.min(PAUSE_MAX_LOCAL),
-            Self::Refused => PAUSE_REFUSED,
-            Self::Other => doubled.min(PAUSE_MAX),
-        }
-    }
-}
-
-/// The failures since the task last worked.
-#[derive(Debug, Default)]
-pub(super) struct Retry {
-    /// The reason of each member that has failed in this round.
-    reasons: Vec<String>,
-    /// The command that stops following, if a member's failure in this round calls for that.
-    stop: Option<Follow>,
-    failed_rounds: u32,
-    /// The task's count of successes at the last failure. If it has changed, this state is reset.
-    successes: u64,
-}
-
-#[derive(Debug)]
-pub(super) struct Next {
-    /// A command that stops following for good. It is set only after all members have failed,
-    /// because a single member may have the wrong data.
-    pub stop: Option<Follow>,
-    pub pause: Duration,
-}
-
-impl Retry {
-    /// Records a failure, and decides what follows. Normally the task continues with the next
-    /// member after a minimal pause. If all members have failed, or the failure is in the standby
-    /// itself, this reports the reasons and returns a growing pause.
-    pub(super) fn record_failure(
-        &mut self,
-        context: &Context,
-        task: Task,
-        failure: &Failure,
-        url_count: usize,
-    ) -> Next {
-        let successes = context.following.successes(task);
-        if successes != self.successes {
-            *self = Self { successes, ..Self::default() };
-        }
-        if let Failure::Stop { revision, reason } = *failure {
-            self.stop = Some(Follow::Stop { revision, reason });
-        }
-        // An outdated proposal is not the member's fault, and does not count towards the round.
-        if !matches!(failure, Failure::Outdated) {
-            self.reasons.push(failure.to_string());
-        }
-        let kind = FailureKind::of(failure);
-        if !kind.ends_round(self.reasons.len(), url_count) {
-            return Next { stop: None, pause: PAUSE_MIN };
-        }
-
-        // The round is over, so the next failure begins a new one.
-        let mut reasons = std::mem::take(&mut self.reasons);
-        let found_stop = self.stop.take();
-        reasons.sort();
-        reasons.dedup();
-        // A local failure can end the round before all members were tried, so it never stops
-        // following.
-        let stop = if kind == FailureKind::Local { None } else { found_stop };
-        if stop.is_none() {
-            context.following.fail(task, &reasons.join("; "));
-        }
-        let pause = kind.pause(self.failed_rounds);
-        self.failed_rounds += 1;
-        Next { stop, pause }
     }
 }

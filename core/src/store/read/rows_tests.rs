@@ -300,7 +300,8 @@ fn a_compare_costs_what_it_may_look_at() {
     let engine = hundred();
     let rows = |operand: Operand, relation| {
         let compare = Compare { range: KeyRange::all(), relation, operand };
-        let rows = compare::rows(&Rows::new(engine.newest()), &[compare], i64::MAX).unwrap();
+        let rows =
+            compare::estimate_rows(&Rows::new(engine.newest()), &[compare], i64::MAX).unwrap();
         rows - 64
     };
     assert_eq!(rows(Operand::Modified(50), Relation::Less), 100);

@@ -22,8 +22,10 @@ pub(crate) fn recover(reads: &dyn Reads, level: u32) -> Result<Auth, Fault> {
     let tables = Tables::restore(&read_all(reads, TABLES)?);
     // A cluster that has ever had users or roles is at `LEVEL_AUTH`, or has a marker row.
     let has_users = level == LEVEL_AUTH || reads.get(Column::Meta, META_HAS_USERS)?.is_some();
-    if !tables.is_possible() || tables.is_used() != has_users {
-        return Err(damaged("the data in column meta: users and roles are incomplete").of_rows());
+    if !tables.satisfies_invariants() || tables.is_used() != has_users {
+        return Err(
+            damaged("the data in column meta: users and roles are incomplete").into_damaged_rows()
+        );
     }
     Ok(Auth { tables: Arc::new(tables), tokens: Tokens::restore(&read_all(reads, TOKENS)?) })
 }

@@ -1,5 +1,9 @@
 //! Records the objects that a restore could not use. The restore then makes a new plan without
 //! them, and this module decides whether that plan still leads to the requested moment.
+//!
+//! A *plan* names a backup and the log *segments* to replay on it. They belong to one *timeline*,
+//! which is one history of the cluster. The plan's *span* is the whole period that can be restored
+//! from that part of the timeline.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +14,23 @@ use crate::format::documents::Manifest;
 use crate::format::names::{BackupName, Id, SegmentName};
 use crate::moment::Until;
 
-/// The errors that a message lists.
-const NAMED_MAX: usize = 4;
+/// A message lists at most this many errors.
+const LISTED_ERRORS_MAX: usize = 4;
 
+/// The objects that have failed during one restore.
 #[derive(Debug, Default)]
 pub(crate) struct Unusable {
-    /// The segments that are left out of the next plan.
-    pub segments: BTreeSet<SegmentName>,
-    /// The backups that are left out of the next plan.
+    /// The segments that are excluded from the next plan.
+    pub excluded_segments: BTreeSet<SegmentName>,
+    /// The backups that are excluded from the next plan.
     pub excluded_backups: BTreeSet<BackupName>,
     /// The backups whose files are not downloaded again. Planning may still read the times in their
     /// manifests.
     pub failed_downloads: BTreeSet<BackupName>,
-    /// The unreadable pieces of files, each as its set of encryption keys and its hash.
-    pub pieces: BTreeSet<(Id, String)>,
-    /// The sets of recipients whose private key is missing.
+    /// The unreadable pieces of files. A piece is identified by the id of its *recipients* (the
+    /// public keys for which it is encrypted), and by its hash.
+    pub unreadable_pieces: BTreeSet<(Id, String)>,
+    /// The ids of the recipients for which no private key is available.
     pub missing_keys: BTreeSet<Id>,
     /// The reasons, in the order in which they were found.
     errors: Vec<Error>,
@@ -41,60 +47,51 @@ impl Unusable {
         self.errors.contains(error)
     }
 
-    /// The number of objects that are left out of the next plan.
-    pub(crate) fn lost_count(&self) -> usize {
-        self.segments.len() + self.excluded_backups.len()
+    /// The number of objects that are excluded from the next plan.
+    pub(crate) fn excluded_count(&self) -> usize {
+        self.excluded_segments.len() + self.excluded_backups.len()
     }
 
-    /// Returns `catalog` without the segments and backups that are left out.
+    /// Returns `catalog` without the segments and backups that are excluded.
     pub(crate) fn rest_of(&self, catalog: &Catalog) -> Catalog {
         let rest = catalog.clone().with_backups(|it| !self.excluded_backups.contains(it));
-        rest.with_segments(|it| !self.segments.contains(it))
+        rest.with_segments(|it| !self.excluded_segments.contains(it))
     }
 
     /// Whether a download of this backup is known to fail.
     pub(crate) fn is_known_to_fail(&self, manifest: &Manifest) -> bool {
         let recipients = manifest.name.recipients;
+        if self.missing_keys.contains(&recipients) {
+            return true;
+        }
+        let is_unreadable =
+            |hash: &String| self.unreadable_pieces.contains(&(recipients, hash.clone()));
         let mut hashes = manifest.files.iter().flat_map(|file| &file.pieces);
-        self.missing_keys.contains(&recipients)
-            || (!self.pieces.is_empty()
-                && hashes.any(|hash| self.pieces.contains(&(recipients, hash.clone()))))
+        !self.unreadable_pieces.is_empty() && hashes.any(is_unreadable)
     }
 
-    /// Whether `plan`, which was made without the unusable objects, leads to the same moment of the
-    /// same history as `first`, the restore's original plan.
-    pub(crate) fn allows(&self, until: Until, first: &Plan, plan: &Plan) -> bool {
-        let wanted = first.span;
-        let got = plan.span;
-        // A plan has a warning if another timeline may contain a different history.
-        let is_same_history =
-            wanted.timeline == got.timeline || (first.warning.is_none() && plan.warning.is_none());
+    /// Whether `replacement`, a plan without the unusable objects, leads to the same moment of the
+    /// same history as the restore's `original` plan.
+    pub(crate) fn is_equivalent(&self, until: Until, original: &Plan, replacement: &Plan) -> bool {
         let is_same_moment = match until {
+            // Each plan stops at exactly the requested revision.
             Until::Revision(_) => true,
-            // The plan may end at an earlier index if a later heartbeat shows that the omitted
-            // entries are empty.
-            Until::Newest => {
-                got.last_revision == wanted.last_revision
-                    && (plan.last_index >= first.last_index || got.last_ms > wanted.last_ms)
-            }
-            // The revision must be unchanged, and no lost segment may be able to affect it. A lost
-            // segment could contain further writes before the time, or the same time in another
-            // timeline.
+            Until::Newest => reaches_same_end(original, replacement),
             Until::Time(unix_ms) => {
-                let is_at_end = plan.revision == Some(got.last_revision);
-                // A `first_ms` of 0 is an unknown time. Such a segment counts only if the plan
-                // reaches the last revision of its span.
-                let may_be_earlier = |lost: &SegmentName| {
-                    lost.first > plan.last_index
-                        && lost.first_ms <= unix_ms
-                        && (lost.first_ms != 0 || is_at_end)
-                };
-                plan.revision == first.revision
-                    && !self.segments.iter().any(may_be_earlier)
-                    && self.segments.iter().all(|it| it.timeline == got.timeline)
+                replacement.revision == original.revision
+                    && !self.may_change_revision_at(unix_ms, replacement)
             }
         };
-        is_same_history && is_same_moment
+        is_same_history(original, replacement) && is_same_moment
+    }
+
+    /// Whether an excluded segment could have given the time `unix_ms` another revision than `plan`
+    /// has found. That is possible if the segment belongs to another timeline, which may contain
+    /// the same time, or if it may contain further writes before that time.
+    fn may_change_revision_at(&self, unix_ms: i64, plan: &Plan) -> bool {
+        self.excluded_segments.iter().any(|segment| {
+            segment.timeline != plan.span.timeline || may_add_writes_until(unix_ms, segment, plan)
+        })
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
@@ -116,11 +113,38 @@ impl Unusable {
 
     fn messages(&self) -> Vec<String> {
         let mut messages: Vec<_> =
-            self.errors.iter().take(NAMED_MAX).map(Error::to_string).collect();
-        let more = self.errors.len().saturating_sub(NAMED_MAX);
+            self.errors.iter().take(LISTED_ERRORS_MAX).map(Error::to_string).collect();
+        let more = self.errors.len().saturating_sub(LISTED_ERRORS_MAX);
         if more > 0 {
             messages.push(format!("{more} more objects cannot be used"));
         }
         messages
     }
+}
+
+/// Whether two plans restore the same history. Different timelines count as the same history unless
+/// a plan has a warning, which says that another timeline may contain a different one.
+fn is_same_history(original: &Plan, replacement: &Plan) -> bool {
+    original.span.timeline == replacement.span.timeline
+        || (original.warning.is_none() && replacement.warning.is_none())
+}
+
+/// Whether `replacement` restores all writes up to the end of `original`.
+fn reaches_same_end(original: &Plan, replacement: &Plan) -> bool {
+    let has_same_revision = replacement.span.last_revision == original.span.last_revision;
+    let has_all_entries = replacement.last_index >= original.last_index;
+    // A span can end later although it has fewer entries, if the cluster has recorded that it wrote
+    // nothing up to that time. The omitted entries are then empty.
+    let ends_later = replacement.span.last_ms > original.span.last_ms;
+    has_same_revision && (has_all_entries || ends_later)
+}
+
+/// Whether `segment` lies after the entries of `plan`, but may contain a write up to `unix_ms`.
+fn may_add_writes_until(unix_ms: i64, segment: &SegmentName, plan: &Plan) -> bool {
+    let is_after_plan = segment.first > plan.last_index;
+    let may_begin_in_time = segment.first_ms <= unix_ms;
+    // If the segment's time is unknown, it counts only if the plan's span has no later revision.
+    let is_time_known = segment.first_ms != 0;
+    let is_plan_at_end_of_span = plan.revision == Some(plan.span.last_revision);
+    is_after_plan && may_begin_in_time && (is_time_known || is_plan_at_end_of_span)
 }

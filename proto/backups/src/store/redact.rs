@@ -4,9 +4,11 @@
 //! the session token. Only the HTTP status and the service's error code are kept from a response.
 
 /// An error text is truncated to this many characters.
-const LETTERS_MAX: usize = 400;
+const CHARS_MAX: usize = 400;
 /// Shorter values are not hidden, because they would match parts of ordinary words.
 const SECRET_BYTES_MIN: usize = 4;
+/// The text that precedes the HTTP status in an error of the library `object_store`.
+const STATUS_PREFIX: &str = "status code: ";
 /// Parts of the codes with which S3 and compatible stores refuse one key of a bulk delete.
 const REFUSED_DELETES: [&str; 6] = [
     "AccessDenied",
@@ -51,7 +53,7 @@ pub(super) fn describe(error: &(dyn std::error::Error + 'static), secrets: &[Str
 /// Returns the HTTP status of the failed response. The library exposes it only in the error text.
 pub(super) fn status(error: &object_store::Error) -> Option<u16> {
     let text = error.to_string();
-    match text.split_once("status code: ") {
+    match text.split_once(STATUS_PREFIX) {
         Some((_, rest)) => rest.get(..3)?.parse().ok(),
         None => delete_code(&text)?.parse().ok(),
     }
@@ -60,6 +62,8 @@ pub(super) fn status(error: &object_store::Error) -> Option<u16> {
 /// Whether the same request would fail again.
 pub(super) fn is_refusal(error: &object_store::Error) -> bool {
     match status(error) {
+        // These are the client errors up to 428 except 408 (timeout), and 507 (out of storage).
+        // 429 (too many requests) is temporary.
         Some(status) => matches!(status, 400..=407 | 409..=428 | 507),
         None => delete_code(&error.to_string())
             .is_some_and(|code| REFUSED_DELETES.iter().any(|part| code.contains(part))),
@@ -82,7 +86,7 @@ fn xml_code(text: &str) -> Option<&str> {
 /// Finds the error code in the response of a credential service that does not use XML. Azure's own
 /// code, such as `AADSTS70021`, is preferred to the less specific OAuth code beside it.
 fn identity_code(text: &str) -> Option<&str> {
-    let (_, response) = text.split_once("status code: ")?;
+    let (_, response) = text.split_once(STATUS_PREFIX)?;
     let words = || response.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let is_number = |digits: &str| digits.len() < 10 && digits.parse::<u32>().is_ok();
     let of_azure = words().find(|word| word.strip_prefix("AADSTS").is_some_and(is_number));
@@ -92,7 +96,7 @@ fn identity_code(text: &str) -> Option<&str> {
 fn redact(text: &str, secrets: &[String]) -> String {
     let text = secrets.iter().fold(text.to_owned(), |text, it| text.replace(it, "(hidden)"));
     let code = xml_code(&text).or_else(|| identity_code(&text));
-    let kept = match text.split_once("status code: ") {
+    let kept = match text.split_once(STATUS_PREFIX) {
         Some((_, rest)) => {
             format!("the response is {}", rest.split(':').next().unwrap_or_default())
         }
@@ -100,7 +104,7 @@ fn redact(text: &str, secrets: &[String]) -> String {
     };
     let words: Vec<_> = kept.split_whitespace().map(without_url_secrets).collect();
     let line = words.join(" ");
-    let line: String = line.chars().filter(|it| !it.is_control()).take(LETTERS_MAX).collect();
+    let line: String = line.chars().filter(|it| !it.is_control()).take(CHARS_MAX).collect();
     match code {
         Some(code) => format!("{line} ({code})"),
         None => line,

@@ -48,7 +48,8 @@ impl fmt::Display for Foreign {
 /// Returns the reason why core must not use `directory`, or `None` if core may use it. Fails if the
 /// directory does not exist, or if this user may not read it.
 pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
-    // If core has initialised the directory, or has begun to, only the guard file is checked.
+    // If core has initialised the directory, or has begun to, only the guard file is checked: a
+    // `Change` means that a script has removed or replaced it.
     for own in [Name::Creating, Name::Identity] {
         if directory.join(own).try_exists()? {
             return Ok(Change::in_directory(directory).map(|change| Foreign {

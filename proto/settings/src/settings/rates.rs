@@ -84,7 +84,7 @@ impl RateRule {
     /// for a transaction that only reads. Calls of the class `Free` are never limited. The rule
     /// `all` does not cover new watches: they may wait without a time limit, and would delay all
     /// other calls.
-    pub fn names(&self, rpc: &Rpc, class: Class) -> bool {
+    pub fn applies_to(&self, rpc: &Rpc, class: Class) -> bool {
         class != Class::Free
             && match self.what {
                 Limited::Rpc(named) => named == rpc,
@@ -140,9 +140,10 @@ pub(crate) fn rules(field: &Field, errors: &mut Vec<ConfigError>) -> Vec<RateRul
 
 fn parse_rule(text: &str) -> Parsed<RateRule> {
     let example = "write for example Put=5000/10000 or client:read=64MiB";
-    let (names, rate) = text.split_once('=').ok_or_else(|| refusal("it has no rate", example))?;
-    let (per_client, what) = match names.split_once(':') {
-        None => (false, names),
+    let (calls, amounts) =
+        text.split_once('=').ok_or_else(|| refusal("it has no rate", example))?;
+    let (per_client, what) = match calls.split_once(':') {
+        None => (false, calls),
         Some((PER_CLIENT, what)) => (true, what),
         Some(_) => {
             return Err(refusal("only `client:` may precede the calls", example));
@@ -150,17 +151,13 @@ fn parse_rule(text: &str) -> Parsed<RateRule> {
     };
     let what = parse_limited(what.trim())?;
 
-    let (rate, burst) = match rate.split_once('/') {
+    let (rate, burst) = match amounts.split_once('/') {
         Some((rate, burst)) => (rate.trim(), Some(burst.trim())),
-        None => (rate.trim(), None),
+        None => (amounts.trim(), None),
     };
-    for amount in [Some(rate), burst].into_iter().flatten() {
-        if let Some(letter) = missing_byte_suffix(amount) {
-            let number = parse::bytes(amount)?;
-            let reason = format!("{amount:?} may mean calls or bytes");
-            let remedy = format!("write {number} for calls, or {amount}{letter} for bytes");
-            return Err(refusal(reason, remedy));
-        }
+    refuse_ambiguous_unit(rate)?;
+    if let Some(burst) = burst {
+        refuse_ambiguous_unit(burst)?;
     }
 
     let unit = if parse::is_whole_number(rate) { Unit::Calls } else { Unit::Bytes };
@@ -180,17 +177,26 @@ fn parse_rule(text: &str) -> Parsed<RateRule> {
     Ok(RateRule { per_client, what, unit, rate, burst })
 }
 
-/// Detects an amount such as `5k` or `5Mi`, which may mean calls or bytes. Returns the letter that
-/// would make it bytes: `b` after a lower-case suffix, otherwise `B`.
+/// Refuses an amount such as `5k` or `5Mi`, which may mean calls or bytes.
+fn refuse_ambiguous_unit(amount: &str) -> Parsed<()> {
+    let Some(letter) = missing_byte_suffix(amount) else { return Ok(()) };
+    let number = parse::bytes(amount)?;
+    let reason = format!("{amount:?} may mean calls or bytes");
+    let remedy = format!("write {number} for calls, or {amount}{letter} for bytes");
+    Err(refusal(reason, remedy))
+}
+
+/// If `text` ends in a bare multiplier such as `k` or `Mi`, returns the letter that would make it
+/// bytes: `b` after a lower-case multiplier, otherwise `B`.
 fn missing_byte_suffix(text: &str) -> Option<char> {
-    let factor = text
+    let suffix = text
         .trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.')
         .trim_start();
-    let is_bare_multiplier = !factor.is_empty() && !factor.ends_with(['b', 'B']);
+    let is_bare_multiplier = !suffix.is_empty() && !suffix.ends_with(['b', 'B']);
     if !is_bare_multiplier || parse::bytes(text).is_err() {
         return None;
     }
-    let is_lower_case = factor.starts_with(|letter: char| letter.is_ascii_lowercase());
+    let is_lower_case = suffix.starts_with(|letter: char| letter.is_ascii_lowercase());
     Some(if is_lower_case { 'b' } else { 'B' })
 }
 
@@ -200,6 +206,7 @@ fn parse_amount(text: &str, unit: Unit) -> Parsed<u64> {
         Unit::Bytes => (BYTES_MIN, BYTES_MAX),
     };
     let example = "write calls a second, as in 500, or bytes a second, as in 64MiB";
+    // A number of calls parses as a size without a suffix.
     match parse::bytes(text) {
         Ok(0) => Err(refusal("0 would let no call pass", "write at least 1, or remove the rule")),
         Ok(amount) if amount < least => Err(refusal("too small", "write at least 1KiB")),

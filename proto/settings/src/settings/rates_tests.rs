@@ -60,10 +60,10 @@ fn every_error_of_a_list_is_reported_at_once() {
 fn a_transaction_that_reads_is_limited_as_a_read() {
     let rpc = |method| RPCS.iter().find(|rpc| rpc.method == method).unwrap();
     let rule = |text| parse_rule(text).unwrap();
-    assert!(rule("read=1").names(rpc("Txn"), Class::Read));
-    assert!(!rule("write=1").names(rpc("Txn"), Class::Read));
-    assert!(rule("Txn=1").names(rpc("Txn"), Class::Read));
-    assert!(!rule("all=1").names(rpc("Alarm"), Class::Free));
+    assert!(rule("read=1").applies_to(rpc("Txn"), Class::Read));
+    assert!(!rule("write=1").applies_to(rpc("Txn"), Class::Read));
+    assert!(rule("Txn=1").applies_to(rpc("Txn"), Class::Read));
+    assert!(!rule("all=1").applies_to(rpc("Alarm"), Class::Free));
 }
 
 #[test]

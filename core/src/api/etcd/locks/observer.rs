@@ -25,7 +25,8 @@ use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::api::worker::queues::{Registration, estimate_queue};
 
-/// The tag of the field `kv` of a `LeaderResponse`.
+/// The protobuf tag of the field `kv` of a `LeaderResponse`: field 2, with the wire type 2
+/// (length-delimited).
 const KV_TAG: u8 = (2 << 3) | 2;
 /// The memory that an observer is charged for the recent versions that the mirror keeps for it.
 const RECENT_BYTES: usize = 8 << 10;
@@ -83,8 +84,8 @@ pub(super) struct Observer {
     informed_up_to: i64,
     /// The modification revision of the version that was sent last. It prevents duplicate messages.
     last_sent: Option<Revision>,
-    /// Keeps the caller's auth token from expiring while the call lasts.
-    _token: Option<Arc<()>>,
+    /// While this guard exists, the caller's auth token does not expire.
+    _token_guard: Option<Arc<()>>,
 }
 
 impl Observer {
@@ -92,16 +93,18 @@ impl Observer {
         let range = commands::range(name);
         forward::linearize(&call).await?;
         call.authorize(&Need::Range(Access::Read, &range)).await?;
-        let registration = calls::join(&call, &range, None, RECENT_BYTES)?;
+        // Unlike a candidate, an observer has no key in the queue.
+        let own_key = None;
+        let registration = calls::join(&call, &range, own_key, RECENT_BYTES)?;
         let began_at = call.worker.context.replica.status.visible_revision();
-        let token = call.hold_token();
+        let token_guard = call.hold_token();
         Ok(Self {
             call: Arc::new(call),
             registration,
             began_at,
             informed_up_to: 0,
             last_sent: None,
-            _token: token,
+            _token_guard: token_guard,
         })
     }
 
@@ -116,7 +119,7 @@ impl Observer {
     }
 
     /// Waits until there is a new leader or the leader has a new value, and returns the message for
-    /// it.
+    /// it. The short-lived futures are boxed, so that they do not make every waiting call larger.
     async fn wait_for_news(&mut self) -> Result<EncodedResponse, Status> {
         let Self { call, registration, began_at, informed_up_to, last_sent, .. } = self;
         let context = &call.worker.context;
@@ -130,11 +133,13 @@ impl Observer {
                 return Err(status::STOPPED.into());
             }
             let found = match news {
+                // The leader has written a version, which the mirror has kept.
                 Some(News::Put(kv)) => {
                     let memory = Box::pin(wait_for_memory(call, counted_bytes(&kv))).await?;
                     let revision = kv.version.modified.main;
                     Some(LeaderVersion { kv: kv.clone(), revision, memory })
                 }
+                // The mirror knows only which place leads, so the version is read from the store.
                 // If the key is gone, its event is on the way and wakes this call.
                 Some(News::Leads(place)) => Box::pin(read_version(call, &place)).await?,
                 None => None,
@@ -192,6 +197,7 @@ async fn respond(
 ) -> Result<EncodedResponse, Status> {
     call.authorize(&Need::Range(Access::Read, range)).await?;
     let header = Some(header::at(&call.worker.context, revision));
+    // Concatenated protobuf fields form one message, so `kv` is appended in its stored encoding.
     let head = pb::LeaderResponse { header, kv: None }.encode_to_vec();
     let mut row = BytesMut::new();
     put_framed(&mut row, KV_TAG, kv.as_row());

@@ -26,7 +26,7 @@ use crate::api::worker::header;
 
 pub async fn lock(call: Call, request: v3lockpb::LockRequest) -> Result<EncodedResponse, Status> {
     let v3lockpb::LockRequest { name, lease } = request;
-    let request = Request { name, lease, value: None, gone: status::SESSION_EXPIRED };
+    let request = Request { name, lease, value: None, error_if_deleted: status::SESSION_EXPIRED };
     let call = Arc::new(call);
     let Granted { place, granted_at, .. } =
         waiter::acquire(&call, request).await.map_err(to_lock_error)?;
@@ -66,7 +66,7 @@ pub async fn campaign(
 
 fn candidate(request: v3electionpb::CampaignRequest) -> Request {
     let v3electionpb::CampaignRequest { name, lease, value } = request;
-    Request { name, lease, value: Some(value), gone: status::NOT_ELECTED }
+    Request { name, lease, value: Some(value), error_if_deleted: status::NOT_ELECTED }
 }
 
 /// As in etcd, a candidate that still waits may change its value too.
@@ -97,7 +97,8 @@ pub async fn resign(
     call: Call,
     request: v3electionpb::ResignRequest,
 ) -> Result<EncodedResponse, Status> {
-    let (place, _lease) = named_place(&call, request.leader, 0).map_err(to_lock_error)?;
+    let value_len = 0;
+    let (place, _lease) = named_place(&call, request.leader, value_len).map_err(to_lock_error)?;
     let decided = calls::propose(&call, commands::resign(&place)).await.map_err(to_lock_error)?;
     let header = Some(header::at(&call.worker.context, decided.revision));
     Ok(EncodedResponse::of(&v3electionpb::ResignResponse { header }))

@@ -36,7 +36,7 @@ pub(super) struct Request {
     /// A candidate's value. `None` for a lock: a key that exists keeps its value.
     pub value: Option<Bytes>,
     /// The error to return if the key is deleted before it becomes the first.
-    pub gone: StaticStatus,
+    pub error_if_deleted: StaticStatus,
 }
 
 /// A key that is the first of its queue.
@@ -66,7 +66,7 @@ impl Needs for Rights<'_> {
 /// deadline or loses its rights, the key is deleted where that is safe (see [`Queued`]). The key
 /// stays if the client is told to ask another member.
 pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Granted, Status> {
-    let gone = request.gone;
+    let error_if_deleted = request.error_if_deleted;
     // Boxed, so that it does not make every waiting call larger.
     let Entered { mut queued, lease, entered_at } = Box::pin(enter(call, request)).await?;
     // The caller's authentication token must not expire while the call waits.
@@ -85,7 +85,7 @@ pub(super) async fn acquire(call: &Arc<Call>, request: Request) -> Result<Grante
     if !needs_clean_up {
         queued.keep_key();
     }
-    let granted_at = outcome?.ok_or(gone)?;
+    let granted_at = outcome?.ok_or(error_if_deleted)?;
     Ok(Granted { place: queued.place.clone(), lease, entered_at, granted_at })
 }
 
@@ -99,7 +99,7 @@ struct Entered {
 
 /// Puts the call's key into the queue. If the key exists, the call takes over its place.
 async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
-    let Request { name, lease, value, gone } = request;
+    let Request { name, lease, value, error_if_deleted } = request;
     // The transaction contains the key three times.
     calls::check_size(call, 3 * name.len() + value.as_ref().map_or(0, Bytes::len))?;
     let range = commands::range(&name);
@@ -126,7 +126,7 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
         let txn = commands::proclaim(&queued.place, value, lease);
         match calls::propose(call, txn).await {
             Ok(decided) if decided.has_succeeded => {}
-            Ok(_failed) => return Err(gone.into()),
+            Ok(_failed) => return Err(error_if_deleted.into()),
             Err(error) => {
                 // The key stays, because it was in the queue before this call.
                 queued.keep_key();

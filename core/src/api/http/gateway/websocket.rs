@@ -53,12 +53,10 @@ pub(super) fn accept(mut exchange: Exchange) -> Response<Body> {
     let key = key.and_then(|key| HeaderValue::try_from(key).ok());
     let is_version_supported = listed(headers, &header::SEC_WEBSOCKET_VERSION).any(|it| it == "13");
     let upgrade = extensions.remove::<OnUpgrade>();
-    let (Some(key), Some(upgrade), true) = (key, upgrade, is_version_supported) else {
-        let reason = "a websocket needs HTTP/1.1, Sec-WebSocket-Key and version 13\n";
-        let mut response = text(StatusCode::BAD_REQUEST, reason);
-        response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, 13.into());
-        return response;
-    };
+    if !is_version_supported {
+        return bad_handshake();
+    }
+    let (Some(key), Some(upgrade)) = (key, upgrade) else { return bad_handshake() };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let response_headers = response.headers_mut();
@@ -83,6 +81,13 @@ pub(super) fn accept(mut exchange: Exchange) -> Response<Body> {
     response
 }
 
+fn bad_handshake() -> Response<Body> {
+    let reason = "a websocket needs HTTP/1.1, Sec-WebSocket-Key and version 13\n";
+    let mut response = text(StatusCode::BAD_REQUEST, reason);
+    response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, 13.into());
+    response
+}
+
 /// Returns the token from the subprotocol list `Bearer, <token>`, which a browser sends because it
 /// cannot set headers. Cookies are not accepted, because a browser sends them on behalf of any
 /// page.
@@ -101,9 +106,10 @@ async fn run_call(socket: Socket, exchange: Exchange) {
     tokio::select! {
         _closed = &mut receiving => {}
         sent = answer(exchange, body, &writer) => {
-            // Closing a socket with unread bytes resets it, and the client may lose the answers.
-            let closing = async { tokio::join!(writer.close(CloseCode::Normal), receiving) };
             if sent.is_ok() {
+                // Reading continues, because closing a socket with unread bytes resets it, and the
+                // client may then lose the answers.
+                let closing = async { tokio::join!(writer.close(CloseCode::Normal), receiving) };
                 drop(timeout(CLOSE_TIMEOUT, closing).await);
             }
         }
@@ -151,7 +157,7 @@ async fn answer(
     let Some(route) = Route::find(exchange.head.uri.path()) else {
         return refuse(not_found(), ErrorForm::Body).await;
     };
-    // A websocket has its own framing of messages, so their pieces need not be joined.
+    // A long response is produced in pieces. They need not be joined, because each becomes a frame.
     let joins_messages = false;
     let mut answers = match exchange.call(route, BodySource::Websocket(body), joins_messages).await
     {
@@ -172,6 +178,7 @@ async fn answer(
                 }
             }
             Ok(None) => return Ok(()),
+            // An error message cannot follow while a message is incomplete.
             Err(_) if answers.is_inside_message => return writer.close(CloseCode::Error).await,
             Err(status) => {
                 let form = if answers.is_stream { ErrorForm::LastLine } else { ErrorForm::Body };

@@ -60,7 +60,7 @@ impl Spans {
                 // For a sampled write, each member exports the raft stages itself, as
                 // `Part::Write`.
                 let is_exported_with_call =
-                    |span: &Span| !(ids.is_sampled && span.stage.is_of_each_member());
+                    |span: &Span| !(ids.is_sampled && span.stage.is_passed_by_every_member());
                 let stages = record.spans().filter(is_exported_with_call);
                 out.extend(stages.map(|span| self.stage_span(ids, span)));
             }

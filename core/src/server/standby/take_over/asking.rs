@@ -3,6 +3,9 @@
 //!
 //! The standby's leader asks the source to *hand over*, which makes the source read-only. The
 //! leader then copies the last revisions and the leases, and this cluster begins to accept writes.
+//!
+//! These steps form the phase `Fencing` of an attempt. In the next phase, `Settling`, this cluster
+//! accepts writes, but lets no lease expire until the source can no longer renew one.
 
 use std::time::Duration;
 
@@ -14,31 +17,32 @@ use metastore_messages::source::{Description, HandOverResponse};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::members::{Members, Survey};
-use super::notes::Notes;
+use super::notes::AttemptHandle;
 use super::{checks, fence, settle};
 use crate::server::standby::leases::Leases;
 use crate::server::standby::session::{Failure, Session, within};
 use crate::source::{Described, FailedChange, standing};
 
-/// The deadline of the call that requests the hand-over.
+/// The deadline of the HandOver call that requests the hand-over, and of a Describe call.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The deadline of a HandOver call that only fetches the source's last revision and its leases.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// If the source still reports that it is a primary this long after `run` began, the attempt is
 /// undone.
 ///
-/// An attempt requests the hand-over at most once, normally as its first step, and the source drops
-/// a proposal whose call has timed out. So the request has usually expired 2 seconds earlier. This
-/// is not guaranteed: the request may be delayed or repeated after a login, or its entry may be
-/// committed late. If the source hands over after the undo, both clusters are standbys, and neither
-/// accepts writes until another attempt succeeds.
-const OVERDUE: Duration = Duration::from_secs(5);
-/// The deadline of the same call when it only fetches the leases.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// The leader's own watch gets this time for the last revisions, before another one is opened.
+/// This exceeds [`ASK_TIMEOUT`], so the request for the hand-over has normally expired by then, and
+/// the source drops an expired request. A request that was delayed, repeated after a login, or
+/// committed late may still take effect. Both clusters are then standbys, and neither accepts
+/// writes until another attempt succeeds.
+const UNDO_AFTER: Duration = Duration::from_secs(5);
+/// The leader already follows the source through a watch. If that watch has not delivered the last
+/// revisions within this time, the take-over copies them through a watch of its own.
 const WATCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// The pause after a step that has failed or waited.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-const WAITING: &str = "waiting for the source, which may have handed over; start its members";
+const WAITING_MESSAGE: &str =
+    "waiting for the source, which may have handed over; start its members";
 
 /// The source's latest description of itself, and the session through which it arrived.
 struct SourceReply<'w> {
@@ -56,10 +60,10 @@ struct AttemptState<'w> {
     reply: Option<SourceReply<'w>>,
     /// Whether the hand-over has been requested.
     asking: Asking,
-    /// Whether [`OVERDUE`] had passed before `reply` was requested.
+    /// Whether [`UNDO_AFTER`] had passed before `reply` was requested.
     is_overdue: bool,
-    /// The source's election timeout, from the newest reply that there was. A deposed leader of the
-    /// source can renew leases for this long, so the protocol calls it `renewal_ms`.
+    /// The source's election timeout, from the most recent reply. A deposed leader of the source
+    /// can renew leases for this long, so the protocol calls it `renewal_ms`.
     source_election_timeout_ms: Option<u64>,
 }
 
@@ -68,8 +72,10 @@ impl<'w> AttemptState<'w> {
         let reply = checked_source.and_then(|Survey { session, description, .. }| {
             Some(SourceReply { session, description: description?, response: None })
         });
-        // If the attempt was interrupted, the previous leader may already have asked.
-        let asking = if reply.is_some() { Asking::NotYet } else { Asking::Asked };
+        // Only the leader that began the attempt has a reply from the checks. Any other leader must
+        // assume that its predecessor has already asked.
+        let is_new_attempt = reply.is_some();
+        let asking = if is_new_attempt { Asking::NotYet } else { Asking::Asked };
         Self { reply, asking, is_overdue: false, source_election_timeout_ms: None }
     }
 
@@ -85,50 +91,56 @@ impl<'w> AttemptState<'w> {
     }
 }
 
-/// Runs until the attempt has ended. `checked_source` is the source's state from the preceding
-/// checks, or `None` if this leader continues an interrupted attempt.
+/// Runs until the attempt has ended. `checked_source` is the source's state from the checks
+/// before the attempt, or `None` if this leader continues an interrupted attempt.
 pub(super) async fn run<'w>(
     members: &mut Members<'w>,
-    notes: Notes<'w>,
+    handle: AttemptHandle<'w>,
     checked_source: Option<Survey<'w>>,
 ) {
-    let context = &notes.worker.context;
+    let context = &handle.worker.context;
     let began = Instant::now();
     let status = &context.replica.status;
     let successor = Successor::of(context.identity.cluster_id, status.state().hand_over);
     let mut state = AttemptState::new(checked_source);
-    while notes.is_in(Phase::Fencing) {
+    while handle.is_in(Phase::Fencing) {
         state.remember_election_timeout();
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
         let step = state.next_step(successor, is_stopped);
         let step_result = match (step, state.reply.take()) {
             (AskingStep::Ask, Some(last_reply)) => {
-                let (outcome, new_reply) = ask(last_reply, successor, notes).await;
+                let (outcome, new_reply) = ask(last_reply, successor, handle).await;
                 state.reply = new_reply;
                 state.asking = Asking::after(outcome);
-                continue;
+                // Whatever the outcome, the next step follows at once.
+                Ok(())
             }
-            (AskingStep::Serve, Some(reply)) => catch_up_and_serve(reply, successor, notes).await,
-            (AskingStep::Undo(cause), _) => notes.undo(cause).await,
-            // The step is to wait, or it needs a reply that is missing.
-            _ => Err(Failure::Local(WAITING.to_owned())),
+            (AskingStep::Serve, Some(reply)) => catch_up_and_serve(reply, successor, handle).await,
+            (AskingStep::Undo(cause), _) => handle.undo(cause).await,
+            // Waiting is handled like a failure: it is reported, and the source is asked again.
+            (AskingStep::Wait, _) | (AskingStep::Ask | AskingStep::Serve, None) => {
+                Err(Failure::Local(WAITING_MESSAGE.to_owned()))
+            }
         };
         if let Err(failure) = step_result {
-            notes.fail(&failure.to_string());
+            handle.report_problem(&failure.to_string());
             sleep(RETRY_PAUSE).await;
-            // The time is read first, so that only a reply from after `OVERDUE` counts as overdue.
-            state.is_overdue = began.elapsed() > OVERDUE;
+            // The time is read first, so that only a reply from after `UNDO_AFTER` is overdue.
+            state.is_overdue = began.elapsed() > UNDO_AFTER;
             state.reply = fetch_description(members).await;
         }
     }
-    finish(members, notes, state.source_election_timeout_ms).await;
+    if handle.is_in(Phase::Settling) {
+        wait_until_renewals_end(members, handle, state.source_election_timeout_ms).await;
+        finish(handle).await;
+    }
 }
 
 /// Requests the hand-over. Returns the outcome, and the source's response if there was one.
 async fn ask<'w>(
     SourceReply { session, description, .. }: SourceReply<'w>,
     successor: Successor,
-    notes: Notes<'_>,
+    handle: AttemptHandle<'_>,
 ) -> (Outcome, Option<SourceReply<'w>>) {
     let claim = build_claim(&session, &description, successor);
     match session.source.hand_over(claim, ASK_TIMEOUT).await {
@@ -136,18 +148,19 @@ async fn ask<'w>(
             let description = response.description.take().unwrap_or_default();
             let is_done = standing(&description, successor) == Standing::HandedOver;
             for obstacle in &checks::sanitized(&description.obstacles) {
-                notes.fail(obstacle);
+                handle.report_problem(obstacle);
             }
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
             (outcome, Some(SourceReply { session, description, response: Some(response) }))
         }
         Err(FailedChange { outcome, error }) => {
-            notes.fail(&error.to_string());
+            handle.report_problem(&error.to_string());
             (outcome, None)
         }
     }
 }
 
+/// Builds the content of a HandOver call, which tells the source who asks and what it has copied.
 fn build_claim(session: &Session<'_>, source: &Description, successor: Successor) -> Claim {
     let users = session.context.replica.status.auth().version();
     Claim { successor, source_hand_overs: source.hand_overs, revision: session.revision(), users }
@@ -169,7 +182,7 @@ async fn fetch_description<'w>(members: &mut Members<'w>) -> Option<SourceReply<
 async fn catch_up_and_serve(
     reply: SourceReply<'_>,
     successor: Successor,
-    notes: Notes<'_>,
+    handle: AttemptHandle<'_>,
 ) -> Result<(), Failure> {
     let SourceReply { mut session, description, response } = reply;
     let HandOverResponse { revision, compacted, lease_ids, lease_ttls, .. } = match response {
@@ -180,35 +193,39 @@ async fn catch_up_and_serve(
             session.source.hand_over(claim, FETCH_TIMEOUT).await.map_err(|failed| failed.error)?
         }
     };
+    // The source leaves `revision` at 0 unless it has handed over to this cluster.
     if revision < session.revision() {
         return Err(Failure::Local("the source has not reported its last revision".to_owned()));
     }
-    notes.progress(&format!("the source has handed over after revision {revision}"));
+    handle.report_progress(&format!("the source has handed over after revision {revision}"));
+    // From here on, reads and watches do not require the source to have a leader.
     session.source.is_fenced = true;
     if timeout(WATCH_TIMEOUT, session.reach(revision)).await.is_err() {
         fence::copy_revisions(&session, revision).await?;
     }
-    // A remaining time of 0 means that the lease has its full TTL.
-    let leases = lease_ids.into_iter().zip(lease_ttls).map(|(id, ttl)| (id, ttl, 0));
+    // A remaining TTL of 0 means that the lease has its full TTL.
+    let remaining_ttl = 0;
+    let leases = lease_ids.into_iter().zip(lease_ttls).map(|(id, ttl)| (id, ttl, remaining_ttl));
     Leases::replace(&session, &lease::Leases::restore(leases)).await?;
     session.compact(compacted).await?;
     Failpoint::TakeOverCopied.reach();
-    notes.propose(Change::Serve { revision }).await?;
+    handle.propose(Change::Serve { revision }).await?;
     Failpoint::TakeOverServing.reach();
-    notes.progress(&format!("this cluster accepts writes after revision {revision}"));
+    handle.report_progress(&format!("this cluster accepts writes after revision {revision}"));
     Ok(())
 }
 
-/// Ends the attempt, which lets leases expire again. First waits for one election timeout of the
-/// source, during which a deposed leader of the source could still renew a lease. If that timeout
-/// is unknown, the source is asked for it.
-async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut election_timeout_ms: Option<u64>) {
-    if !notes.is_in(Phase::Settling) {
-        return;
-    }
+/// Waits for one election timeout of the source, during which a deposed leader of the source could
+/// still renew a lease. If that timeout is unknown, the source is asked for it. The whole wait
+/// takes at most [`settle::STEP_DOWN_MAX`], which is 100 seconds.
+async fn wait_until_renewals_end(
+    members: &mut Members<'_>,
+    handle: AttemptHandle<'_>,
+    mut election_timeout_ms: Option<u64>,
+) {
     let waiting = async {
         while election_timeout_ms.is_none() {
-            notes.progress(
+            handle.report_progress(
                 "waiting up to 100 seconds for the source to report its election timeout",
             );
             sleep(RETRY_PAUSE).await;
@@ -217,14 +234,17 @@ async fn finish(members: &mut Members<'_>, notes: Notes<'_>, mut election_timeou
         }
         sleep(Duration::from_millis(election_timeout_ms.unwrap_or_default())).await;
     };
-    let _is_silent = timeout(settle::STEP_DOWN_MAX, waiting).await;
-    // Both fields serve a take-over from etcd. `leases` would extend leases from etcd's last
-    // snapshot, but here the final leases came with the hand-over. `may_renew` would give leases
-    // extra time because the source may still renew them, but here the wait above covers that.
-    let finish_change = || Change::Finish { leases: Vec::new(), may_renew: false };
-    while notes.is_in(Phase::Settling) {
-        let proposed = notes.propose(finish_change()).await;
-        if proposed.is_ok() {
+    // The attempt continues in the same way if the source has never responded.
+    let _timed_out = timeout(settle::STEP_DOWN_MAX, waiting).await.is_err();
+}
+
+/// Ends the attempt, which lets leases expire again. A failed proposal is repeated.
+async fn finish(handle: AttemptHandle<'_>) {
+    while handle.is_in(Phase::Settling) {
+        // No lease needs extra time, unlike in a take-over from etcd: the final leases came with
+        // the hand-over, and the source can no longer renew them.
+        let change = Change::Finish { leases: Vec::new(), may_renew: false };
+        if handle.propose(change).await.is_ok() {
             break;
         }
         sleep(RETRY_PAUSE).await;

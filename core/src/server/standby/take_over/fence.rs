@@ -16,7 +16,7 @@ use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::members::{Members, Survey, member_label};
-use super::notes::Notes;
+use super::notes::AttemptHandle;
 use super::settle;
 use crate::server::standby::leases::Leases;
 use crate::server::standby::revisions;
@@ -38,7 +38,7 @@ const FORCE: &str = "if it runs and has lost its quorum to this take-over, resta
 
 struct Fence<'a, 'w> {
     members: &'a mut Members<'w>,
-    notes: Notes<'w>,
+    handle: AttemptHandle<'w>,
     leases: &'a mut Leases,
     /// The source's leases when they were copied.
     copied_leases: BTreeSet<i64>,
@@ -67,14 +67,14 @@ impl From<Failure> for StepFailure {
 /// afterwards.
 pub(super) async fn run<'w>(
     members: &mut Members<'w>,
-    notes: Notes<'w>,
+    handle: AttemptHandle<'w>,
     leases: &mut Leases,
     mut attempt: Attempt,
 ) {
     let status = &members.worker.context.replica.status;
-    let mut fence = Fence { members, notes, leases, copied_leases: BTreeSet::new() };
+    let mut fence = Fence { members, handle, leases, copied_leases: BTreeSet::new() };
     let mut has_leader_since = Instant::now();
-    while notes.is_in(Phase::Fencing) {
+    while handle.is_in(Phase::Fencing) {
         let survey = fence.members.survey().await;
         let source = survey.as_ref().map(|survey| survey.source.clone());
         // The time until `OVERDUE` restarts whenever the source has no leader or does not respond.
@@ -96,7 +96,7 @@ pub(super) async fn run<'w>(
             Ok(()) => attempt.record(step, Outcome::Done),
             Err(StepFailure { outcome, why }) => {
                 attempt.record(step, outcome);
-                notes.fail(&why);
+                handle.report_problem(&why);
                 sleep(PAUSE).await;
             }
         }
@@ -138,17 +138,17 @@ impl Fence<'_, '_> {
                 format!("copied revision {revision}, and the leases of the source's last snapshot")
             }
             FenceStep::Serve { revision } => {
-                self.notes.propose(Change::Serve { revision }).await?;
+                self.handle.propose(Change::Serve { revision }).await?;
                 format!("this cluster accepts writes after revision {revision}")
             }
             FenceStep::ClearAlarm => {
                 source.set_alarm(own_cluster_id, AlarmAction::Deactivate).await?;
                 "cleared this standby's alarm at the source".to_owned()
             }
-            FenceStep::GiveUp(cause) => return Ok(self.notes.undo(cause).await?),
+            FenceStep::GiveUp(cause) => return Ok(self.handle.undo(cause).await?),
             FenceStep::Wait(reason) => return Err(waiting_failure(reason, attempt)),
         };
-        self.notes.progress(&progress_note);
+        self.handle.report_progress(&progress_note);
         Ok(())
     }
 
@@ -199,7 +199,7 @@ fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> StepFailure {
 /// Copies the remaining revisions from a fenced source, and the users and leases from its snapshot.
 async fn copy_rest(session: &Session<'_>, revision: i64) -> Result<(), Failure> {
     copy_revisions(session, revision).await?;
-    let leases = settle::copy_users(session).await?;
+    let leases = settle::copy_users_and_read_leases(session).await?;
     Leases::replace(session, &leases).await
 }
 

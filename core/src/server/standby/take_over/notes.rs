@@ -13,12 +13,12 @@ use crate::server::standby::session::Failure;
 
 /// A handle for the attempt with the number `attempt`.
 #[derive(Clone, Copy)]
-pub(super) struct Notes<'w> {
+pub(super) struct AttemptHandle<'w> {
     pub worker: &'w Worker,
     pub attempt: u64,
 }
 
-impl Notes<'_> {
+impl AttemptHandle<'_> {
     /// Whether this attempt is the cluster's newest, and is in `phase`.
     pub(super) fn is_in(self, phase: Phase) -> bool {
         let newest = self.worker.context.replica.status.state().take_over;
@@ -37,14 +37,14 @@ impl Notes<'_> {
     }
 
     /// Reports progress. A message that equals the previous one is not logged again.
-    pub(super) fn progress(self, step: &str) {
+    pub(super) fn report_progress(self, step: &str) {
         if self.worker.context.take_over.note(self.attempt, step) {
             tracing::info!(attempt = self.attempt, step, "the take-over proceeds");
         }
     }
 
     /// Reports a problem to the command, and in the member's status. The attempt continues.
-    pub(super) fn fail(self, reason: &str) {
+    pub(super) fn report_problem(self, reason: &str) {
         self.worker.context.take_over.note(self.attempt, reason);
         self.worker.context.following.fail(Task::TakeOver, reason);
     }

@@ -7,6 +7,10 @@
 //!
 //! Second, the alarm that stopped etcd's writes during the take-over did not stop changes of users.
 //! So the users are copied once more, from a snapshot.
+//!
+//! An *attempt* is one run of a take-over, and this is its last phase, [`Phase::Settling`]. Its
+//! [`AttemptHandle`] reads and changes the phase, and reports to the operator.
+//! A [`Survey`] is the state of the source, as one of its members has just reported it.
 
 use std::time::Duration;
 
@@ -16,7 +20,7 @@ use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::{sleep, timeout};
 
 use super::members::{Members, Survey};
-use super::notes::Notes;
+use super::notes::AttemptHandle;
 use crate::server::standby::session::{Failure, Session};
 use crate::server::standby::users;
 
@@ -27,40 +31,44 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// never be committed, so the call never succeeds.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often the last copy of the users is tried. Each try downloads a snapshot.
-const TRIES: usize = 3;
-const PAUSE: Duration = Duration::from_secs(2);
+const FINISH_TRIES: usize = 3;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(members: &mut Members<'_>, notes: Notes<'_>) {
-    if !notes.is_in(Phase::Settling) {
+/// Ends the attempt if it is settling: normally with [`finish`], and otherwise with [`give_up`].
+pub(super) async fn run(members: &mut Members<'_>, handle: AttemptHandle<'_>) {
+    if !handle.is_in(Phase::Settling) {
         return;
     }
-    notes.progress("waiting up to 100 seconds for the source's last member to step down");
+    handle.report_progress("waiting up to 100 seconds for the source's last member to step down");
     let has_stepped_down = timeout(STEP_DOWN_MAX, wait_for_step_down(members)).await.is_ok();
     if has_stepped_down {
-        for _ in 0..TRIES {
-            if !notes.is_in(Phase::Settling) {
+        for _ in 0..FINISH_TRIES {
+            if !handle.is_in(Phase::Settling) {
                 break;
             }
-            let Err(why) = survey_and_finish(members, notes).await else { return };
-            notes.fail(&why);
-            sleep(PAUSE).await;
+            let Err(why) = survey_and_finish(members, handle).await else { return };
+            handle.report_problem(&why);
+            sleep(RETRY_PAUSE).await;
         }
     }
     // The source has not stepped down, or every try has failed. End the attempt anyway, unless it
     // has ended meanwhile.
     let may_renew = !has_stepped_down;
-    while notes.is_in(Phase::Settling) {
-        match give_up(notes, may_renew).await {
+    while handle.is_in(Phase::Settling) {
+        match give_up(handle, may_renew).await {
             Ok(()) => return,
-            Err(_not_recorded) => sleep(PAUSE).await,
+            Err(_not_recorded) => sleep(RETRY_PAUSE).await,
         }
     }
 }
 
 /// Makes one try to [`finish`]. The error is the message for the operator.
-async fn survey_and_finish(members: &mut Members<'_>, notes: Notes<'_>) -> Result<(), String> {
+async fn survey_and_finish(
+    members: &mut Members<'_>,
+    handle: AttemptHandle<'_>,
+) -> Result<(), String> {
     match members.survey().await {
-        Some(survey) => finish(&survey, notes).await.map_err(|failure| failure.to_string()),
+        Some(survey) => finish(&survey, handle).await.map_err(|failure| failure.to_string()),
         None => Err(members.failures.join("; ")),
     }
 }
@@ -70,7 +78,9 @@ async fn wait_for_step_down(members: &mut Members<'_>) {
     let own_cluster_id = members.worker.context.identity.cluster_id;
     loop {
         let survey = members.survey().await;
-        match survey.filter(|survey| survey.source.fenced_by() == Some(own_cluster_id)) {
+        let is_fenced_by_this_cluster =
+            |survey: &Survey<'_>| survey.source.fenced_by() == Some(own_cluster_id);
+        match survey.filter(is_fenced_by_this_cluster) {
             Some(survey) if survey.source.leader == 0 => return,
             // Make etcd append an entry, because it persists its commit index only with the next
             // entry. Otherwise the member could become the leader again after a restart, and renew
@@ -86,47 +96,47 @@ async fn wait_for_step_down(members: &mut Members<'_>) {
 }
 
 /// Copies the last users and TTLs from a snapshot of the source, and ends the attempt.
-async fn finish(survey: &Survey<'_>, notes: Notes<'_>) -> Result<(), Failure> {
+async fn finish(survey: &Survey<'_>, handle: AttemptHandle<'_>) -> Result<(), Failure> {
     let Survey { source, session, .. } = survey;
     let replica = &session.context.replica;
-    // The last revision that the take-over has copied from the source.
-    let last = replica.status.state().take_over.map_or(0, |newest| newest.revision);
-    if source.revision > last {
-        notes.fail(&format!(
-            "warning: the source has revisions after {last}, which this cluster lacks, so it was \
-             restarted with a quorum; keep its data, and compare the keys"
+    let take_over = replica.status.state().take_over;
+    let last_copied = take_over.map_or(0, |take_over| take_over.revision);
+    if source.revision > last_copied {
+        handle.report_problem(&format!(
+            "warning: the source has revisions after {last_copied}, which this cluster lacks, so \
+             it was restarted with a quorum; keep its data, and compare the keys"
         ));
     }
-    let granted = copy_users(session).await?;
+    let source_leases = copy_users_and_read_leases(session).await?;
     // A lease id may have been granted again with a longer TTL, unnoticed, between the last two
     // listings of leases. Adopt the longer TTL in that case.
     let is_longer = |(id, ttl): &(i64, i64)| {
         replica.leases.granted_ttl(*id).is_some_and(|copied_ttl| copied_ttl < *ttl)
     };
-    let leases = granted.iter().filter(is_longer).collect();
-    notes.propose(Change::Finish { leases, may_renew: false }).await?;
-    notes.progress("the source renews no leases any more, and its last users are copied");
+    let leases = source_leases.iter().filter(is_longer).collect();
+    handle.propose(Change::Finish { leases, may_renew: false }).await?;
+    handle.report_progress("the source renews no leases any more, and its last users are copied");
     Ok(())
 }
 
 /// Ends the attempt with warnings, without the last snapshot. `may_renew` means that the source was
 /// not seen to step down, and may still renew leases.
-async fn give_up(notes: Notes<'_>, may_renew: bool) -> Result<(), Failure> {
+async fn give_up(handle: AttemptHandle<'_>, may_renew: bool) -> Result<(), Failure> {
     if may_renew {
-        notes.fail(
+        handle.report_problem(
             "warning: the source was not seen to step down, so each lease lasts twice its TTL until \
              it is renewed; kill etcd's last member now if it runs",
         );
     }
-    notes.fail(
+    handle.report_problem(
         "warning: the source's last snapshot cannot be read, so a change of users that was made \
          during the take-over may be missing; check the users and roles",
     );
-    notes.propose(Change::Finish { leases: Vec::new(), may_renew }).await
+    handle.propose(Change::Finish { leases: Vec::new(), may_renew }).await
 }
 
-/// Copies the users of a snapshot, and returns its leases.
-pub(super) async fn copy_users(session: &Session<'_>) -> Result<Leases, Failure> {
+/// Downloads a snapshot of the source, copies its users to this cluster, and returns its leases.
+pub(super) async fn copy_users_and_read_leases(session: &Session<'_>) -> Result<Leases, Failure> {
     let (tables, leases) = users::download(session).await?;
     users::replace(session, &tables).await?;
     Ok(leases)

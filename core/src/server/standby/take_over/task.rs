@@ -3,8 +3,9 @@
 //! becomes the leader during an unfinished attempt, the task continues that attempt.
 //!
 //! [`Members`] are the connections to the source's members, and a [`Survey`] is their report of the
-//! source's state. [`Notes`] records an attempt's progress. A source that is etcd is *fenced* once
-//! an attempt has removed its quorum for good. A source that is metastore is asked to hand over.
+//! source's state. [`AttemptHandle`] records an attempt's progress. A source that is etcd is
+//! *fenced* once an attempt has removed its quorum for good. A source that is metastore is asked to
+//! hand over.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use metastore_messages::failpoints::Failpoint;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::members::{Members, Survey};
-use super::notes::Notes;
+use super::notes::AttemptHandle;
 use super::{asking, checks, fence, settle, warnings};
 use crate::api::Worker;
 use crate::api::leader::transfers::ask_for_leadership;
@@ -63,9 +64,9 @@ async fn resume(worker: &Worker, leases: &Mutex<Leases>) {
     let has_caught_up = worker.linearize().await.is_ok();
     let unfinished = attempt_to_resume(&worker.context.replica.status.state());
     if has_caught_up && let Some(TakeOver { attempt, source_kind: kind, .. }) = unfinished {
-        let notes = Notes { worker, attempt };
-        notes.progress("this member continues an interrupted take-over");
-        carry_out(Members::new(worker), notes, leases.lock().await, kind, None).await;
+        let handle = AttemptHandle { worker, attempt };
+        handle.report_progress("this member continues an interrupted take-over");
+        carry_out(Members::new(worker), handle, leases.lock().await, kind, None).await;
     }
 }
 
@@ -91,14 +92,14 @@ async fn serve_begin(worker: &Worker, leases: &Mutex<Leases>, attempt: u64, mut 
     // While this lock is held, the leader does not transfer its leadership voluntarily
     // (`server/cluster/leadership.rs`).
     let _keeps_leadership = context.take_over.beginning.lock().await;
-    let notes = Notes { worker, attempt };
-    match begin(&mut members, leases, notes, &mut reply).await {
+    let handle = AttemptHandle { worker, attempt };
+    match begin(&mut members, leases, handle, &mut reply).await {
         Ok(Prepared { plan, survey, leases }) => {
             let kind = source_kind(&plan);
-            notes.progress("the take-over has begun, and this cluster holds writes");
+            handle.report_progress("the take-over has begun, and this cluster holds writes");
             drop(reply.send(Ok(plan)));
             Failpoint::TakeOverBegun.reach();
-            carry_out(members, notes, leases, kind, Some(survey)).await;
+            carry_out(members, handle, leases, kind, Some(survey)).await;
         }
         Err(why) => drop(reply.send(Err(why))),
     }
@@ -108,10 +109,10 @@ async fn serve_begin(worker: &Worker, leases: &Mutex<Leases>, attempt: u64, mut 
 async fn begin<'w, 'l>(
     members: &mut Members<'w>,
     leases: &'l Mutex<Leases>,
-    notes: Notes<'w>,
+    handle: AttemptHandle<'w>,
     reply: &mut Reply,
 ) -> Result<Prepared<'w, 'l>, String> {
-    let Notes { worker, attempt } = notes;
+    let AttemptHandle { worker, attempt } = handle;
     let preparing = Box::pin(prepare(members, leases));
     let prepared = unless_overtaken(worker, attempt, reply, preparing).await?;
     // Only the leader may begin. Any other leader would treat the attempt as interrupted, and undo
@@ -119,7 +120,7 @@ async fn begin<'w, 'l>(
     if worker.context.replica.status.role() != Role::Leader {
         return Err("another member has become the leader; run the command again".to_owned());
     }
-    match notes.propose(Change::Begin(source_kind(&prepared.plan))).await {
+    match handle.propose(Change::Begin(source_kind(&prepared.plan))).await {
         Ok(()) => Ok(prepared),
         Err(failure) => Err(format!("{failure}; run the command again")),
     }
@@ -183,15 +184,15 @@ async fn prepare<'w, 'l>(
 /// from the preceding checks. It is `None` if this leader continues an interrupted attempt.
 async fn carry_out<'w>(
     mut members: Members<'w>,
-    notes: Notes<'w>,
+    handle: AttemptHandle<'w>,
     mut leases: MutexGuard<'_, Leases>,
     kind: SourceKind,
     first_survey: Option<Survey<'w>>,
 ) {
-    let context = &notes.worker.context;
+    let context = &handle.worker.context;
     let steps = async {
         if kind == SourceKind::Metastore {
-            return Box::pin(asking::run(&mut members, notes, first_survey)).await;
+            return Box::pin(asking::run(&mut members, handle, first_survey)).await;
         }
         let own_cluster_id = context.identity.cluster_id;
         let attempt = if first_survey.is_some() {
@@ -199,8 +200,8 @@ async fn carry_out<'w>(
         } else {
             Attempt::resumed(own_cluster_id)
         };
-        Box::pin(fence::run(&mut members, notes, &mut leases, attempt)).await;
-        Box::pin(settle::run(&mut members, notes)).await;
+        Box::pin(fence::run(&mut members, handle, &mut leases, attempt)).await;
+        Box::pin(settle::run(&mut members, handle)).await;
     };
     tokio::select! {
         biased;

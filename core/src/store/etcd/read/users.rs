@@ -64,7 +64,7 @@ pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
     if !rows.is_empty() || switch.is_enabled {
         rows.push(Row::Switch(switch));
     }
-    let satisfies_invariants = Tables::restore(&rows).is_possible();
+    let satisfies_invariants = Tables::restore(&rows).satisfies_invariants();
     if !satisfies_invariants {
         return Err(bolt.damaged("auth is on, and there is no user root with the role root"));
     }

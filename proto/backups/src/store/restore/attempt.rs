@@ -100,7 +100,7 @@ impl<'a> Attempt<'a> {
         })?;
 
         let first = self.first_plan.get_or_insert_with(|| plan.clone());
-        let is_same_moment = self.unusable.borrow().allows(self.restore.until, first, &plan);
+        let is_same_moment = self.unusable.borrow().is_equivalent(self.restore.until, first, &plan);
         if !is_same_moment || self.has_conflicting_replacement() {
             return Err(PlanFailure::Final(self.combined_error()));
         }
@@ -108,7 +108,7 @@ impl<'a> Attempt<'a> {
     }
 
     fn excluded_count(&self) -> usize {
-        self.unusable.borrow().lost_count()
+        self.unusable.borrow().excluded_count()
     }
 
     fn classify(&self, error: Error) -> PlanFailure {
@@ -130,7 +130,7 @@ impl<'a> Attempt<'a> {
     /// Whether a segment that could replace an excluded one belongs to another history. That can
     /// happen if a copy of the cluster has written to the same timeline.
     fn has_conflicting_replacement(&self) -> bool {
-        self.unusable.borrow().segments.iter().any(|excluded| {
+        self.unusable.borrow().excluded_segments.iter().any(|excluded| {
             let mut others = self.catalog.segments().filter(|other| other != excluded);
             others.any(|other| {
                 other.timeline == excluded.timeline && self.is_other_history(excluded, &other)
@@ -184,7 +184,7 @@ impl<'a> Attempt<'a> {
     /// Leaves the segment out of the next plan, records `error` as the reason, and returns it.
     pub(super) fn exclude_segment(&self, link: &Link, error: Error) -> Error {
         let mut unusable = self.unusable.borrow_mut();
-        unusable.segments.insert(link.segment);
+        unusable.excluded_segments.insert(link.segment);
         unusable.note(error.clone());
         error
     }

@@ -129,7 +129,7 @@ impl Attempt<'_> {
         for (file, hash, piece) in self.reader.pieces(manifest, &fallbacks) {
             if let Err(error) = &piece {
                 let mut unusable = self.unusable.borrow_mut();
-                unusable.pieces.insert((recipients, hash.to_owned()));
+                unusable.unreadable_pieces.insert((recipients, hash.to_owned()));
                 if error.kind == ErrorKind::Encrypted {
                     unusable.missing_keys.insert(recipients);
                 }

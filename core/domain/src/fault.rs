@@ -156,14 +156,14 @@ impl Fault {
     /// Reclassifies a `Corrupt` fault as `DamagedRows`, which a snapshot from another member
     /// repairs. Other faults are returned unchanged.
     #[must_use]
-    pub fn of_rows(self) -> Self {
+    pub fn into_damaged_rows(self) -> Self {
         match self.kind {
             FaultKind::Corrupt => Self { kind: FaultKind::DamagedRows, ..self },
             _ => self,
         }
     }
 
-    pub fn is_damaged_store(&self) -> bool {
+    pub fn is_damaged_rows(&self) -> bool {
         self.kind == FaultKind::DamagedRows
     }
 

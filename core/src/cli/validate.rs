@@ -91,9 +91,9 @@ fn check_host(review: &mut Review) {
         // Each error names the settings in the spelling that the operator has used.
         Err(found) => errors.extend(found.into_iter().map(|error| settings.respelled(error))),
     }
-    let (tls_errors, tls_warnings) = tls::check(settings);
-    errors.extend(tls_errors);
-    warnings.extend(tls_warnings);
+    let tls_findings = tls::check(settings);
+    errors.extend(tls_findings.errors);
+    warnings.extend(tls_findings.warnings);
     if let Ok(Some(foreign)) = data_dir::foreign(&settings.member.data_dir) {
         errors.push(settings.finding("METASTORE_DATA_DIR", foreign.reason, foreign.remedy));
     }
@@ -187,7 +187,7 @@ fn socket_and_log_paths(settings: &Settings) -> Vec<(&str, &Path)> {
 /// Returns an error for each listen URL with an address that this machine does not have.
 fn missing_addresses(settings: &Settings) -> impl Iterator<Item = ConfigError> {
     settings.bound_urls().filter_map(|(variable, url)| {
-        let error = listen::obstacle(url.addresses(), &settings.listen)?;
+        let error = listen::bind_error(url.addresses(), &settings.listen)?;
         if !listen::is_address_missing(&error) {
             return None;
         }

@@ -5,8 +5,9 @@
 //! First, `sources/` loads the source into a store in a scratch directory. The next step depends on
 //! the command:
 //!
-//! * For a restore, `renew.rs` gives the store a new cluster identity, and `run.rs` moves it into
-//!   the data directory. The first start then sets the member list (`server/cluster/restored.rs`).
+//! * For a restore, `renew.rs` gives the store a new cluster identity, and `target.rs` moves it
+//!   into the data directory; `run.rs` drives both. The first start then sets the member list
+//!   (`server/cluster/restored.rs`).
 //!
 //! * For an export, `export.rs` writes the store in etcd's format, using `store/etcd/write/`.
 //!
@@ -22,6 +23,7 @@ mod request;
 mod run;
 mod scratch;
 mod sources;
+mod target;
 
 pub use copy::{Answer, Inspected, Question, inspect};
 pub use copy::{SourceCopy, temporary_for};

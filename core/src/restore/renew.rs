@@ -15,7 +15,7 @@ use crate::store::snapshot::entry_revisions;
 use crate::store::{Batch, Column, Store, Thoroughness};
 
 /// 2026-01-01 in Unix milliseconds, the time from which [`first_unused_revision`] counts.
-pub(super) const EPOCH_MS: i64 = 1_767_225_600_000;
+pub(super) const REVISION_EPOCH_MS: i64 = 1_767_225_600_000;
 
 /// Returns a revision that no client has seen, either from the source or from an earlier restore of
 /// the same source.
@@ -25,7 +25,7 @@ pub(super) const EPOCH_MS: i64 = 1_767_225_600_000;
 /// clients keep revisions in floating-point numbers.
 pub(super) fn first_unused_revision(highest_known: i64, now_ms: i64) -> i64 {
     const REVISIONS_PER_MS: i64 = 100;
-    let by_time = now_ms.saturating_sub(EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
+    let by_time = now_ms.saturating_sub(REVISION_EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
     // The clock yields too low a revision if it is wrong now, if it was wrong at an earlier
     // restore, or if an operator has chosen a large bump. A fixed bump is then used instead.
     let is_plausible = by_time > highest_known.max(BUMP_REVISION);

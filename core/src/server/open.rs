@@ -8,8 +8,8 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
+use metastore_domain::Fault;
 use metastore_domain::cluster::member::Member;
-use metastore_domain::{Command, Fault};
 use metastore_messages::failpoints::{Failpoint, Limit};
 use metastore_settings::{ListedMember, RaftLogCompression, Settings};
 use rand::Rng;
@@ -17,20 +17,21 @@ use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
 
 use super::limits::{queue_memory, store_budget};
-use crate::api::Identity as Ids;
+use super::log_commands::has_uncommitted_auth_change;
+use crate::api;
 use crate::api::peer::LatestCall;
 use crate::disk::ballast::Ballast;
 use crate::disk::faults::damaged;
 use crate::disk::private;
 use crate::disk::volume::volume_bytes;
+use crate::raft::LogPosition;
 use crate::raft::log::files::FileLog;
-use crate::raft::{Continuation, LogEntry, LogPosition, LogStore, members, payload};
 use crate::replica::{
     DiskShare, FIRST_BASE, Inbox, LeaseKeeper, MemberStatus, PartSizes, Proposer, Quota, Replica,
     ReplicaConfig, bootstrap,
 };
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
-use crate::store::directory::{Directory, Environment, Identity, Incarnation, Name};
+use crate::store::directory::{Directory, Environment, Identity, Incarnation};
 use crate::store::engine::leftovers;
 use crate::store::engine::rocks::{OpenMode, RocksEngine};
 use crate::store::snapshot::{Incoming, origin};
@@ -43,12 +44,11 @@ const COMPARED_ENTRIES: u64 = 1024;
 /// The limit of the backlog of entries that wait to be applied. It fits two groups of large
 /// entries, so that the next group is ready when one has been applied.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of the log that the start reads at a time.
-const READ_BYTES: u64 = 4 << 20;
 
-/// The parts of a member whose data is open.
+/// The replica of a member whose data is open, and the handles that other threads use.
 pub(crate) struct Opened {
-    pub identity: Ids,
+    /// The ids of the cluster and of this member.
+    pub identity: api::Identity,
     pub proposer: Proposer,
     pub store: Store,
     pub replica: Replica,
@@ -65,6 +65,7 @@ pub(crate) struct Opening {
     pub directory: Arc<Directory>,
     pub status: Arc<MemberStatus>,
     pub ballast: Arc<Ballast>,
+    /// The URLs that the latest call to the peer port has named.
     pub calls: LatestCall,
 }
 
@@ -102,6 +103,7 @@ impl Opening {
         self.directory.identity()?.ok_or_else(missing)
     }
 
+    /// The directory in which a snapshot from another member is received.
     pub(crate) fn incoming(&self) -> Incoming {
         Incoming::of(self.directory.path())
     }
@@ -130,8 +132,9 @@ impl FirstMembers {
         let Some(Environment { token, members }) = incarnation.environment.clone() else {
             return self.clone();
         };
-        let index = incarnation.agreed.iter().position(|it| *it == incarnation.number);
-        let name = match index.and_then(|at| members.get(at)) {
+        // `agreed` contains the incarnation number of each of the `members`, in the same order.
+        let own_index = incarnation.agreed.iter().position(|it| *it == incarnation.number);
+        let name = match own_index.and_then(|at| members.get(at)) {
             Some((agreed_name, _peer_urls)) => agreed_name.clone(),
             None => self.name.clone(),
         };
@@ -205,13 +208,15 @@ fn assemble(
     (store, mut log): (Store, FileLog),
 ) -> Result<Opened, Fault> {
     let Opening { settings, directory, status, ballast, .. } = opening;
-    let origin = origin::read(&directory.state());
-    status.update(|state| state.origin = origin);
+    // If the store was installed from a snapshot, its origin is the member that has sent it.
+    let snapshot_origin = origin::read(&directory.state());
+    status.update(|state| state.origin = snapshot_origin);
     directory.mark_used()?;
+    // Other users of the host must not read the data.
     private::tighten(directory.path());
     // If the log cannot be read, assume that it contains a change of users.
-    let has_users_in_log = has_uncommitted_auth_change(&mut log).unwrap_or(true);
-    status.update(|state| state.has_users_in_log = has_users_in_log);
+    let had_uncommitted_auth_change = has_uncommitted_auth_change(&mut log).unwrap_or(true);
+    status.update(|state| state.had_uncommitted_auth_change = had_uncommitted_auth_change);
 
     let proposer = Proposer { member: identity.member_id, boot: rand::rng().random() };
     let inbox = Arc::new(Inbox::for_memory(queue_memory(settings)));
@@ -219,26 +224,8 @@ fn assemble(
     log.wake_when_synced(move || woken.wake());
     let leases = Arc::new(LeaseKeeper::default());
 
-    let tick_ms = settings.raft.heartbeat_interval.as_millis().max(1);
-    let election_ms = settings.raft.election_timeout.as_millis();
-    let keys = Limit::DeletePartKeys.or(PartSizes::USUAL.keys);
-    let config = ReplicaConfig {
-        member: proposer.member,
-        boot: proposer.boot,
-        // Raft requires an election timeout that is longer than the one tick of a heartbeat.
-        election_ticks: usize::try_from(election_ms / tick_ms).unwrap_or(usize::MAX).max(2),
-        election_timeout_ms: i64::try_from(election_ms).unwrap_or(i64::MAX),
-        unix_ms: crate::clock::unix_ms(),
-        lease_checkpoint_ms: LEASE_CHECKPOINT_MS,
-        snapshot_catchup_entries: settings.raft.snapshot_catchup_entries,
-        compared_entries: COMPARED_ENTRIES,
-        log_bytes_max: log_bytes_max(settings),
-        backlog_bytes_max: BACKLOG_BYTES_MAX,
-        sizes: PartSizes { keys, ..PartSizes::USUAL },
-        clock: crate::clock::monotonic_us,
-    };
     let replica = Replica::open(
-        config,
+        replica_config(settings, &proposer),
         store.clone(),
         Box::new(log),
         Arc::clone(status),
@@ -250,7 +237,7 @@ fn assemble(
     let quota =
         Quota::new(identity.member_id, status, ballast, store.clone(), disk_share(settings));
     Ok(Opened {
-        identity: Ids { cluster_id: identity.cluster_id, member_id: identity.member_id },
+        identity: api::Identity { cluster_id: identity.cluster_id, member_id: identity.member_id },
         proposer,
         store,
         replica,
@@ -260,53 +247,26 @@ fn assemble(
     })
 }
 
-/// Whether the log contains a change of users after its commit index. The other members may have
-/// committed it, although this member has applied no user yet.
-fn has_uncommitted_auth_change(log: &mut dyn LogStore) -> Result<bool, Fault> {
-    let commit = log.load()?.hard_state.commit;
-    let keep_auth_change = |command| matches!(command, Command::Auth(_)).then_some(());
-    Ok(!commands_after(log, commit, Entries::Others, keep_auth_change)?.is_empty())
-}
-
-/// Selects either the membership changes in the log, which have their own encoding, or all other
-/// entries.
-#[derive(Clone, Copy)]
-pub(super) enum Entries {
-    OfMembers,
-    Others,
-}
-
-/// Decodes the `wanted` entries after `index`, calls `keep` with each command, and collects the
-/// results that are `Some`.
-pub(super) fn commands_after<T>(
-    log: &mut dyn LogStore,
-    index: u64,
-    wanted: Entries,
-    keep: impl Fn(Command) -> Option<T>,
-) -> Result<Vec<T>, Fault> {
-    let terms = log.load()?.terms;
-    let mut next = index.max(terms.base().index) + 1;
-    let mut kept = Vec::new();
-    while next <= terms.last().index {
-        let entries = log.read(next, terms.last().index + 1, READ_BYTES)?;
-        next = entries.last().map_or(u64::MAX, |last| last.index + 1);
-        for LogEntry { index, kind, data, .. } in entries {
-            if data.is_empty() {
-                continue;
-            }
-            // In raft's `EntryType`, 0 is a proposal, and the other values change the members.
-            let changes_members = kind != 0;
-            let data = match wanted {
-                Entries::OfMembers if changes_members => members::payload(index, &data)?,
-                Entries::Others if !changes_members => data,
-                _ => continue,
-            };
-            if let Some(value) = keep(payload::decode(data)?.command) {
-                kept.push(value);
-            }
-        }
+fn replica_config(settings: &Settings, proposer: &Proposer) -> ReplicaConfig {
+    let tick_ms = settings.raft.heartbeat_interval.as_millis().max(1);
+    let election_ms = settings.raft.election_timeout.as_millis();
+    // A large delete is applied in several steps. Tests may change their size.
+    let keys_per_delete_step = Limit::DeletePartKeys.or(PartSizes::USUAL.keys);
+    ReplicaConfig {
+        member: proposer.member,
+        boot: proposer.boot,
+        // Raft requires an election timeout that is longer than the one tick of a heartbeat.
+        election_ticks: usize::try_from(election_ms / tick_ms).unwrap_or(usize::MAX).max(2),
+        election_timeout_ms: i64::try_from(election_ms).unwrap_or(i64::MAX),
+        unix_ms: crate::clock::unix_ms(),
+        lease_checkpoint_ms: LEASE_CHECKPOINT_MS,
+        snapshot_catchup_entries: settings.raft.snapshot_catchup_entries,
+        compared_entries: COMPARED_ENTRIES,
+        log_bytes_max: log_bytes_max(settings),
+        backlog_bytes_max: BACKLOG_BYTES_MAX,
+        sizes: PartSizes { keys: keys_per_delete_step, ..PartSizes::USUAL },
+        clock: crate::clock::monotonic_us,
     }
-    Ok(kept)
 }
 
 /// The settings that determine how much disk space this member may use.
@@ -396,46 +356,15 @@ pub(super) fn create(
     assemble(opening, &identity, set_log_compression(opening, (store, log))?)
 }
 
-/// Reads the applied entry and the cluster's members from the store in `state`.
-pub(super) fn peek(settings: &Settings, state: &Path) -> Result<(Applied, Vec<Member>), Fault> {
+/// Opens the store in the directory `state` only to read its applied entry and the cluster's
+/// members.
+pub(super) fn read_applied_and_members(
+    settings: &Settings,
+    state: &Path,
+) -> Result<(Applied, Vec<Member>), Fault> {
     let engine = RocksEngine::open_with_budget(state, OpenMode::Existing, store_budget(settings))?;
     let recovered = Store::new(Arc::new(engine)).recover()?;
     Ok((recovered.applied, recovered.machine.membership.members.into_values().collect()))
-}
-
-/// Makes the log continue after the applied index of the snapshot in `incoming`. Returns `false` if
-/// the snapshot is older than the start of the log.
-pub(super) fn move_log(opening: &Opening) -> Result<bool, Fault> {
-    let Opening { settings, directory, ballast, .. } = opening;
-    let incoming = opening.incoming();
-    let has_diverged = incoming.stage.has(Name::Diverged);
-    let (Applied { index, term }, _) = peek(settings, &incoming.state())?;
-    let mut log = FileLog::open(&directory.log(), Arc::clone(ballast))?;
-    let snapshot = LogPosition { index, term };
-    match log.load()?.terms.continuation_after(snapshot, has_diverged) {
-        Continuation::TooOld => return Ok(false),
-        // The process before this one may not have synced these entries, and the rows are durable.
-        Continuation::Keep => log.sync()?,
-        Continuation::Reset => log.reset(snapshot)?,
-    }
-    Ok(true)
-}
-
-/// Creates the data of a joining member from its snapshot. The log begins after the snapshot's
-/// applied index. `peeked` is what [`peek`] has found in the snapshot.
-pub(super) fn adopt(
-    Opening { directory, ballast, .. }: &Opening,
-    peeked: (Applied, Vec<Member>),
-    identity: &Identity,
-) -> Result<(), Fault> {
-    let (Applied { index, term }, members) = peeked;
-    if !members.iter().any(|member| member.id == identity.member_id) {
-        return Err(Fault::corrupt("the data of the leader does not have this member yet"));
-    }
-    FileLog::create(&directory.log(), LogPosition { index, term }, Arc::clone(ballast))?;
-    directory.stage(Name::Incoming).swap_in([Name::State])?;
-    Failpoint::JoinBeforeIdentity.reach();
-    directory.finish(identity)
 }
 
 /// Opens the store and the log, which must exist.
@@ -445,7 +374,7 @@ pub(super) fn open_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
         if !part.is_dir() {
             let fault = damaged(format!("{}: this directory is missing", part.display()));
             // If the log is still there, only the rows are lost, and a snapshot can repair them.
-            return Err(if directory.log().is_dir() { fault.of_rows() } else { fault });
+            return Err(if directory.log().is_dir() { fault.into_damaged_rows() } else { fault });
         }
     }
     let engine = RocksEngine::open_with_budget(
@@ -465,7 +394,8 @@ fn create_parts(opening: &Opening) -> Result<(Store, FileLog), Fault> {
         OpenMode::Create,
         store_budget(settings),
     )?;
-    // See `FIRST_BASE`: the log does not begin with index 1.
+    // The log begins after `FIRST_BASE`, so that a member that joins later must fetch a snapshot.
+    // The log alone would not tell it the initial voters.
     let base = LogPosition { index: FIRST_BASE.index, term: FIRST_BASE.term };
     let log = FileLog::create(&directory.log(), base, Arc::clone(ballast))?;
     Ok((Store::new(Arc::new(engine)), log))

@@ -103,7 +103,7 @@ fn a_standby_that_has_lost_its_role_or_its_users_does_not_start() {
     for lost in [&[META_STANDBY], users] {
         let store = as_standby(with_users().0, Standby::of(7));
         lost.iter().for_each(|key| change(&store, key, None));
-        assert!(store.recover().unwrap_err().is_damaged_store());
+        assert!(store.recover().unwrap_err().is_damaged_rows());
     }
 }
 
@@ -127,7 +127,7 @@ fn a_damaged_or_missing_row_stops_the_member() {
         let (store, _auth) = with_users();
         change(&store, key, value);
         let fault = store.recover().expect_err(&String::from_utf8_lossy(key));
-        assert!(fault.is_damaged_store(), "{fault}");
+        assert!(fault.is_damaged_rows(), "{fault}");
     }
 }
 

@@ -44,13 +44,14 @@ struct Write {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Put,
-    /// The value is in `large_values`. Its index there is the start of the range `value`.
+    /// A put of a value in `large_values`. [`Write::value`] is then an empty range, whose start is
+    /// the index of the value.
     PutLarge,
     Delete,
     DeleteRange,
 }
 
-/// One write of a batch.
+/// One write of a batch, with its bytes, as [`Batch::iter`] returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteRef<'b> {
     Put {
@@ -160,6 +161,7 @@ impl Batch {
             }
             Mutation::LogEvent(event) => self.log_event(event),
             Mutation::LogBirth { at, key, born } => {
+                // The first byte says whether the key was created or deleted.
                 self.put(Column::Births, &[&encode_position(*at)], &[&[u8::from(*born)], key]);
             }
             Mutation::Attach { lease, key } => {
@@ -222,7 +224,8 @@ impl Batch {
     }
 
     fn add_auth(&mut self, row: &Row) {
-        // The switch row is stored only once the cluster has had a user or a role.
+        // The row `Switch` says whether auth is on. It is stored only once the cluster has had a
+        // user or a role, which is what `META_HAS_USERS` records.
         if matches!(row, Row::Switch(_)) {
             self.put(Column::Meta, &[META_HAS_USERS], &[]);
         }

@@ -23,17 +23,13 @@ pub const POSITION_LEN: usize = 16;
 const EVENT_HEAD_LEN: usize = 1 + 8 + 8 + 4;
 /// An alarm consists of the member id (8 bytes), the kind (1) and the cause (1).
 const ALARM_LEN: usize = 8 + 1 + 1;
-/// The kinds of events.
+/// The first byte of a row of `events` for a put.
 const PUT: u8 = 0;
+/// The first byte of a row of `events` for a delete.
 const DELETE: u8 = 1;
 
 pub fn encode_number(number: i64) -> [u8; 8] {
     number.to_be_bytes()
-}
-
-/// The key of a row of `lease_keys`.
-pub(crate) fn lease_key(lease: i64, key: &[u8]) -> Vec<u8> {
-    [&encode_number(lease), key].concat()
 }
 
 pub fn decode_number(bytes: &[u8]) -> Option<i64> {
@@ -119,6 +115,17 @@ pub fn decode_version(row: Bytes) -> Option<Version> {
     (decoded.modified == modified.main).then_some(Version { modified, fields })
 }
 
+/// Decodes a row of `latest`, without a check of its fields.
+pub fn row_of_latest<'a>(key: &'a [u8], row: &'a [u8]) -> Result<RowRef<'a>, Fault> {
+    decode_row(key, row).ok_or_else(|| damaged_row(Column::Latest, key))
+}
+
+/// Decodes a stored version from any column, without a check of its fields.
+pub fn decode_row<'a>(key: &'a [u8], row: &'a [u8]) -> Option<RowRef<'a>> {
+    let (modified, fields) = row.split_at_checked(POSITION_LEN)?;
+    Some(RowRef { key, modified: decode_position(modified)?, fields })
+}
+
 /// Encodes the part of a row of `events` before the user key: the kind, the totals of rows and
 /// bytes that are no longer live, and the length of the key.
 pub fn encode_event_head(event: &LoggedEvent) -> [u8; EVENT_HEAD_LEN] {
@@ -156,17 +163,7 @@ impl EventRow<'_> {
     }
 }
 
-/// Decodes a row of `latest`, without a check of its fields.
-pub fn row_of_latest<'a>(key: &'a [u8], row: &'a [u8]) -> Result<RowRef<'a>, Fault> {
-    decode_row(key, row).ok_or_else(|| damaged_row(Column::Latest, key))
-}
-
-/// Decodes a stored version from any column, without a check of its fields.
-pub fn decode_row<'a>(key: &'a [u8], row: &'a [u8]) -> Option<RowRef<'a>> {
-    let (modified, fields) = row.split_at_checked(POSITION_LEN)?;
-    Some(RowRef { key, modified: decode_position(modified)?, fields })
-}
-
+/// Decodes a row of `events`, whose key is the position of the change.
 pub fn decode_event<'r>(key: &[u8], row: &'r [u8]) -> Option<EventRow<'r>> {
     let (kind, rest) = row.split_first()?;
     let (rows, rest) = rest.split_at_checked(8)?;
@@ -184,6 +181,11 @@ pub fn decode_event<'r>(key: &[u8], row: &'r [u8]) -> Option<EventRow<'r>> {
     let dead_bytes = decode_number(bytes)?;
     let dead = DeadTotals { rows: dead_rows, bytes: dead_bytes };
     Some(EventRow { at, is_delete, dead, key: user_key, ended })
+}
+
+/// The key of a row of `lease_keys`.
+pub(crate) fn lease_key(lease: i64, key: &[u8]) -> Vec<u8> {
+    [&encode_number(lease), key].concat()
 }
 
 /// Decodes a lease: id, TTL, and remaining seconds at the last checkpoint (0 without a checkpoint).
@@ -265,7 +267,7 @@ pub fn decode_member(key: &[u8], bytes: &[u8]) -> Option<Member> {
 }
 
 /// Builds the fault for a row that does not decode. User keys may be secret, so the message shows
-/// only their length.
+/// only their length. The fault counts as damage to rows, which another member's snapshot repairs.
 pub fn damaged_row(column: Column, key: &[u8]) -> Fault {
     let row = match column {
         Column::Latest | Column::History | Column::LeaseKeys | Column::Counts => {
@@ -283,7 +285,8 @@ pub fn damaged_row(column: Column, key: &[u8]) -> Fault {
             format!("the row {bytes}")
         }
     };
-    damaged(format!("the data in column {}: {row} does not decode", column.name())).of_rows()
+    damaged(format!("the data in column {}: {row} does not decode", column.name()))
+        .into_damaged_rows()
 }
 
 #[cfg(test)]

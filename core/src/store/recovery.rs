@@ -54,7 +54,7 @@ impl Store {
 
     /// The state of the rows in files, without those that are only in memory.
     pub(super) fn durable_state(&self) -> Result<StateRow, Fault> {
-        let Some(row) = self.engine().durable(Column::Meta, META_STATE)? else {
+        let Some(row) = self.engine().get_durable(Column::Meta, META_STATE)? else {
             return Ok(StateRow::default());
         };
         StateRow::decode(&row).ok_or_else(|| codec::damaged_row(Column::Meta, META_STATE))
@@ -82,9 +82,8 @@ impl Store {
         };
 
         if machine.level() != level || !is_role_consistent(&machine) {
-            return Err(
-                damaged("the data in column meta does not match its feature level").of_rows()
-            );
+            return Err(damaged("the data in column meta does not match its feature level")
+                .into_damaged_rows());
         }
 
         self.counts().load(reads)?;
@@ -117,7 +116,7 @@ impl Store {
 /// A *standby* is a read-only copy of another cluster, until a *take-over* makes it writable. A
 /// *hand-over* is the other cluster's part in a take-over.
 fn is_role_consistent(machine: &Machine) -> bool {
-    let has_taken_over = machine.take_over.is_some_and(|it| it.serves());
+    let has_taken_over = machine.take_over.is_some_and(|it| it.has_succeeded());
     if machine.standby.is_some() {
         // A cluster that has taken over becomes a standby again only by a hand-over.
         !has_taken_over || machine.hand_over.is_some()
@@ -140,7 +139,9 @@ fn read_meta_number(reads: &dyn Reads, name: &[u8]) -> Result<Option<u32>, Fault
 /// the feature level.
 fn check_version(reads: &dyn Reads) -> Result<u32, Fault> {
     let Some(format) = read_meta_number(reads, META_FORMAT)? else {
-        return Err(damaged("the data in column meta: the row format is missing").of_rows());
+        return Err(
+            damaged("the data in column meta: the row format is missing").into_damaged_rows()
+        );
     };
     if format != FORMAT {
         return Err(newer(format!(

@@ -19,10 +19,16 @@ use super::x509::{Refusal, Role, Trust};
 /// The most unusable CAs that are reported for one file.
 const CAS_MAX: usize = 5;
 
-/// Returns the errors and the warnings.
-pub fn check(settings: &Settings) -> (Vec<Finding>, Vec<Finding>) {
-    let mut checker =
-        Checker { settings, now: UnixTime::now(), errors: Vec::new(), warnings: Vec::new() };
+/// The result of [`check`].
+#[derive(Debug, Default)]
+pub struct Findings {
+    pub errors: Vec<Finding>,
+    pub warnings: Vec<Finding>,
+}
+
+/// Checks the TLS files of the client port and of the peer port.
+pub fn check(settings: &Settings) -> Findings {
+    let mut checker = Checker { settings, now: UnixTime::now(), findings: Findings::default() };
     if settings.tls.client.serves_tls {
         let checked = checker.check_port(Side::Client, &settings.tls.client);
         checker.add_failure(Severity::Error, checked);
@@ -36,7 +42,7 @@ pub fn check(settings: &Settings) -> (Vec<Finding>, Vec<Finding>) {
         let loaded = checker.load(&settings.tls.peer);
         checker.add_failure(Severity::Warning, loaded);
     }
-    (checker.errors, checker.warnings)
+    checker.findings
 }
 
 #[derive(Clone, Copy)]
@@ -48,20 +54,25 @@ enum Severity {
 struct Checker<'s> {
     settings: &'s Settings,
     now: UnixTime,
-    errors: Vec<Finding>,
-    warnings: Vec<Finding>,
+    findings: Findings,
 }
 
 impl Checker<'_> {
+    /// Adds a finding unless it is a duplicate. Its settings are named as the operator wrote them.
     fn add(&mut self, severity: Severity, finding: Finding) {
         let finding = self.settings.respelled(finding);
         let all = match severity {
-            Severity::Error => &mut self.errors,
-            Severity::Warning => &mut self.warnings,
+            Severity::Error => &mut self.findings.errors,
+            Severity::Warning => &mut self.findings.warnings,
         };
         if !all.contains(&finding) {
             all.push(finding);
         }
+    }
+
+    /// Adds a finding about `file`.
+    fn add_about(&mut self, severity: Severity, file: &Contents, reason: String, remedy: &str) {
+        self.add(severity, *file.error(reason, remedy));
     }
 
     fn add_failure<T>(&mut self, severity: Severity, result: Result<T, Box<Finding>>) {
@@ -91,7 +102,10 @@ impl Checker<'_> {
         match (side, &files.serving) {
             (Side::Client, Some(pair)) => self.check_for_clients(&pair.cert, files.cas.as_ref()),
             (Side::Client, None) => Ok(()),
-            (Side::Peer, _) => self.check_for_members(&files, trust),
+            (Side::Peer, _) => {
+                self.check_as_peer_server(&files, trust)?;
+                self.check_as_peer_caller(&files, trust)
+            }
         }
     }
 
@@ -105,7 +119,7 @@ impl Checker<'_> {
         let severity = if are_all_unusable { Severity::Error } else { Severity::Warning };
         for refusal in unusable.iter().take(CAS_MAX) {
             let reason = format!("core will refuse callers that depend on this CA: {refusal}");
-            self.add(severity, *file.error(reason, "replace the CA and its certificates"));
+            self.add_about(severity, file, reason, "replace the CA and its certificates");
         }
     }
 
@@ -121,70 +135,78 @@ impl Checker<'_> {
         let host_refusals = hosts.iter().filter_map(|host| leaf.check_host(host).err());
         for refusal in leaf_result.clone().err().into_iter().chain(host_refusals) {
             let reason = format!("clients that verify it will refuse it: {refusal}");
-            self.add(Severity::Warning, *file.error(reason, "issue a new certificate"));
+            self.add_about(Severity::Warning, file, reason, "issue a new certificate");
         }
         if let Some(cas) = cas
             && leaf_result.is_ok()
-            && let Err(refusal) = Trust::new(cas.authorities()?).verify_parsed(
-                &leaf,
-                &intermediates,
-                Role::Server,
-                self.now,
-            )
         {
-            let variable = cas.file.variable;
-            let reason = format!("clients with the CAs in {variable} will refuse it: {refusal}");
-            self.add(
-                Severity::Warning,
-                *file.error(reason, "ignore this if clients trust another CA"),
-            );
+            let trust = Trust::new(cas.authorities()?);
+            let verified = trust.verify_parsed(&leaf, &intermediates, Role::Server, self.now);
+            if let Err(refusal) = verified {
+                let variable = cas.file.variable;
+                let reason =
+                    format!("clients with the CAs in {variable} will refuse it: {refusal}");
+                let remedy = "ignore this if clients trust another CA";
+                self.add_about(Severity::Warning, file, reason, remedy);
+            }
         }
         Ok(())
     }
 
-    /// Reports if other members will refuse this member's certificates, as a server or as a caller.
+    /// Reports if other members will refuse the certificate with which this member serves them.
     ///
-    /// If no CAs are configured (`trust` is `None`), callers need no certificate, and each member
-    /// verifies the members that it calls with its system's CAs. These may differ between hosts, so
-    /// a refusal is then only a warning.
-    fn check_for_members(
+    /// If no CAs are configured (`trust` is `None`), each member verifies it with its system's CAs.
+    /// These may differ between hosts, so a refusal is then only a warning.
+    fn check_as_peer_server(
         &mut self,
         files: &Files,
         trust: Option<&Trust>,
     ) -> Result<(), Box<Finding>> {
-        let remedy = "issue a new certificate, or correct the peer settings of all members";
-        let refused = |file: &Contents, refusal: Refusal| {
-            *file.error(format!("other members will refuse it: {refusal}"), remedy)
-        };
-        if let Some(Pair { cert: file, .. }) = &files.serving
-            && self.settings.tls.peer.serves_tls
-        {
-            let (leaf, intermediates) = file.chain()?;
-            let verify =
-                |cas: &Trust| cas.verify_parsed(&leaf, &intermediates, Role::Server, self.now);
-            let (verified, severity) = match trust {
-                Some(trust) => (verify(trust), Severity::Error),
-                None => (verify(&Trust::new(system_cas())), Severity::Warning),
-            };
-            let hosts = match server_name(self.settings) {
-                Some(domain) => vec![domain],
-                None => https_hosts(&self.settings.member.advertise_peer_urls),
-            };
-            let host_refusals = hosts.iter().filter_map(|host| leaf.check_host(host).err());
-            for refusal in verified.err().into_iter().chain(host_refusals) {
-                self.add(severity, refused(file, refusal));
-            }
+        let Some(Pair { cert: file, .. }) = &files.serving else { return Ok(()) };
+        if !self.settings.tls.peer.serves_tls {
+            return Ok(());
         }
-        if let Some(Pair { cert: file, .. }) = files.calling.as_ref().or(files.serving.as_ref())
-            && let Some(trust) = trust
-        {
-            let (leaf, intermediates) = file.chain()?;
-            if let Err(refusal) = trust.verify_parsed(&leaf, &intermediates, Role::Client, self.now)
-            {
-                self.add(Severity::Error, refused(file, refusal));
-            }
+        let (leaf, intermediates) = file.chain()?;
+        let verify = |cas: &Trust| cas.verify_parsed(&leaf, &intermediates, Role::Server, self.now);
+        let (verified, severity) = match trust {
+            Some(trust) => (verify(trust), Severity::Error),
+            None => (verify(&Trust::new(system_cas())), Severity::Warning),
+        };
+        // With DNS discovery, members may verify the discovery domain instead of the hosts.
+        let hosts = match server_name(self.settings) {
+            Some(domain) => vec![domain],
+            None => https_hosts(&self.settings.member.advertise_peer_urls),
+        };
+        let host_refusals = hosts.iter().filter_map(|host| leaf.check_host(host).err());
+        for refusal in verified.err().into_iter().chain(host_refusals) {
+            self.add_refusal_by_members(severity, file, &refusal);
         }
         Ok(())
+    }
+
+    /// Reports if other members will refuse the certificate with which this member calls them. If
+    /// no CAs are configured (`trust` is `None`), callers need no certificate.
+    fn check_as_peer_caller(
+        &mut self,
+        files: &Files,
+        trust: Option<&Trust>,
+    ) -> Result<(), Box<Finding>> {
+        let Some(trust) = trust else { return Ok(()) };
+        let Some(Pair { cert: file, .. }) = files.calling.as_ref().or(files.serving.as_ref())
+        else {
+            return Ok(());
+        };
+        let (leaf, intermediates) = file.chain()?;
+        if let Err(refusal) = trust.verify_parsed(&leaf, &intermediates, Role::Client, self.now) {
+            self.add_refusal_by_members(Severity::Error, file, &refusal);
+        }
+        Ok(())
+    }
+
+    fn add_refusal_by_members(&mut self, severity: Severity, file: &Contents, refusal: &Refusal) {
+        let reason = format!("other members will refuse it: {refusal}");
+        let remedy = "issue a new certificate, or correct the peer settings of all members";
+        self.add_about(severity, file, reason, remedy);
     }
 }
 

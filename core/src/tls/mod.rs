@@ -22,7 +22,7 @@ mod server_name;
 mod verifier;
 mod x509;
 
-pub use check::check;
+pub use check::{Findings, check};
 pub use connection::{Connection, Socket};
 pub use credentials::Expiry;
 pub use outgoing::Outgoing;

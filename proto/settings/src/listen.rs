@@ -37,9 +37,10 @@ pub fn bind(
     let ipv4 = || bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()));
     match bind(wide) {
         Err(_) if wide != address => {
-            // Test whether the port is free for IPv4. If it is, a process that held both families
-            // may have just exited, so try both families once more before settling for IPv4.
+            // If the port is not even free for IPv4, that error is the result.
             drop(ipv4()?);
+            // It is free for IPv4. A process that held both families may have exited just now, so
+            // both families are tried once more before the socket is limited to IPv4.
             bind(wide).or_else(|_| ipv4())
         }
         Err(error) if address.ip().is_unspecified() && is_address_missing(&error) => ipv4(),
@@ -70,7 +71,7 @@ pub fn is_address_missing(error: &io::Error) -> bool {
 /// Returns the error that would keep core from listening on the addresses of one URL, by binding
 /// and releasing each. `localhost` has two addresses, and it is enough if the machine has one of
 /// them.
-pub fn obstacle(addresses: Vec<SocketAddr>, settings: &ListenSettings) -> Option<io::Error> {
+pub fn bind_error(addresses: Vec<SocketAddr>, settings: &ListenSettings) -> Option<io::Error> {
     let mut missing = None;
     let mut is_free = false;
     for address in addresses {
@@ -95,7 +96,7 @@ mod tests {
         let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let listener = TcpListener::bind(local(0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let kind = |addresses| obstacle(addresses, &settings).map(|error| error.kind());
+        let kind = |addresses| bind_error(addresses, &settings).map(|error| error.kind());
         assert_eq!(kind(vec![local(0), address]), Some(ErrorKind::AddrInUse));
         drop(listener);
         assert_eq!(kind(vec![address]), None);

@@ -13,6 +13,9 @@ use serde::Serialize;
 
 use crate::cli::process::with_repository;
 
+/// The recipients, or public keys, of a backup that is not encrypted.
+const NO_RECIPIENTS: Id = Id(0);
+
 #[derive(Serialize)]
 struct Listing {
     url: String,
@@ -75,8 +78,9 @@ fn list(repository: &Repository) -> Result<Listing> {
 
 fn describe_cluster(archive: &Archive) -> Result<Cluster> {
     let catalog = archive.catalog()?;
-    // A backup's files are stored in pieces, before its manifest. Listing the pieces after the
-    // manifests thus ensures that a new backup does not appear to lack any.
+    // `missing_pieces` lists the pieces in which backups store their files, and returns a function
+    // that checks a manifest against that list. Pieces are uploaded before their manifest, so they
+    // are listed after the manifests. Otherwise a new backup could appear to lack some.
     let count_missing = archive.missing_pieces()?;
     let mut backups = Vec::new();
     let mut intact = Vec::new();
@@ -99,13 +103,13 @@ fn describe_cluster(archive: &Archive) -> Result<Cluster> {
     };
     // An unreadable record of the last verification must not fail the listing, so it counts as
     // none.
-    let proof = archive.proof().unwrap_or_default();
+    let verification = archive.proof().unwrap_or_default();
     Ok(Cluster {
         cluster_id: id(archive.cluster_id()),
         source: archive.location().to_string(),
         backups,
         restorable: catalog.spans().into_iter().map(restorable).collect(),
-        verified_at: proof.map(|proof| shown_time(proof.verified_ms)),
+        verified_at: verification.map(|it| shown_time(it.verified_ms)),
     })
 }
 
@@ -120,7 +124,7 @@ fn describe_backup(
         time: shown_time(name.unix_ms),
         revision: name.revision,
         timeline: name.timeline,
-        encrypted: name.recipients != Id(0),
+        encrypted: name.recipients != NO_RECIPIENTS,
         bytes: None,
         member: None,
         error: None,

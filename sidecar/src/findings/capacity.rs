@@ -1,4 +1,5 @@
 //! Findings about what runs out: quotas, rate limits, connections, memory and disk space.
+//! Damaged files are reported here too.
 
 use metastore_messages::admin::{Memory, ObserveResponse, PrefixQuota};
 use metastore_messages::words::{bytes, count};
@@ -17,20 +18,23 @@ const REFUSAL_RECENT_MS: u64 = 60_000;
 /// A finding names at most this many prefixes.
 const NAMES_MAX: usize = 5;
 
-const PREFIX_FULL: &str = "Delete keys with that prefix, or raise its limit in \
+const PREFIX_FULL_ADVICE: &str = "Delete keys with that prefix, or raise its limit in \
     METASTORE_PREFIX_QUOTAS. Keys outside that prefix are not affected.";
-const THROTTLING: &str =
+const THROTTLING_ADVICE: &str =
     "The table of the busiest clients shows which. Slow them down, or raise the limits.";
-const CONNECTIONS: &str = "Connected clients are served. Look for a client that leaks connections.";
-const MEMORY: &str = "Give core more memory, or let clients ask for less at once.";
-const DAMAGE: &str = "Keys in the damaged block cannot be read at that member. Check its disk.";
-const DISK: &str =
+const CONNECTIONS_ADVICE: &str =
+    "Connected clients are served. Look for a client that leaks connections.";
+const MEMORY_ADVICE: &str = "Give core more memory, or let clients ask for less at once.";
+const DAMAGE_ADVICE: &str =
+    "Keys in the damaged block cannot be read at that member. Check its disk.";
+const DISK_ADVICE: &str =
     "Expand the volume, delete keys or keep less history, before core refuses writes.";
-const DISK_OF_STANDBY: &str = "Expand the volume, before the standby pauses following.";
+const STANDBY_DISK_ADVICE: &str = "Expand the volume, before the standby pauses following.";
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let reporting = facts.reporting();
-    let mut found: Vec<_> = reporting.iter().flat_map(|member| of_member(facts, member)).collect();
+    let mut found: Vec<_> =
+        reporting.iter().flat_map(|member| member_findings(facts, member)).collect();
     if let Some(warning) = facts.disk.warning() {
         found.push(low_disk(facts, &warning).about(facts.own_name()));
     }
@@ -48,16 +52,17 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     found
 }
 
-fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
+fn member_findings(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = Finding> {
     let report = member.report;
     let mut found = Vec::new();
     if !report.refuses_connections.is_empty() {
         let title = "Connections are refused";
         let why = &report.refuses_connections;
-        found.push(Finding::new(Kind::ConnectionsRefused, title, why, CONNECTIONS));
+        found.push(Finding::new(Kind::ConnectionsRefused, title, why, CONNECTIONS_ADVICE));
     }
     if !report.damage.is_empty() {
-        let finding = Finding::new(Kind::FilesDamaged, "Damaged files", &report.damage, DAMAGE);
+        let finding =
+            Finding::new(Kind::FilesDamaged, "Damaged files", &report.damage, DAMAGE_ADVICE);
         found.push(finding.at(Severity::Critical));
     }
     // For this sidecar's own member, `findings` reports memory and disk from local data, which is
@@ -66,6 +71,7 @@ fn of_member(facts: &Facts<'_>, member: &Reporting<'_>) -> impl Iterator<Item = 
         if let Some(finding) = low_memory(report.memory) {
             found.push(finding);
         }
+        // The warning of a sidecar that no longer reports to its core may be outdated.
         if let Some(sidecar) = &report.sidecar
             && !stand_in::is_silent(sidecar)
             && !sidecar.low_disk.is_empty()
@@ -84,11 +90,11 @@ fn low_memory(memory: Option<Memory>) -> Option<Finding> {
         bytes(memory.resident_bytes),
         bytes(memory.limit_bytes)
     );
-    Some(Finding::new(Kind::MemoryLow, "Low memory", evidence, MEMORY))
+    Some(Finding::new(Kind::MemoryLow, "Low memory", evidence, MEMORY_ADVICE))
 }
 
 fn low_disk(facts: &Facts<'_>, warning: &str) -> Finding {
-    let advice = if facts.is_standby() { DISK_OF_STANDBY } else { DISK };
+    let advice = if facts.is_standby() { STANDBY_DISK_ADVICE } else { DISK_ADVICE };
     Finding::new(Kind::DiskLow, "Low disk space", warning, advice)
 }
 
@@ -105,7 +111,7 @@ fn refused_calls(response: &ObserveResponse) -> Option<Finding> {
     } else {
         format!("rate limits refuse calls: {}", rules.join(", "))
     };
-    Some(Finding::new(Kind::CallsRefused, "Calls are refused", evidence, THROTTLING))
+    Some(Finding::new(Kind::CallsRefused, "Calls are refused", evidence, THROTTLING_ADVICE))
 }
 
 /// The quota of the store at one member.
@@ -184,12 +190,12 @@ fn quota_remedy(facts: &Facts<'_>, used: u64, history: Option<u64>) -> String {
 fn prefix_quotas(quotas: &[PrefixQuota]) -> impl Iterator<Item = Finding> {
     let full = prefix_names(quotas, is_full).map(|names| {
         let evidence = format!("quotas refuse writes to these prefixes: {names}");
-        Finding::new(Kind::PrefixQuotaFull, "Quota exceeded", evidence, PREFIX_FULL)
+        Finding::new(Kind::PrefixQuotaFull, "Quota exceeded", evidence, PREFIX_FULL_ADVICE)
     });
     let almost_full = prefix_names(quotas, is_almost_full).map(|names| {
         let percent = WARN_PERMILLE / 10;
         let evidence = format!("prefixes use {percent} % of their quota or more: {names}");
-        Finding::new(Kind::PrefixQuotaAlmostFull, "Quota almost full", evidence, PREFIX_FULL)
+        Finding::new(Kind::PrefixQuotaAlmostFull, "Quota almost full", evidence, PREFIX_FULL_ADVICE)
     });
     full.into_iter().chain(almost_full)
 }

@@ -46,9 +46,13 @@ pub(super) fn may_stop(
     if observation.is_core_absent() {
         let never_reached = "this sidecar has never reached core, which may be running with \
                              another admin socket; look at the status of another member";
-        return Some(match observation.response() {
-            Some(_) => MayStop::yes("its core is not running", None),
-            None => MayStop::no(never_reached),
+        // Nothing listens on the admin socket. That proves that core has stopped only if core has
+        // responded on this socket before.
+        let has_ever_responded = observation.response().is_some();
+        return Some(if has_ever_responded {
+            MayStop::yes("its core is not running", None)
+        } else {
+            MayStop::no(never_reached)
         });
     }
     let current = if verdict.is_observed() { observation.response() } else { None };
@@ -79,7 +83,8 @@ pub(super) fn may_stop(
     Some(answer)
 }
 
-/// The names for [`MayStop::impaired`]. A voter that is only not ready or behind is not impaired.
+/// The names for [`MayStop::impaired`]. A voter that is only not ready or behind
+/// (`Absence::Unavailable`) is not impaired.
 fn impaired_voters(consensus: &Consensus, check: &StopCheck) -> Vec<String> {
     // Members of an older release send no facts about themselves.
     let sends_facts =

@@ -197,7 +197,7 @@ fn check_persistence(data: &Path, settings: &Settings) -> Option<Finding> {
 
 fn check_ports(settings: &Settings) -> impl Iterator<Item = Finding> {
     settings.bound_urls().filter_map(|(variable, url)| {
-        let error = listen::obstacle(url.addresses(), &settings.listen)?;
+        let error = listen::bind_error(url.addresses(), &settings.listen)?;
         let socket = &settings.admin.socket;
         let (reason, remedy) = match error.kind() {
             io::ErrorKind::AddrInUse => (

@@ -85,6 +85,7 @@ pub struct SourceUsers {
     /// rejected if the count has changed since.
     pub after_changes: u64,
     pub is_enabled: bool,
+    /// The source's auth revision, which is separate from the revision of the keys.
     pub revision: u64,
     pub users: Vec<(String, Option<SourceUser>)>,
     pub roles: Vec<(String, Option<Vec<Permission>>)>,
@@ -128,7 +129,7 @@ impl Follow {
     }
 
     /// The number of keys, leases, users and roles that it names.
-    pub(super) fn items(&self) -> usize {
+    pub(super) fn item_count(&self) -> usize {
         match self {
             Self::Revision(revision) => revision.changes.len(),
             Self::Leases { granted, ended } => granted.len() + ended.len(),
@@ -144,16 +145,19 @@ impl Follow {
 
     /// The approximate size in memory of the command's keys, leases, users and roles, in bytes.
     pub fn bytes(&self) -> usize {
+        /// The estimated size of a user, a role, or a permission without its keys.
         const ITEM_BYTES: usize = 128;
         match self {
             Self::Revision(revision) => revision.changes.iter().map(KeyChange::bytes).sum(),
-            Self::Leases { .. } | Self::TakeOver { .. } => self.items() * size_of::<(i64, i64)>(),
+            Self::Leases { .. } | Self::TakeOver { .. } => {
+                self.item_count() * size_of::<(i64, i64)>()
+            }
             Self::Users(source) => {
                 let permissions =
                     source.roles.iter().filter_map(|(_, role)| role.as_ref()).flatten();
                 let keys = |it: &Permission| it.range.start().len() + it.range.wire_end().len();
                 permissions.map(|it| ITEM_BYTES + keys(it)).sum::<usize>()
-                    + self.items() * ITEM_BYTES
+                    + self.item_count() * ITEM_BYTES
             }
             Self::Compact { .. } | Self::Compared(_) | Self::Stop { .. } | Self::HandOver(_) => 0,
         }

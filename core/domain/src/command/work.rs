@@ -28,7 +28,7 @@ impl Command {
             Self::Tokens(TokenChange::Renew(hashes)) => hashes.len(),
             Self::Tokens(TokenChange::Tick { .. }) => UNKNOWN_WORK,
             Self::Follow(Follow::Users(_)) => UNKNOWN_WORK,
-            Self::Follow(follow) => follow.items().max(1),
+            Self::Follow(follow) => follow.item_count().max(1),
             _ => 1,
         }
     }

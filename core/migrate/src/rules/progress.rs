@@ -13,18 +13,25 @@ use super::step::{Hosts, Refusal, Step};
 pub(crate) fn pending_step(record: &Record) -> Step {
     let direction = record.direction;
     let converts = own_position(record) == Position::Converter;
+    if record.awaits_undo() {
+        return Step::UndoStart;
+    }
     match record.stage {
-        _ if record.awaits_undo() => Step::UndoStart,
         Stage::Idle => Step::Prepare(direction),
         Stage::Undoing => Step::UndoStart,
         Stage::Cancelling => Step::Cancel,
         Stage::Prepared | Stage::Stopping => Step::Stop(direction),
         Stage::Stopped | Stage::Converting if converts => Step::Convert(direction),
-        _ => Step::Start(direction),
+        Stage::Stopped
+        | Stage::Converting
+        | Stage::Converted
+        | Stage::Switching
+        | Stage::Started => Step::Start(direction),
     }
 }
 
-/// The server that all hosts should run before the migration stops them, or after it has finished.
+/// The server that all hosts should run: the new one if the migration has finished on this host,
+/// and otherwise the old one.
 pub(super) struct Expected<'f> {
     pub server: Server,
     /// The step that starts this server.
@@ -43,6 +50,7 @@ pub(super) fn expected_server<'f>(record: &Record, facts: &'f Facts) -> Expected
         },
         _ => Expected {
             server: direction.source(),
+            // Abandoning the migration starts the old server again.
             start_step: Step::abandon(direction),
             others: &facts.sources,
         },
@@ -66,19 +74,22 @@ pub(super) fn begin_again(direction: Direction, reason: &str) -> Refusal {
 
 /// Returns the record if this host is prepared for a move in `direction`. Refuses otherwise, and
 /// also if the old server was started again after the migration had stopped it.
-pub(super) fn prepared(direction: Direction, facts: &Facts) -> Result<&Record, Refusal> {
+pub(super) fn prepared_record(direction: Direction, facts: &Facts) -> Result<&Record, Refusal> {
     let source = direction.source();
     match &facts.record {
         Some(record) if record.direction == direction && record.stage >= Stage::Prepared => {
-            if record.stage < Stage::Stopped || !facts.local(source).runs {
+            let source_was_restarted = record.stage >= Stage::Stopped && facts.local(source).runs;
+            let has_finished = record.stage == Stage::Started;
+            if !source_was_restarted {
                 Ok(record)
-            } else if record.stage == Stage::Started {
+            } else if has_finished {
                 Err(Refusal::new(format!("{source} runs on this host again"))
                     .then(Step::Prepare(direction), Hosts::All))
             } else {
                 Err(begin_again(direction, &format!("{source} was started here after its stop")))
             }
         }
+        // This host is between the stop of one server and the start of the other.
         Some(record) if record.is_in_outage() => Err(unfinished(record)),
         _ if facts.local(direction.target()).runs && !facts.local(source).runs => {
             Err(Refusal::new(format!("this host already runs {}", direction.target())))
@@ -113,7 +124,7 @@ pub(super) fn require_known(others: &[Other]) -> Result<(), Refusal> {
 /// A running etcd proves an undo if this migration cannot have started it. That is so after a move
 /// in has finished, and during a move out until the converter has switched to etcd.
 pub(super) fn require_not_undone(record: &Record, facts: &Facts) -> Result<(), Refusal> {
-    let is_unexpected = match record.direction {
+    let running_etcd_proves_undo = match record.direction {
         Direction::In => record.stage == Stage::Started,
         Direction::Out => {
             own_position(record) == Position::Converter
@@ -121,7 +132,7 @@ pub(super) fn require_not_undone(record: &Record, facts: &Facts) -> Result<(), R
         }
     };
     let with_etcd = facts.others_with_etcd().join(", ");
-    if !is_unexpected || with_etcd.is_empty() {
+    if !running_etcd_proves_undo || with_etcd.is_empty() {
         return Ok(());
     }
     Err(Refusal::new(format!(

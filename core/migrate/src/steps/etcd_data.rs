@@ -62,7 +62,7 @@ pub(super) fn obstacles(etcd: &Service, members: &[Member]) -> Vec<String> {
     let name = &settings.member.name;
     let mut found = Vec::new();
     if members::named(members, name).is_none() {
-        let list = members::listed(members);
+        let list = members::format_list(members);
         found.push(format!(
             "{label} has the name {name}, which is not in {list}; correct the list or the unit"
         ));
@@ -116,7 +116,7 @@ pub(super) fn restore(
     command.arg(file).arg("--data-dir").arg(scratch.join("data")).args(["--name", name]);
     command.args([
         "--initial-cluster",
-        &members::listed(new_members),
+        &members::format_list(new_members),
         "--initial-cluster-token",
         token,
     ]);

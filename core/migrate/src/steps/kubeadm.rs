@@ -42,7 +42,7 @@ pub(super) fn check_image(image: Option<&str>, host: &Host) -> Result<()> {
 /// that kubeadm writes contains only some of the members.
 pub(super) fn core_manifest(record: &Record) -> Result<Manifest> {
     let image = record.details.image.as_deref().unwrap_or_default();
-    let list = members::listed(&record.targets);
+    let list = members::format_list(&record.targets);
     Manifest::of(ETCD)?.with_image(image)?.with_flag("initial-cluster", &list)
 }
 
@@ -241,7 +241,7 @@ pub(crate) fn configure() -> Result<()> {
 pub(crate) fn change_image(image: &str) -> Result<()> {
     let (host, _details) = require_kubeadm_node()?;
     // Core may be down, for example because of its image, so its data is the evidence.
-    if !host.local(Server::Metastore)?.has_data {
+    if !host.state_of(Server::Metastore)?.has_data {
         fail!("this node does not run core");
     }
     check_image(Some(image), &host)?;

@@ -47,7 +47,7 @@ pub(super) fn require_same_count(actual: &[Member], listed: &[Member], origin: &
             "the cluster has {} members, but {origin} names {}; list these:\n{}",
             actual.len(),
             listed.len(),
-            members::listed(actual)
+            members::format_list(actual)
         );
     }
     Ok(())
@@ -66,7 +66,7 @@ pub(super) fn require_current_list(host: &Host, service: &Service, origin: &str)
     if actual.len() > 1 && !actual.iter().all(is_listed) {
         fail!(
             "{origin} names other members than the cluster has; list these:\n{}",
-            members::listed(&actual)
+            members::format_list(&actual)
         );
     }
     Ok(())

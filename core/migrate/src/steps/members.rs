@@ -11,7 +11,7 @@ use crate::host::{Service, programs};
 use crate::rules::Member;
 
 /// Formats the members as a value for `--initial-cluster`.
-pub(super) fn listed(members: &[Member]) -> String {
+pub(super) fn format_list(members: &[Member]) -> String {
     let pairs = members.iter().flat_map(|Member { name, peer_urls, .. }| {
         peer_urls.iter().map(move |url| format!("{name}={url}"))
     });
@@ -80,6 +80,8 @@ pub(super) struct Stored {
 /// login or quorum.
 pub(super) fn stored(metastore: &Service) -> Result<Stored> {
     let data = &metastore.data;
+    // With `--key`, the command shows the history of that key instead of scanning all keys. Which
+    // key is named does not matter here.
     let mut inspect = programs::command("metastore-core", &["inspect", "--json", "--key", "none"])?;
     inspect.arg(data).arg("--scratch").arg(data.parent().unwrap_or(data));
     let printed = programs::output(&mut inspect)?;

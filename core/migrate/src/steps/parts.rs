@@ -151,7 +151,7 @@ pub(crate) fn check_undo() -> Result<()> {
         Some(actual) if actual.len() > configured.len() => fail!(
             "the cluster has more members than etcd's --initial-cluster; first stop and disable all \
              of them:\n{}",
-            members::listed(&actual)
+            members::format_list(&actual)
         ),
         _ => Ok(()),
     }

@@ -131,7 +131,7 @@ impl Checkpoints {
         let was_low = status.space.level() == Level::Low;
         let holding = Holding { status, stream, runtime, began_ms, was_low };
         let failed = |fault: Fault| {
-            if fault.is_damaged_store() {
+            if fault.is_damaged_rows() {
                 status.update(|state| state.is_check_requested = true);
             }
             Status::internal(format!("the checkpoint cannot be read: {}", fault.cause()))

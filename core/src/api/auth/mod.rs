@@ -15,6 +15,7 @@ mod remote;
 mod secrets;
 pub mod simple;
 mod throttle;
+mod turns;
 
 pub use authenticator::Authenticator;
 pub use passwords::new_hash;

@@ -1,17 +1,17 @@
 //! Hashes new passwords, and verifies the passwords of logins.
 //!
-//! The logins of one user from one address are handled one at a time. Each first waits for the
-//! throttle, which delays logins after repeated failures. Only then is it looked up in a cache of
-//! recent successful logins. If it is not cached, it counts as a failure until bcrypt proves the
-//! password right. As a result, neither parallel nor cancelled guesses avoid the throttle, and
-//! identical successful logins cost only one hash.
+//! The logins of one user from one address are handled one at a time (`turns.rs`). Each first waits
+//! for the throttle, which delays logins after repeated failures. Only then is it looked up in a
+//! cache of recent successful logins. If it is not cached, it counts as a failure until bcrypt
+//! proves the password right. As a result, neither parallel nor cancelled guesses avoid the
+//! throttle, and identical successful logins cost only one hash.
 //!
 //! If an address repeats a wrong password, that is not a new guess. The login is refused without
 //! being counted, so that a client with an outdated password does not lock out other clients. It
 //! still waits for the throttle, or an attacker could test at full speed which passwords other
 //! clients have tried.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,17 +25,17 @@ use parking_lot::Mutex;
 
 use super::hashers::{BUSY, HashPurpose, Hashers, WAIT_MAX};
 use super::throttle::{Caller, Origin, Throttle};
+use super::turns::Turns;
 use crate::api::limits::TooMany;
 
+/// The range of costs that bcrypt supports.
 const COST_MIN: u32 = 4;
 const COST_MAX: u32 = 31;
 /// A stored hash above this cost, and above the configured one, matches no password. A client may
 /// store any hash, and one of cost 31 would hold a thread for days.
-const FOREIGN_COST_MAX: u32 = 16;
+const STORED_COST_MAX: u32 = 16;
 /// A login that the throttle would delay for longer is refused.
 const DELAY_MAX: Duration = Duration::from_secs(3);
-/// How many logins of one user from one address may wait for their turn.
-const WAITING_MAX: usize = 4096;
 /// At least this many of the latest right logins are remembered, and at most twice as many. The
 /// same applies to wrong ones.
 const REMEMBERED: usize = 8192;
@@ -93,6 +93,7 @@ enum LoginStep {
     Wait(Duration),
     Accept,
     Refuse,
+    /// The password must be hashed. A failure was counted for this host or network in advance.
     Hash(Origin),
 }
 
@@ -119,6 +120,7 @@ impl Passwords {
         let cost = self.cost;
         let hash =
             self.hashers.run(HashPurpose::NewPassword, move || new_hash(&password, cost)).await;
+        // A failure of bcrypt is reported like a lack of threads.
         hash.and_then(|hash| hash.ok_or(BUSY)).map_err(PasswordError::TooMany)
     }
 
@@ -139,13 +141,13 @@ impl Passwords {
             _ => (String::new(), Bytes::new()),
         };
         let login_digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
-        let address_digest = self.digest_with_address(login_digest, address);
+        let digest_with_address = self.add_address(login_digest, address);
 
-        let place = self.turns.enter(caller)?;
-        let _turn = tokio::time::timeout(WAIT_MAX, place.turn.lock()).await.map_err(|_| BUSY)?;
+        let ticket = self.turns.enter(caller)?;
+        let _turn = tokio::time::timeout(WAIT_MAX, ticket.turn.lock()).await.map_err(|_| BUSY)?;
         let origin = loop {
             let now = Instant::now();
-            match self.decide_and_charge(caller, login_digest, address_digest, now) {
+            match self.decide_and_charge(caller, login_digest, digest_with_address, now) {
                 LoginStep::Wait(delay) if now + delay > throttle_deadline => {
                     return Err(TooMany { again_after: delay });
                 }
@@ -160,17 +162,19 @@ impl Passwords {
         let right_logins = Arc::clone(&self.right_logins);
         let wrong_logins = Arc::clone(&self.wrong_logins);
         // The hashing thread caches the result itself, so a client that gives up waiting finds the
-        // result at its next attempt.
+        // result at its next attempt. A job of the hashers returns an optional hash, so this one
+        // returns the stored hash if the password matches it.
         let work = move || {
             if is_match(&password, &hash, cost) {
                 right_logins.lock().insert(login_digest);
                 Some(hash)
             } else {
-                wrong_logins.lock().insert(address_digest);
+                wrong_logins.lock().insert(digest_with_address);
                 None
             }
         };
-        let is_right = self.hashers.run(HashPurpose::Login(origin), work).await?.is_some();
+        let matching_hash = self.hashers.run(HashPurpose::Login(origin), work).await?;
+        let is_right = matching_hash.is_some();
         if is_right {
             self.throttle.lock().refund(origin, caller.user, Instant::now());
         }
@@ -178,7 +182,7 @@ impl Passwords {
     }
 
     /// Decides what a login does next. `login_digest` identifies the user, the stored hash and
-    /// the password, and `address_digest` also the address.
+    /// the password, and `digest_with_address` also the address.
     ///
     /// A login that needs a hash is counted as a failure now, before the hash is computed. An
     /// attacker need not wait for the hash: not being accepted at once can already reveal that a
@@ -187,7 +191,7 @@ impl Passwords {
         &self,
         caller: Caller,
         login_digest: u128,
-        address_digest: u128,
+        digest_with_address: u128,
         now: Instant,
     ) -> LoginStep {
         let mut throttle = self.throttle.lock();
@@ -198,14 +202,14 @@ impl Passwords {
         if self.right_logins.lock().touch(login_digest) {
             return LoginStep::Accept;
         }
-        if self.wrong_logins.lock().touch(address_digest) {
+        if self.wrong_logins.lock().touch(digest_with_address) {
             return LoginStep::Refuse;
         }
         LoginStep::Hash(throttle.charge(caller, now))
     }
 
     /// Combines the digest of a login with the client's address.
-    fn digest_with_address(&self, digest: u128, address: IpAddr) -> u128 {
+    fn add_address(&self, digest: u128, address: IpAddr) -> u128 {
         self.digest(&[&digest.to_le_bytes(), address.to_string().as_bytes()])
     }
 
@@ -221,6 +225,7 @@ impl Passwords {
     }
 }
 
+/// Hashes `password` with a random salt. Returns `None` if bcrypt fails.
 pub fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
     let parts = bcrypt::hash_with_salt(password, cost, rand::random()).ok()?;
     Some(parts.format_for_version(Version::TwoA).into())
@@ -231,7 +236,7 @@ pub fn new_hash(password: &str, cost: u32) -> Option<Bytes> {
 fn is_match(password: &str, stored: &[u8], cost: u32) -> bool {
     let hash_in_vain = |cost| drop(std::hint::black_box(new_hash(password, cost)));
     let usable =
-        parsed(stored).filter(|(_, stored_cost)| *stored_cost <= cost.max(FOREIGN_COST_MAX));
+        parsed(stored).filter(|(_, stored_cost)| *stored_cost <= cost.max(STORED_COST_MAX));
     let Some((hash, stored_cost)) = usable else {
         hash_in_vain(cost);
         return false;
@@ -269,51 +274,6 @@ impl RecentLogins {
             self.insert(digest);
         }
         self.newer.contains(&digest)
-    }
-}
-
-type Turn = Arc<tokio::sync::Mutex<()>>;
-
-/// The callers that have logins in flight.
-#[derive(Default)]
-struct Turns(Mutex<HashMap<Caller, InFlight>>);
-
-#[derive(Default)]
-struct InFlight {
-    turn: Turn,
-    logins: usize,
-}
-
-/// Counts one login among the logins in flight of its caller, until it is dropped. The login may
-/// proceed while it holds the lock `turn`.
-struct Place<'t> {
-    turns: &'t Turns,
-    caller: Caller,
-    turn: Turn,
-}
-
-impl Turns {
-    fn enter(&self, caller: Caller) -> Result<Place<'_>, TooMany> {
-        let mut turns = self.0.lock();
-        let InFlight { turn, logins } = turns.entry(caller).or_default();
-        if *logins >= WAITING_MAX {
-            return Err(BUSY);
-        }
-        *logins += 1;
-        Ok(Place { turns: self, caller, turn: Arc::clone(turn) })
-    }
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        let mut turns = self.turns.0.lock();
-        if let Some(in_flight) = turns.get_mut(&self.caller)
-            && in_flight.logins > 1
-        {
-            in_flight.logins -= 1;
-        } else {
-            turns.remove(&self.caller);
-        }
     }
 }
 

@@ -30,7 +30,7 @@ async fn only_the_right_password_matches_its_hash() {
     for (password, is_right) in [("right", true), ("wrong", false), ("", false), ("right", true)] {
         assert_eq!(passwords.verify(login(password, &hash)).await, Ok(is_right), "{password}");
     }
-    assert!(passwords.turns.0.lock().is_empty());
+    assert!(passwords.turns.is_empty());
 }
 
 #[tokio::test]
@@ -106,7 +106,7 @@ async fn a_repeated_wrong_password_counts_once_for_each_address_and_stored_hash(
 
     let elsewhere = Caller { address: IpAddr::from([192, 0, 2, 2]), ..caller(&passwords) };
     let digest = passwords.digest(&[b"root", &hash, b"old"]);
-    let attempt = passwords.digest_with_address(digest, elsewhere.address);
+    let attempt = passwords.add_address(digest, elsewhere.address);
     assert!(matches!(
         passwords.decide_and_charge(elsewhere, digest, attempt, Instant::now()),
         LoginStep::Hash(_)
@@ -133,7 +133,7 @@ async fn a_cancelled_guess_counts_as_a_failure() {
         );
     }
     assert!(passwords.throttle.lock().delay(caller(&passwords), began) >= INTERVAL);
-    assert!(passwords.turns.0.lock().is_empty());
+    assert!(passwords.turns.is_empty());
 }
 
 #[test]

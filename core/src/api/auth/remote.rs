@@ -55,6 +55,11 @@ impl Serves {
     }
 }
 
+/// The state of one client's network connection.
+///
+/// A [`Connection`], in contrast, stands for the calls of one identity on that network connection,
+/// and carries their rate limits. There is one for the calls without a token, and one for the user
+/// of the cached token.
 pub struct Remote {
     /// What the listener of this connection serves.
     pub serves: Serves,
@@ -71,15 +76,17 @@ pub struct Remote {
     pub memory: Arc<ConnectionMemory>,
     /// The connection has created a watch, so it may be holding memory for events.
     pub has_watch: AtomicBool,
-    /// The connection has a watch whose headers may be ahead of its events, and whose client
-    /// resumes after the revision of the last header. That client would miss events after a reset.
+    /// The connection has a watch that would miss events if it were reset. That is the case if the
+    /// header of a response may state a revision whose events are not sent yet, and the client
+    /// resumes a broken watch after the revision of the last header.
     pub has_fragile_watch: AtomicBool,
     /// Caches the newest valid token. Most connections use only one token, so most calls need no
     /// verification.
-    session: Mutex<Option<Session>>,
+    cached_token: Mutex<Option<CachedToken>>,
 }
 
-struct Session {
+/// A valid token, with the result of its verification and the rate limits of its user.
+struct CachedToken {
     token: Box<[u8]>,
     verified: Verified,
     connection: Arc<Connection>,
@@ -91,9 +98,9 @@ pub struct Credentials {
     /// `None` if the call's token is invalid.
     pub caller: Option<Caller>,
     /// The hash of the call's token, if that is a simple token rather than a JWT.
-    pub token: Option<TokenHash>,
+    pub token_hash: Option<TokenHash>,
     /// The call has a token, which was not verified because auth is disabled.
-    pub has_unread_token: bool,
+    pub has_unverified_token: bool,
     /// When the call's JWT expires, in seconds since the epoch.
     pub expires_s: Option<i64>,
 }
@@ -129,28 +136,31 @@ impl Remote {
             memory,
             has_watch: AtomicBool::new(false),
             has_fragile_watch: AtomicBool::new(false),
-            session: Mutex::default(),
+            cached_token: Mutex::default(),
         }
     }
 
-    /// Whether the connection, or one of its streams, must be reset because the client has stopped
-    /// reading for the time `stalled`, and other calls need the memory that it holds.
-    pub fn must_yield(&self, budget: &Budget, stalled: Duration) -> bool {
-        let session = self.session.lock();
-        let connection = session.as_ref().map_or(&self.connection, |session| &session.connection);
+    /// Whether the connection, or one of its streams, must be reset because other calls need the
+    /// memory that it holds. The caller has found that the client has not read for the time
+    /// `stalled`.
+    pub fn must_be_reset(&self, budget: &Budget, stalled: Duration) -> bool {
+        let cached_token = self.cached_token.lock();
+        let connection = cached_token.as_ref().map_or(&self.connection, |it| &it.connection);
         if stalled < FRAGILE_STALL_TIMEOUT && self.has_fragile_watch.load(Ordering::Relaxed) {
             return false;
         }
-        budget.needs_memory_of(&connection.client.memory, self.has_watch.load(Ordering::Relaxed))
+        let has_watch = self.has_watch.load(Ordering::Relaxed);
+        budget.needs_memory_of(&connection.client.memory, has_watch)
     }
 
-    pub fn served_only(self, serves: Serves) -> Self {
+    /// Restricts the connection to what its listener serves.
+    pub fn restricted_to(self, serves: Serves) -> Self {
         Self { serves, ..self }
     }
 
     /// Returns whether `caller` is an existing user whose token is still valid. If so, this
     /// connection stops counting against the memory budget for unauthenticated callers.
-    pub fn note_caller(&self, caller: Option<&Caller>, tables: &Tables) -> bool {
+    pub fn recognize_user(&self, caller: Option<&Caller>, tables: &Tables) -> bool {
         let is_user = caller.is_some_and(|caller| {
             matches!(caller, Caller::User { name, .. } if tables.user(name).is_some())
                 && !tables.is_outdated(caller)
@@ -161,10 +171,10 @@ impl Remote {
         is_user
     }
 
-    /// Applies [`Self::note_caller`] to the user of the certificate, who is known before the first
-    /// call.
+    /// Applies [`Self::recognize_user`] to the user of the certificate, who is known before the
+    /// first call.
     pub fn note_certificate(&self, tables: &Tables) {
-        self.note_caller(Some(&self.tokenless_caller), tables);
+        self.recognize_user(Some(&self.tokenless_caller), tables);
     }
 
     /// Returns the credentials of a call, and the connection whose rate limits apply to it. A token
@@ -180,15 +190,17 @@ impl Remote {
             return Ok((self.credentials_without_token(metadata), Arc::clone(&self.connection)));
         };
         if !reader.status.auth().is_enabled() {
-            let credentials =
-                Credentials { has_unread_token: true, ..self.credentials_without_token(metadata) };
+            let credentials = Credentials {
+                has_unverified_token: true,
+                ..self.credentials_without_token(metadata)
+            };
             return Ok((credentials, Arc::clone(&self.connection)));
         }
 
-        let mut session = self.session.lock();
+        let mut cached_token = self.cached_token.lock();
         // The comparison takes constant time, because a proxy sends the tokens of several clients
         // on one connection.
-        if let Some(known) = &*session
+        if let Some(known) = &*cached_token
             && verify_slices_are_equal(&known.token, token).is_ok()
             && authenticator.is_fresh(&known.verified)
         {
@@ -196,8 +208,12 @@ impl Remote {
         }
 
         let Some(verified) = authenticator.verify(token, reader)? else {
-            let invalid =
-                Credentials { caller: None, token: None, has_unread_token: false, expires_s: None };
+            let invalid = Credentials {
+                caller: None,
+                token_hash: None,
+                has_unverified_token: false,
+                expires_s: None,
+            };
             return Ok((invalid, Arc::clone(&self.connection)));
         };
         let connection = match &verified.caller {
@@ -206,8 +222,8 @@ impl Remote {
             ),
             Caller::Anonymous | Caller::Member => Arc::clone(&self.connection),
         };
-        let new_session = session.insert(Session { token: token.into(), verified, connection });
-        Ok(new_session.identity())
+        let cached = cached_token.insert(CachedToken { token: token.into(), verified, connection });
+        Ok(cached.identity())
     }
 
     /// Returns the credentials of the certificate's user, or else those of an anonymous caller.
@@ -216,16 +232,22 @@ impl Remote {
             self.tokenless_caller != Caller::Anonymous && !metadata.contains_key(&FROM_GATEWAY);
         let caller =
             if uses_certificate { self.tokenless_caller.clone() } else { Caller::Anonymous };
-        Credentials { caller: Some(caller), token: None, has_unread_token: false, expires_s: None }
+        Credentials {
+            caller: Some(caller),
+            token_hash: None,
+            has_unverified_token: false,
+            expires_s: None,
+        }
     }
 }
 
-impl Session {
+impl CachedToken {
     fn identity(&self) -> (Credentials, Arc<Connection>) {
         let caller = Some(self.verified.caller.clone());
-        let token = self.verified.hash;
+        let token_hash = self.verified.hash;
         let expires_s = self.verified.expires_s;
-        let credentials = Credentials { caller, token, has_unread_token: false, expires_s };
+        let credentials =
+            Credentials { caller, token_hash, has_unverified_token: false, expires_s };
         (credentials, Arc::clone(&self.connection))
     }
 }

@@ -219,7 +219,7 @@ fn log_and_convert_outcome(
             Status::resource_exhausted(format!("metastore: {error}"))
         }
         WriteError::Fault(fault) => {
-            if fault.is_damaged_store() {
+            if fault.is_damaged_rows() {
                 context.replica.status.update(|state| state.is_check_requested = true);
             }
             Status::internal(format!("metastore: {error}"))

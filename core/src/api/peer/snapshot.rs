@@ -179,7 +179,7 @@ impl Transfer {
         let is_complete = match &checkpoint {
             Ok(checkpoint) => self.serve_calls(call, checkpoint),
             Err(fault) => {
-                if fault.is_damaged_store() {
+                if fault.is_damaged_rows() {
                     status.update(|state| state.is_check_requested = true);
                 }
                 self.report_fault(&call, fault);

@@ -65,7 +65,7 @@ impl Call {
         let headers = &metadata.headers;
         let (credentials, connection) = identify(context, &remote, headers)?;
         let tables = context.replica.status.auth();
-        // `note_caller` returns whether the caller is a valid user. If so, it also stops counting
+        // If the caller is a valid user, `recognize_user` returns `true`, and also stops counting
         // the connection against the memory budget for unauthenticated callers.
         let is_unauthenticated =
             tables.is_enabled() && !remote.recognize_user(credentials.caller.as_ref(), &tables);

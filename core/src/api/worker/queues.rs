@@ -5,6 +5,8 @@
 //! the lock. While any call is registered with a name, the member keeps one in-memory copy of that
 //! queue, a [`Mirror`], which the calls of all threads share. The first worker applies new events
 //! to all mirrors, and an event wakes only the calls that it concerns.
+//!
+//! In this file, a name is represented by the [`KeyRange`] of the keys below it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,18 +31,19 @@ use crate::replica::{EventBatch, Reader, Unreadable};
 
 /// The memory limit for the keys of all mirrors together. A mirror that lacks memory keeps only the
 /// oldest keys, and reads the store again when those keys have been deleted.
-const MIRRORS_BYTES: usize = 32 << 20;
+const TOTAL_BYTES_MAX: usize = 32 << 20;
 /// The memory limit for the keys of one mirror.
-const MIRROR_BYTES: usize = 8 << 20;
+const MIRROR_BYTES_MAX: usize = 8 << 20;
 /// A mirror may always use this much memory plus the length of its name, even if the other mirrors
 /// have reached the common limit.
-const MIRROR_BYTES_ALWAYS: usize = 512;
+const MIRROR_BYTES_GUARANTEED: usize = 512;
 /// A clean-up deletes the key of a cancelled call. At most this many clean-ups are proposed at the
 /// same time, and the others wait.
 const CLEANUPS_MAX: usize = 256;
 /// The key under which observers are registered as [`KeyWaiters`]. No key in the store is empty.
 const OBSERVERS: Bytes = Bytes::new();
 
+/// The queues of all names with which a call of this member is registered.
 #[derive(Debug)]
 pub struct Queues {
     inner: Mutex<Inner>,
@@ -54,8 +57,8 @@ struct Inner {
     /// Finds the names to which a key belongs. A key can be below several names. This is the index
     /// that watchers use, so each name has a `WatcherId`.
     registry: Registry,
-    ids: HashMap<KeyRange, WatcherId>,
-    by_id: HashMap<WatcherId, NamedQueue>,
+    id_by_range: HashMap<KeyRange, WatcherId>,
+    queue_by_id: HashMap<WatcherId, NamedQueue>,
     last_id: u64,
     /// The memory that all mirrors use.
     mirror_bytes: usize,
@@ -107,14 +110,14 @@ impl Queues {
         memory: Share,
     ) -> Registration {
         let key = key.unwrap_or(OBSERVERS);
-        let Inner { registry, ids, by_id, last_id, .. } = &mut *self.inner.lock();
-        let id = *ids.entry(range.clone()).or_insert_with(|| {
+        let Inner { registry, id_by_range, queue_by_id, last_id, .. } = &mut *self.inner.lock();
+        let id = *id_by_range.entry(range.clone()).or_insert_with(|| {
             *last_id += 1;
             WatcherId(*last_id)
         });
-        let queue = by_id.entry(id).or_insert_with(|| NamedQueue {
+        let queue = queue_by_id.entry(id).or_insert_with(|| NamedQueue {
             range: range.clone(),
-            registry_entry: registry.add(&spec(range), id),
+            registry_entry: registry.add(&watch_all_events(range), id),
             mirror: Mirror::default(),
             load_flight: Arc::default(),
             waiters_by_key: HashMap::new(),
@@ -133,28 +136,31 @@ impl Queues {
         }
     }
 
-    /// Applies a worker's mail to the mirrors. If `gap` is not 0, the events up to that revision
-    /// were dropped. `batches` are the events after the gap, and `auth_changes` is the number of
+    /// Applies newly published events to the mirrors, and wakes the calls that they concern.
+    ///
+    /// `missed_until` is the revision up to which the worker has missed events, or 0 if it has
+    /// missed none. `batches` are the events after that revision. `auth_changes` is the number of
     /// changes of users and roles so far.
-    pub fn follow(&self, gap: i64, batches: &[Arc<EventBatch>], auth_changes: u64) {
+    pub fn apply_batches(&self, missed_until: i64, batches: &[Arc<EventBatch>], auth_changes: u64) {
         let inner = &mut *self.inner.lock();
         let rights_have_changed = inner.seen_auth_changes != auth_changes;
         inner.seen_auth_changes = auth_changes;
-        if inner.by_id.is_empty() {
+        if inner.queue_by_id.is_empty() {
             return;
         }
-        if gap > 0 {
-            inner.note_gap(gap);
+        if missed_until > 0 {
+            inner.note_gap(missed_until);
         }
         for batch in batches {
             if batch.is_spilled {
+                // The change had too many events for memory, so the batch does not contain them.
                 inner.note_gap(batch.revision);
             } else {
                 inner.apply_events(&batch.events);
             }
         }
         if rights_have_changed {
-            inner.by_id.values().for_each(NamedQueue::wake_all);
+            inner.queue_by_id.values().for_each(NamedQueue::wake_all);
         }
     }
 
@@ -163,14 +169,14 @@ impl Queues {
     /// same create revision.
     pub fn first(&self, range: &KeyRange) -> Option<Place> {
         let inner = self.inner.lock();
-        let queue = inner.by_id.get(inner.ids.get(range)?)?;
+        let queue = inner.queue_by_id.get(inner.id_by_range.get(range)?)?;
         queue.mirror.first().map(|(place, _since)| place.clone())
     }
 
     /// Wakes all calls, because the member stops.
     pub fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
-        self.inner.lock().by_id.values().for_each(NamedQueue::wake_all);
+        self.inner.lock().queue_by_id.values().for_each(NamedQueue::wake_all);
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -178,7 +184,12 @@ impl Queues {
     }
 
     /// Reads a name's queue from the store into its mirror.
-    fn load(&self, id: WatcherId, range: &KeyRange, reader: &Reader) -> Result<Loaded, Unreadable> {
+    fn read_into_mirror(
+        &self,
+        id: WatcherId,
+        range: &KeyRange,
+        reader: &Reader,
+    ) -> Result<Loaded, Unreadable> {
         let Some(bytes_max) = self.inner.lock().begin_load(id) else {
             return Ok(Loaded::NoLongerNeeded);
         };
@@ -213,7 +224,7 @@ impl Inner {
     /// Resets a mirror before it is read from the store, and returns the memory limit for that
     /// read. Returns `None` if no call is registered with the name any more.
     fn begin_load(&mut self, id: WatcherId) -> Option<usize> {
-        let bytes_max = self.by_id.get(&id)?.mirror_bytes_max(self.mirror_bytes);
+        let bytes_max = self.queue_by_id.get(&id)?.mirror_bytes_max(self.mirror_bytes);
         self.update_mirror(id, |queue, _| queue.mirror.begin_load());
         Some(bytes_max)
     }
@@ -221,7 +232,7 @@ impl Inner {
     /// Calls `update` with a queue and the memory limit of its mirror, and adjusts the total
     /// memory. Does nothing if no call is registered with the name any more.
     fn update_mirror(&mut self, id: WatcherId, update: impl FnOnce(&mut NamedQueue, usize)) {
-        let Some(queue) = self.by_id.get_mut(&id) else { return };
+        let Some(queue) = self.queue_by_id.get_mut(&id) else { return };
         let was_current = queue.mirror.is_current();
         let bytes_max = queue.mirror_bytes_max(self.mirror_bytes);
         self.mirror_bytes -= queue.mirror_bytes();
@@ -234,11 +245,12 @@ impl Inner {
     }
 
     fn apply_events(&mut self, events: &[Event]) {
-        let mut found = Vec::new();
+        // Both buffers are reused for each event.
+        let mut registry_entries = Vec::new();
         let mut ids = Vec::new();
         for event in events {
-            self.registry.find(&event.key, &mut found);
-            ids.extend(found.iter().flat_map(|entry| self.registry.watchers(*entry)));
+            self.registry.find(&event.key, &mut registry_entries);
+            ids.extend(registry_entries.iter().flat_map(|entry| self.registry.watchers(*entry)));
             for id in ids.drain(..) {
                 self.update_mirror(id, |queue, bytes_max| queue.apply_event(event, bytes_max));
             }
@@ -247,16 +259,16 @@ impl Inner {
 
     /// Tells all mirrors that they have missed events up to `revision`.
     fn note_gap(&mut self, revision: i64) {
-        for id in self.by_id.keys().copied().collect::<Vec<_>>() {
+        for id in self.queue_by_id.keys().copied().collect::<Vec<_>>() {
             self.update_mirror(id, |queue, _| queue.mirror.record_gap(revision));
         }
     }
 
     fn forget(&mut self, id: WatcherId) {
-        if let Some(queue) = self.by_id.remove(&id) {
+        if let Some(queue) = self.queue_by_id.remove(&id) {
             self.mirror_bytes -= queue.mirror_bytes();
             self.registry.remove(queue.registry_entry, id);
-            self.ids.remove(&queue.range);
+            self.id_by_range.remove(&queue.range);
         }
     }
 }
@@ -270,8 +282,8 @@ impl NamedQueue {
     /// other mirrors leave free, but never less than the guaranteed amount or the present size.
     fn mirror_bytes_max(&self, total_bytes: usize) -> usize {
         let own_bytes = self.mirror_bytes();
-        let free = MIRRORS_BYTES.saturating_sub(total_bytes - own_bytes).min(MIRROR_BYTES);
-        let guaranteed = MIRROR_BYTES_ALWAYS + self.range.start().len();
+        let free = TOTAL_BYTES_MAX.saturating_sub(total_bytes - own_bytes).min(MIRROR_BYTES_MAX);
+        let guaranteed = MIRROR_BYTES_GUARANTEED + self.range.start().len();
         free.max(guaranteed).max(own_bytes)
     }
 
@@ -300,7 +312,7 @@ impl NamedQueue {
     }
 }
 
-fn spec(range: &KeyRange) -> Spec {
+fn watch_all_events(range: &KeyRange) -> Spec {
     Spec { range: range.clone(), skip_puts: false, skip_deletes: false, prev_kv: false }
 }
 
@@ -317,18 +329,6 @@ pub struct Registration {
     _memory: Share,
 }
 
-/// Estimates the size of a read of the whole queue.
-pub(crate) async fn estimate_queue(
-    reader: &Reader,
-    pools: &ReadPools,
-    call: Option<&CallRecord>,
-    range: &KeyRange,
-) -> Result<StoredRows, Status> {
-    let reader = reader.clone();
-    let range = range.clone();
-    pools.estimate_rows(call, move || reader.is_short_queue(&range)).await
-}
-
 impl Registration {
     /// Evaluates `question` on the mirror, which is first loaded from the store if it is not
     /// current. Any change after the evaluation ends the next wait in [`Self::woken`].
@@ -338,8 +338,9 @@ impl Registration {
         call: Option<&Arc<CallRecord>>,
         question: impl Fn(&Mirror) -> T,
     ) -> Result<T, Status> {
-        // The call that gets this guard looks at the mirror once more before it loads the mirror.
-        // All other calls wait for the end of that load, and then look again.
+        // Only one call loads the mirror: the one to which `begin_or_wait` returns a guard. It
+        // loads in the next round of the loop, unless the mirror has become current meanwhile. The
+        // other calls get `None` when that load has ended, and look at the mirror again.
         let mut load_guard = None;
         loop {
             self.woken.mark_unchanged();
@@ -349,18 +350,21 @@ impl Registration {
             match load_guard.take() {
                 None => load_guard = self.load_flight.begin_or_wait().await,
                 // Boxed, so that it does not make every waiting call larger.
-                Some(guard) => Box::pin(self.load(guard, reader, pools, call.cloned())).await?,
+                Some(guard) => {
+                    Box::pin(self.load_mirror(guard, reader, pools, call.cloned())).await?
+                }
             }
         }
     }
 
     fn answer_if_current<T>(&self, question: impl Fn(&Mirror) -> T) -> Option<T> {
         let inner = self.queues.inner.lock();
-        let mirror = &inner.by_id.get(&self.id)?.mirror;
+        let mirror = &inner.queue_by_id.get(&self.id)?.mirror;
         mirror.is_current().then(|| question(mirror))
     }
 
-    async fn load(
+    /// Loads the mirror from the store, on a thread that suits the length of the queue.
+    async fn load_mirror(
         &self,
         load_guard: FlightGuard,
         reader: &Reader,
@@ -374,12 +378,12 @@ impl Registration {
         let pools = Arc::clone(pools);
         let read = PendingRead::spawn(async move {
             let rows = estimate_queue(&reader, &pools, call.as_deref(), &range).await?;
-            let load = move || {
+            let read_queue = move || {
                 // Held until the read ends, even if this call is cancelled before.
                 let _load_guard = load_guard;
-                queues.load(id, &range, &reader)
+                queues.read_into_mirror(id, &range, &reader)
             };
-            pools.read_rows(rows, &pools.lists, call.as_deref(), load).await
+            pools.read_rows(rows, &pools.lists, call.as_deref(), read_queue).await
         });
         match read.finish().await? {
             Loaded::Done | Loaded::NoLongerNeeded => Ok(()),
@@ -390,8 +394,8 @@ impl Registration {
     /// Returns when this call should look again: the first place, its own key or rights have
     /// changed, or the member stops.
     pub async fn woken(&mut self) {
-        // The sender lives as long as any registration with the same key.
-        let _alive = self.woken.changed().await;
+        // This cannot fail, because the sender lives as long as any registration with the same key.
+        let _always_ok = self.woken.changed().await;
     }
 
     /// Whether a cancelled call of this member is deleting the key.
@@ -404,10 +408,11 @@ impl Registration {
     /// call is already deleting the key.
     pub fn grant(&self, place: &Place) -> bool {
         self.with_waiters(|waiters| {
-            if waiters.leaving_calls == 0 {
+            let may_grant = waiters.leaving_calls == 0;
+            if may_grant {
                 waiters.granted_revision = place.create;
             }
-            waiters.leaving_calls == 0
+            may_grant
         })
     }
 
@@ -428,7 +433,7 @@ impl Registration {
     /// result. They exist for as long as this registration does.
     fn with_waiters(&self, action: impl FnOnce(&mut KeyWaiters) -> bool) -> bool {
         let mut inner = self.queues.inner.lock();
-        let Some(queue) = inner.by_id.get_mut(&self.id) else { return false };
+        let Some(queue) = inner.queue_by_id.get_mut(&self.id) else { return false };
         let Some(waiters) = queue.waiters_by_key.get_mut(&self.key) else { return false };
         action(waiters)
     }
@@ -437,7 +442,7 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut inner = self.queues.inner.lock();
-        let Some(queue) = inner.by_id.get_mut(&self.id) else { return };
+        let Some(queue) = inner.queue_by_id.get_mut(&self.id) else { return };
         let Some(waiters) = queue.waiters_by_key.get_mut(&self.key) else { return };
         waiters.registrations -= 1;
         if self.is_leaving {
@@ -453,4 +458,16 @@ impl Drop for Registration {
             inner.forget(self.id);
         }
     }
+}
+
+/// Estimates whether the queue in `range` has few rows or many. This decides which thread reads it.
+pub(crate) async fn estimate_queue(
+    reader: &Reader,
+    pools: &ReadPools,
+    call: Option<&CallRecord>,
+    range: &KeyRange,
+) -> Result<StoredRows, Status> {
+    let reader = reader.clone();
+    let range = range.clone();
+    pools.estimate_rows(call, move || reader.is_short_queue(&range)).await
 }

@@ -131,9 +131,9 @@ impl Worker {
         let mail = self.mailbox.take();
         // Events come first, so that a client's next request on a watch stream rarely waits for
         // them.
-        if mail.gap > 0 {
-            // The mailbox has overflowed, and has dropped the events up to the revision `gap`.
-            self.watching.note_gap(mail.gap);
+        if mail.dropped_until > 0 {
+            // The mailbox has overflowed, and has dropped the events up to this revision.
+            self.watching.note_gap(mail.dropped_until);
         }
         for batch in &mail.batches {
             self.watching.deliver(batch);
@@ -143,7 +143,7 @@ impl Worker {
         if self.follows_all_events() {
             // The queues compare this counter to notice changes of users and roles.
             let auth_changes = self.context.replica.status.auth().switch().changes;
-            self.context.queues.follow(mail.gap, &mail.batches, auth_changes);
+            self.context.queues.apply_batches(mail.dropped_until, &mail.batches, auth_changes);
             self.context.usage.sample(&mail.batches);
         }
         for ProposalOutcome { counter, outcome } in mail.outcomes {

@@ -83,7 +83,7 @@ impl CachedLog {
                 "begins behind entry {base}, but only entry {applied} is applied: the entries \
                  between them are lost"
             ))
-            .of_rows());
+            .into_damaged_rows());
         }
         check_terms(hard_state, &terms)
             .map_err(|why| refuse(format!("contradicts itself: {why}")))?;

@@ -24,7 +24,7 @@ const REPORT_MS: i64 = 60_000;
 #[derive(Debug, Default)]
 pub struct SentSnapshots {
     own: Mutex<Vec<Transfer>>,
-    /// The newest report of each other member.
+    /// The newest report of each other member, by member id.
     reports: Mutex<BTreeMap<u64, Report>>,
 }
 
@@ -94,7 +94,7 @@ impl SentSnapshots {
 
     /// Lowers `index`, if necessary, so that truncating the log up to the result removes no entry
     /// that a receiver needs.
-    pub(crate) fn not_needed(&self, index: u64, now_ms: i64) -> u64 {
+    pub(crate) fn limit_truncation(&self, index: u64, now_ms: i64) -> u64 {
         self.prune_and_find_oldest(now_ms, |_report| true).map_or(index, |oldest| oldest.min(index))
     }
 
@@ -123,13 +123,17 @@ mod tests {
         let sent = SentSnapshots::default();
         let first = sent.begin(50, 0);
         let second = sent.begin(70, 0);
-        assert_eq!(sent.not_needed(100, 1_000_000), 50);
-        assert_eq!(sent.not_needed(20, 1_000_000), 20);
+        assert_eq!(sent.limit_truncation(100, 1_000_000), 50);
+        assert_eq!(sent.limit_truncation(20, 1_000_000), 20);
         sent.end(first, true, 1_000_000);
-        assert_eq!(sent.not_needed(100, 5_059_999), 50, "it has to catch up with a long transfer");
-        assert_eq!(sent.not_needed(100, 5_060_000), 70);
+        assert_eq!(
+            sent.limit_truncation(100, 5_059_999),
+            50,
+            "it has to catch up with a long transfer"
+        );
+        assert_eq!(sent.limit_truncation(100, 5_060_000), 70);
         sent.end(second, false, 5_060_000);
-        assert_eq!(sent.not_needed(100, 5_060_000), 100, "its snapshot is incomplete");
+        assert_eq!(sent.limit_truncation(100, 5_060_000), 100, "its snapshot is incomplete");
     }
 
     #[test]
@@ -138,11 +142,11 @@ mod tests {
         sender.begin(50, 0);
         leader.record_report(1, false, sender.report(false, 0), 0);
         other.record_report(2, true, leader.report(true, 0), 0);
-        assert_eq!(other.not_needed(100, REPORT_MS - 1), 50);
+        assert_eq!(other.limit_truncation(100, REPORT_MS - 1), 50);
         assert_eq!(
             [leader.report(false, 0), other.report(false, 0), other.report(true, 0)],
             [0; 3]
         );
-        assert_eq!(other.not_needed(100, REPORT_MS), 100);
+        assert_eq!(other.limit_truncation(100, REPORT_MS), 100);
     }
 }

@@ -18,7 +18,7 @@ impl Replica {
         let applied = self.applied.index;
         let Some(index) = self.flushed.take_if(|index| *index <= applied) else { return Ok(()) };
         Failpoint::BeforeTruncation.reach();
-        self.status.enter(Operation::LogTruncate);
+        self.status.enter_consensus(Operation::LogTruncate);
         let truncate_to = self.truncation_index(index);
         debug_assert!(truncate_to <= index, "I4: the log is truncated beyond the store's flush");
         stored_log::truncate(
@@ -28,7 +28,7 @@ impl Replica {
             &self.status,
             self.now_ms,
         )?;
-        self.status.leave();
+        self.status.leave_consensus();
         Ok(())
     }
 
@@ -58,6 +58,6 @@ impl Replica {
         if self.status.space.level() != Level::Ample {
             return index;
         }
-        self.status.sent_snapshots.not_needed(index, self.now_ms).max(replicated_to_all)
+        self.status.sent_snapshots.limit_truncation(index, self.now_ms).max(replicated_to_all)
     }
 }

@@ -59,7 +59,7 @@ async fn check(context: &Context) -> bool {
             tracing::info!(bytes, took_ms, "this member has verified every block of its files");
             None
         }
-        Err(fault) if fault.is_damaged_store() => {
+        Err(fault) if fault.is_damaged_rows() => {
             let remedy = match context.replica.status.members().len() {
                 0 | 1 => "it has no other member to copy from; restore a backup",
                 _ => "it replaces them with those of a healthy member; check the disk",

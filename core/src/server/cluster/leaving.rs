@@ -52,7 +52,7 @@ async fn snapshot_complete(context: &Arc<Context>) {
             () = resync::when_behind(context) => return,
             () = context.until(repair::is_repairable) => {}
         }
-        if repair::while_serving(context).await {
+        if repair::fetch_while_serving(context).await {
             return;
         }
     }

@@ -1,5 +1,5 @@
-//! A member of a cluster replaces a damaged store with a snapshot of a healthy member. Its raft
-//! log, term and vote stay, so it keeps its id.
+//! Repairs the damaged store of a cluster member, by replacing it with a snapshot of a healthy
+//! member. The raft log, the term and the vote stay, so the member keeps its id.
 //!
 //! | the damage is found by | the member |
 //! |---|---|
@@ -45,7 +45,7 @@ pub(super) fn is_repairable(state: &MemberState) -> bool {
 /// Fetches a snapshot while the member serves. Returns `true` when the snapshot is complete, and
 /// the process must then restart. Returns `false` if a later check has found no damage, or if the
 /// other members were removed.
-pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
+pub(super) async fn fetch_while_serving(context: &Arc<Context>) -> bool {
     let incoming = Incoming::of(&context.settings().member.data_dir);
     let others = urls_of_others(&context.replica.status.members(), context.identity.member_id);
     if let Err(fault) = incoming.mark_damaged(&others) {
@@ -55,8 +55,10 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
         () = fetch_until_complete(context, &incoming) => return true,
         () = avoid_leading_while_damaged(context) => {}
     }
+    // There is nothing to repair any more. The cancelled fetch may still keep the log from being
+    // truncated, so the log is released here.
     context.replica.status.update(|state| state.holds_log = false);
-    // If the file stays, the next start gets a snapshot that it does not need.
+    // If the file `DAMAGED` stays, the next start gets a snapshot that it does not need.
     drop(incoming.stage.discard(&[Name::Damaged]));
     false
 }
@@ -64,22 +66,22 @@ pub(super) async fn while_serving(context: &Arc<Context>) -> bool {
 /// Repeats [`fetch_once`] until it succeeds. During each attempt, `holds_log` keeps the log from
 /// being truncated, because the entries after the snapshot will be needed.
 async fn fetch_until_complete(context: &Context, incoming: &Incoming) {
-    let mut logged = String::new();
+    let mut last_logged_reason = String::new();
     loop {
         context.replica.status.update(|state| state.holds_log = true);
         let Err(error) = fetch_once(context, incoming).await else { return };
         context.replica.status.update(|state| state.holds_log = false);
-        log_and_pause(&error, &mut logged).await;
+        log_and_pause(&error, &mut last_logged_reason).await;
     }
 }
 
 /// Logs why an attempt has failed, unless the previous attempt failed for the same reason, and
 /// waits before the next attempt.
-async fn log_and_pause(error: &FetchError, logged: &mut String) {
+async fn log_and_pause(error: &FetchError, last_logged_reason: &mut String) {
     let why = error.to_string();
-    if why != *logged {
+    if why != *last_logged_reason {
         tracing::error!(reason = why, "{NO_SNAPSHOT}");
-        *logged = why;
+        *last_logged_reason = why;
     }
     sleep(RETRY).await;
 }
@@ -125,9 +127,10 @@ async fn avoid_leading_while_damaged(context: &Context) {
 pub(crate) fn prepare_restart(fault: Fault, opening: &Opening) -> Result<(), Fault> {
     let Opening { settings, directory, status, .. } = opening;
     let incoming = opening.incoming();
-    // During a forced recovery this member is the last survivor, and has no other member to ask.
+    // The operator requests a forced recovery with a number that is higher than any used before.
+    // This member is then the last survivor, and has no other member to ask.
     let is_forcing = settings.member.force_new_cluster > force::highest_used_number(settings);
-    if !fault.is_damaged_store() || is_forcing {
+    if !fault.is_damaged_rows() || is_forcing {
         return Err(fault);
     }
     let Ok(Some(identity)) = directory.identity() else { return Err(fault) };
@@ -157,7 +160,7 @@ pub(crate) fn prepare_restart(fault: Fault, opening: &Opening) -> Result<(), Fau
 }
 
 /// Tries to fetch a snapshot for a damaged store, before that store is opened.
-pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
+pub(crate) async fn fetch_before_opening(opening: &Opening) -> Result<(), Fault> {
     let identity = opening.identity()?;
     let incoming = opening.incoming();
     let Inspected { urls, store_opens } = inspect(opening, identity.member_id);
@@ -169,14 +172,14 @@ pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
         "the files of this member are damaged; fetching a snapshot from a healthy member",
     );
     let until = Instant::now() + START_TIMEOUT;
-    let mut logged = String::new();
+    let mut last_logged_reason = String::new();
     // A store that does not open leaves no alternative, so the attempts then continue for ever.
     while !urls.is_empty() && (!store_opens || Instant::now() < until) {
         let request = resync::request_at_start(&identity, &incoming);
         let request = FilesRequest { from_any_member: true, ..request };
         match resync::fetch_at_start(opening, &urls, request, applied_min).await {
             Ok(()) => return incoming.mark(Name::Complete),
-            Err(error) => log_and_pause(&error, &mut logged).await,
+            Err(error) => log_and_pause(&error, &mut last_logged_reason).await,
         }
     }
     Ok(())
@@ -186,14 +189,17 @@ pub(crate) async fn before_opening(opening: &Opening) -> Result<(), Fault> {
 struct Inspected {
     /// The peer URLs of the other members, if there are any.
     urls: Vec<String>,
-    /// The damage does not keep the store from opening.
+    /// Whether the store opens in spite of the damage. A failure to open it for any other reason
+    /// leaves this `true`.
     store_opens: bool,
 }
 
+/// Collects the URLs of the other members from the file `DAMAGED`, the store and the settings, and
+/// tests whether the store opens.
 fn inspect(opening: &Opening, own_id: u64) -> Inspected {
     let Opening { settings, directory, .. } = opening;
     let mut urls = BTreeSet::from_iter(opening.incoming().recorded_urls());
-    let peeked = open::peek(settings, &directory.state());
+    let peeked = open::read_applied_and_members(settings, &directory.state());
     let members = match &peeked {
         Ok((_applied, members)) => members.as_slice(),
         Err(_) => &[],
@@ -201,11 +207,12 @@ fn inspect(opening: &Opening, own_id: u64) -> Inspected {
     urls.extend(urls_of_others(members, own_id));
     // The URLs from the settings are not used if the store shows that this member is alone, because
     // the settings may still list former members.
-    if peeked.is_err() || !urls.is_empty() {
+    let is_known_to_be_alone = peeked.is_ok() && urls.is_empty();
+    if !is_known_to_be_alone {
         urls.extend(listed_urls(settings));
     }
     Inspected {
         urls: snapshot_sources(settings, own_id, members, urls),
-        store_opens: !peeked.is_err_and(|fault| fault.is_damaged_store()),
+        store_opens: !peeked.is_err_and(|fault| fault.is_damaged_rows()),
     }
 }

@@ -29,7 +29,7 @@ use super::block_check;
 use super::relocation::{is_called, snapshot_sources, urls_of_others};
 use super::transfer::{FetchError, fetch, report_damage};
 use crate::api::Context;
-use crate::api::transport::{UNCONFIRMED, may_be_of_original};
+use crate::api::transport::{UNCONFIRMED, may_lead_to_original_cluster};
 use crate::clock;
 use crate::disk::volume::free_bytes;
 use crate::raft::LogStore;
@@ -81,7 +81,7 @@ impl SnapshotSource {
     pub(super) fn choose(settings: &Settings, former: &FormerUrls, leader_urls: &[String]) -> Self {
         let incoming = Incoming::of(&settings.member.data_dir);
         if let Some(url) = incoming.sender().text()
-            && !may_be_of_original(&url, former, settings)
+            && !may_lead_to_original_cluster(&url, former, settings)
             && !leader_urls.contains(&url)
         {
             return Self::EarlierSender { url, received_bytes: incoming.received_bytes() };
@@ -146,7 +146,7 @@ async fn fetch_verified(
             tracing::info!(bytes, took_ms, "every block of the snapshot is verified");
             peek_at_snapshot(incoming, settings).await
         }
-        Err(fault) if fault.is_damaged_store() => {
+        Err(fault) if fault.is_damaged_rows() => {
             let url = sender.url;
             tracing::error!(
                 url,
@@ -182,8 +182,8 @@ async fn peek_at_snapshot(
     let settings = settings.clone();
     let incoming = incoming.clone();
     let peeking = spawn_blocking(move || {
-        let peeked = open::peek(&settings, &incoming.state());
-        if peeked.as_ref().is_err_and(Fault::is_damaged_store) {
+        let peeked = open::read_applied_and_members(&settings, &incoming.state());
+        if peeked.as_ref().is_err_and(Fault::is_damaged_rows) {
             incoming.discard();
         }
         peeked
@@ -332,15 +332,16 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
     let incoming = opening.incoming();
     let identity = opening.identity()?;
     let has_diverged = incoming.stage.has(Name::Diverged);
-    let (applied_index, members) = match open::peek(settings, &directory.state()) {
-        Ok((applied, members)) => (applied.index, members),
-        // If the store is damaged, the start of the log stands in for the applied index, and the
-        // settings for the member list.
-        Err(fault) if fault.is_damaged_store() && settings.member.cluster.len() > 1 => {
-            (log_base(opening)?, Vec::new())
-        }
-        Err(fault) => return Err(fault),
-    };
+    let (applied_index, members) =
+        match open::read_applied_and_members(settings, &directory.state()) {
+            Ok((applied, members)) => (applied.index, members),
+            // If the store is damaged, the start of the log stands in for the applied index, and
+            // the settings for the member list.
+            Err(fault) if fault.is_damaged_rows() && settings.member.cluster.len() > 1 => {
+                (log_base(opening)?, Vec::new())
+            }
+            Err(fault) => return Err(fault),
+        };
     // After a divergence any snapshot will do, because this member's indexes belong to another
     // history.
     let applied_min = if has_diverged { 0 } else { applied_index };

@@ -9,46 +9,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::cluster::siblings::Replicas;
-use metastore_domain::cluster::start::{self, Data, Disk, Facts, Known, Rejoin, StartStep};
+use metastore_domain::cluster::start::{self, Data, Disk, Facts, Known, StartStep};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::peer::Introduction;
 use tokio::time::{Instant, sleep};
 
 use super::restores::Attempts;
-use super::{explain, facts, waits};
-use crate::disk::write_probe;
-use crate::format1;
+use super::{explain, facts, local_steps, waits};
 use crate::replica::{Phase, Waiting};
 use crate::server::cluster::bootstrap::{self, Responses};
-use crate::server::cluster::{force, join, repair, restored, resync};
+use crate::server::cluster::{join, repair, restored, resync};
 use crate::server::limits;
 use crate::server::net::{sockets, srv};
 use crate::server::open::{self, FirstMembers, Opened, Opening};
 use crate::server::peers::{self, PeerThread};
 use crate::server::pod::{discovery, rejoin};
-use crate::store::directory::{Aside, Incarnation, Name};
-use crate::store::snapshot::Checkpoint;
+use crate::store::directory::{Aside, Incarnation};
 
 /// The pause before a member on a host asks the others again.
 const ROUND: Duration = Duration::from_millis(250);
-/// If another process holds a port or the data directory, core tries again every `TAKEN_RETRY`,
-/// until `TAKEN_TIMEOUT` has passed.
-const TAKEN_TIMEOUT: Duration = Duration::from_secs(2);
-const TAKEN_RETRY: Duration = Duration::from_millis(50);
+/// How long core waits for another process to release a port or the data directory.
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two attempts during that wait.
+const IN_USE_RETRY: Duration = Duration::from_millis(50);
 
+/// The state of a start, from its first step until the data is open.
 pub(crate) struct Start {
+    /// The settings, the data directory and the status, which all steps share.
     pub opening: Opening,
     /// What the earlier steps have done, and learned from other members.
     known: Known,
     first_members: FirstMembers,
+    /// The thread of the peer port, once the step `Listen` has started it.
     peers: Option<PeerThread>,
     /// The last responses of the listed members.
     responses: Responses,
     restore_attempts: Attempts,
     /// The reason for waiting that was logged last.
     logged_reason: String,
-    /// This start could not set damaged data aside, so a restart would not help.
-    keeps_damage: bool,
+    /// Damaged data cannot be set aside, because the other pods have no quorum or because moving it
+    /// has failed. A restart to join again would therefore not help.
+    must_keep_damaged_data: bool,
 }
 
 impl Start {
@@ -61,7 +62,7 @@ impl Start {
             responses: Responses::default(),
             restore_attempts: Attempts::default(),
             logged_reason: String::new(),
-            keeps_damage: false,
+            must_keep_damaged_data: false,
         }
     }
 
@@ -69,10 +70,7 @@ impl Start {
     pub(crate) async fn run(&mut self) -> Result<(Opened, PeerThread), Fault> {
         let mut previous_facts = None;
         let opened = loop {
-            let disk = self.opening.blocking(|it| Ok(facts::read_disk(&it.settings))).await?;
-            let wishes =
-                facts::wishes(&self.opening.settings, self.first_members.members.len() > 1);
-            let facts = Facts { disk, wishes, known: self.known.clone() };
+            let facts = self.gather_facts().await?;
             let step = start::next(&facts);
             tracing::debug!(%step, "the start takes a step");
             match step {
@@ -100,8 +98,18 @@ impl Start {
         Ok((opened, peers))
     }
 
-    /// Performs one step. The steps that need only the disk are passed to [`perform_locally`].
+    /// Collects what decides the next step: the contents of the data directory, what the settings
+    /// ask for (the *wishes*), and what the earlier steps have learned.
+    async fn gather_facts(&self) -> Result<Facts, Fault> {
+        let disk = self.opening.blocking(|it| Ok(facts::read_disk(&it.settings))).await?;
+        let lists_others = self.first_members.members.len() > 1;
+        let wishes = facts::wishes(&self.opening.settings, lists_others);
+        Ok(Facts { disk, wishes, known: self.known.clone() })
+    }
+
+    /// Performs one step. [`StartStep`] documents each of them.
     async fn perform(&mut self, step: &StartStep, facts: &Facts) -> Result<(), Fault> {
+        // The clone leaves `self` free for the steps that change it.
         let opening = &self.opening.clone();
         let Opening { settings, directory, status, .. } = opening;
         match step {
@@ -114,7 +122,7 @@ impl Start {
                 let others_have_quorum = rejoin::others_have_quorum(opening).await;
                 self.known.others_have_quorum = Some(others_have_quorum);
                 // Damaged data is set aside only if the other pods have a quorum.
-                self.keeps_damage = !others_have_quorum;
+                self.must_keep_damaged_data = !others_have_quorum;
             }
             StartStep::AskSiblings => self.ask_siblings(facts.disk.is_restored).await?,
             StartStep::AskListed => {
@@ -125,7 +133,7 @@ impl Start {
                 self.responses = responses;
             }
             StartStep::Agree(list) => self.responses.store_agreement(directory, list)?,
-            StartStep::Join(pods) => self.join(pods).await,
+            StartStep::Join(ordinals) => self.join(ordinals).await,
             StartStep::Restore | StartStep::Copy | StartStep::Promote => {
                 match self.restore_attempts.reason_for_pause() {
                     Some(waiting) => self.wait(waiting).await,
@@ -139,18 +147,22 @@ impl Start {
                 }
             }
             StartStep::Replace => resync::replace_different(opening).await?,
-            StartStep::Repair => repair::before_opening(opening).await?,
-            _ => {
-                let local = step.clone();
-                let facts = facts.clone();
-                let done = opening.blocking(move |it| perform_locally(it, &local, &facts)).await;
-                if done.is_err() && matches!(step, StartStep::SetAside(_)) {
-                    self.keeps_damage = true;
-                }
-                done?;
-            }
+            StartStep::Repair => repair::fetch_before_opening(opening).await?,
+            _ => self.perform_locally(step, facts).await?,
         }
         Ok(())
+    }
+
+    /// Performs a step that needs only the disk, on a thread that may block.
+    async fn perform_locally(&mut self, step: &StartStep, facts: &Facts) -> Result<(), Fault> {
+        let sets_aside = matches!(step, StartStep::SetAside(_));
+        let step = step.clone();
+        let facts = facts.clone();
+        let result = self.opening.blocking(move |it| local_steps::perform(it, &step, &facts)).await;
+        if sets_aside && result.is_err() {
+            self.must_keep_damaged_data = true;
+        }
+        result
     }
 
     /// Asks DNS for the first members if there is no data, and starts the thread of the peer port.
@@ -167,16 +179,18 @@ impl Start {
             self.first_members.name = name;
         }
 
+        // Data that is damaged, or differs from the majority's, is replaced by a snapshot.
+        let needs_snapshot = disk.differs || disk.is_damaged;
         // If the peer URLs come from the data directory and not from the settings, the directory
-        // may be a copy. Such a member may fetch a snapshot only after another member has called
-        // it, so its peer port must be open.
-        let awaits_call = settings.has_stored_peer_urls() && (disk.differs || disk.is_damaged);
+        // may be a copy of the real member's. The snapshot is then fetched only after another
+        // member has called this one at those URLs, so the peer port must be open.
+        let awaits_call = settings.has_stored_peer_urls() && needs_snapshot;
         let listen = &settings.listen;
         let has_peers = self.first_members.members.len() > 1 || awaits_call;
         // A lone member on a host binds no peer URL here.
         let urls = if has_peers || settings.pod.is_some() { &listen.peer_urls[..] } else { &[] };
         let bind = || sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS", listen);
-        self.peers = Some(peers::start(settings, calls.clone(), take_with_retry(bind).await?)?);
+        self.peers = Some(peers::start(settings, calls.clone(), retry_while_in_use(bind).await?)?);
         Ok(())
     }
 
@@ -210,20 +224,21 @@ impl Start {
         Ok(())
     }
 
-    /// Tries once to join the cluster through the pods with these ordinals. If `pods` is empty, it
+    /// Tries once to join the cluster through the pods with these `ordinals`. If there are none, it
     /// tries the listed members that have data. After a failure, it pauses.
-    async fn join(&mut self, pods: &[u32]) {
+    async fn join(&mut self, ordinals: &[u32]) {
         let settings = Arc::clone(&self.opening.settings);
-        let pod = if pods.is_empty() { None } else { settings.pod.as_ref() };
-        let urls = match pod {
-            Some(pod) => pods.iter().map(|at| pod.url_of(*at)).collect(),
+        // The pod's settings, if the join goes through its siblings.
+        let through_siblings = if ordinals.is_empty() { None } else { settings.pod.as_ref() };
+        let urls = match through_siblings {
+            Some(pod) => ordinals.iter().map(|ordinal| pod.url_of(*ordinal)).collect(),
             None => self.responses.with_data.clone(),
         };
         let Err(error) = join::join(&self.opening, &self.first_members, &urls).await else {
             return;
         };
         let mut why = format!("this member cannot join the cluster: {error}");
-        if let Some(pod) = pod
+        if let Some(pod) = through_siblings
             && let Some((replicas, _)) = &self.known.siblings
         {
             why = discovery::with_replicas(why, pod, replicas);
@@ -253,7 +268,8 @@ impl Start {
     /// A member of a cluster restarts to repair a damaged store. A pod also restarts, and joins
     /// again, after other damage or after its removal from the cluster.
     pub(crate) fn after_fault(&self, fault: Fault) -> Result<(), Fault> {
-        let rejoin = |fault| rejoin::request_after_fault(fault, &self.opening, self.keeps_damage);
+        let rejoin =
+            |fault| rejoin::request_after_fault(fault, &self.opening, self.must_keep_damaged_data);
         if !self.known.is_listening {
             // This early in the start, the data may still be in an earlier release's format, so no
             // repair is attempted.
@@ -271,114 +287,18 @@ impl Start {
     }
 }
 
-/// Performs the steps that need only the disk. Blocks.
-fn perform_locally(opening: &Opening, step: &StartStep, facts: &Facts) -> Result<(), Fault> {
-    let Opening { settings, directory, status, .. } = opening;
-    let incoming = opening.incoming();
-    match step {
-        StartStep::KeepDamaged => {
-            tracing::error!("the other pods have no quorum, so this one keeps its damaged data");
-            directory.record(Name::Rejoin).remove()
-        }
-        StartStep::SetAside(reason) => rejoin::set_aside(opening, *reason),
-        StartStep::BeginPromotion => Aside::of(directory.path()).request(Rejoin::Promoted),
-        StartStep::DiscardUnfinished => directory.discard_unfinished(),
-        StartStep::FinishCreation => directory.record(Name::Creating).remove(),
-        StartStep::Migrate => format1::migrate(settings, directory, status),
-        StartStep::Guard => {
-            directory.guard();
-            Ok(())
-        }
-        StartStep::DiscardRestore => {
-            tracing::info!("an unfinished restore is discarded");
-            let stage = directory.stage(Name::Restoring);
-            stage.refuse_foreign().and_then(|()| stage.remove())
-        }
-        StartStep::RecordForce => {
-            if !facts.known.has_forced && !facts.disk.omits_peers {
-                let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
-                tracing::warn!(
-                    "{name} has no effect on an empty or a restored data directory, or at later starts: remove it"
-                );
-            }
-            directory.record(Name::Forced).write_number(facts.wishes.force)
-        }
-        StartStep::RecordRecovery => {
-            directory.record(Name::Recovered).replace_with(&directory.record(Name::Recover).path())
-        }
-        StartStep::DropRequest => directory.record(Name::Recover).remove(),
-        StartStep::MarkJoining => directory.record(Name::Joining).mark(),
-        StartStep::NameMembers => {
-            if facts.disk.omits_peers {
-                let name = settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
-                tracing::warn!(
-                    "{name} lets the restored data start without etcd's other members: remove it after this start"
-                );
-            }
-            restored::name_members(opening)
-        }
-        StartStep::Prepare => {
-            if !facts.known.has_tried_guard {
-                directory.guard();
-            }
-            prepare(opening, facts.disk.is_damaged)
-        }
-        StartStep::Install => {
-            if facts.disk.is_damaged || incoming.stage.has(Name::Differs) {
-                status.set_was_different();
-            }
-            incoming.install(|| open::move_log(opening))
-        }
-        StartStep::Force => force::recover(opening),
-        StartStep::ClearMarkers => {
-            directory.record(Name::Duplicate).remove()?;
-            incoming.stage.discard(&[Name::Differs, Name::Diverged, Name::Damaged])?;
-            incoming.tidy()
-        }
-        // `Start::run` and `Start::perform` take all other steps.
-        _ => Ok(()),
-    }
-}
-
-/// Prepares to open the data, once the member's cluster is known. It measures how fast the disk
-/// syncs, and removes temporary files.
-fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
-    let Opening { settings, directory, status, .. } = opening;
-    status.set_waiting("");
-    status.update(|state| state.phase = Phase::Opening);
-    if is_damaged {
-        // The member continues either with a snapshot or with its old files. In both cases, a check
-        // must show whether they are intact.
-        status.update(|state| state.is_check_requested = true);
-    }
-    if settings.pod.is_some() {
-        directory.record(Name::RestoreToken).remove()?;
-        directory.record(Name::Joining).remove()?;
-    }
-    if let Some(median) = write_probe::probe(directory.path())? {
-        status.update(|state| {
-            state.probed_sync_us = u64::try_from(median.as_micros()).unwrap_or(u64::MAX);
-        });
-        if let Some(warning) = limits::slow_disk_warning(settings, median) {
-            limits::warn(status, &warning);
-        }
-    } else {
-        tracing::warn!("the disk is too full to measure its speed");
-    }
-    Checkpoint::remove_all(directory.path())?;
-    opening.incoming().tidy()
-}
-
-/// Calls `take`, and repeats it for two seconds while the port or the directory is in use. A
+/// Calls `acquire`, and repeats it for two seconds while the port or the directory is in use. A
 /// process that was killed a moment ago may still hold them.
-pub(crate) async fn take_with_retry<T>(take: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
-    let until = Instant::now() + TAKEN_TIMEOUT;
+pub(crate) async fn retry_while_in_use<T>(
+    acquire: impl Fn() -> Result<T, Fault>,
+) -> Result<T, Fault> {
+    let until = Instant::now() + IN_USE_TIMEOUT;
     loop {
-        match take() {
+        match acquire() {
             Err(fault) if fault.kind == FaultKind::InUse && Instant::now() < until => {
-                sleep(TAKEN_RETRY).await;
+                sleep(IN_USE_RETRY).await;
             }
-            taken => return taken,
+            result => return result,
         }
     }
 }

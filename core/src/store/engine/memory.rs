@@ -34,9 +34,8 @@ type Damage = Arc<BTreeSet<(usize, Vec<u8>)>>;
 /// Fails if the row was marked as damaged.
 fn check_undamaged(damage: &Damage, column: Column, key: &[u8]) -> Result<(), Fault> {
     if !damage.is_empty() && damage.contains(&(column as usize, key.to_vec())) {
-        return Err(
-            damaged(format!("a block of the column {} is damaged", column.name())).of_rows()
-        );
+        return Err(damaged(format!("a block of the column {} is damaged", column.name()))
+            .into_damaged_rows());
     }
     Ok(())
 }
@@ -163,7 +162,7 @@ impl Engine for MemoryEngine {
         Ok(())
     }
 
-    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+    fn get_durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         self.state.lock().flushed.get(column, key)
     }
 
@@ -358,9 +357,9 @@ mod tests {
         engine.crash(1);
         for engine in [engine.copy(), engine] {
             assert!(engine.get(Column::Values, b"a").unwrap().is_some());
-            assert!(engine.get(Column::Values, b"b").unwrap_err().is_damaged_store());
+            assert!(engine.get(Column::Values, b"b").unwrap_err().is_damaged_rows());
             assert!(engine.cursor(Column::Values, b"", None).unwrap().advance().is_err());
-            assert!(engine.verify().unwrap_err().is_damaged_store());
+            assert!(engine.verify().unwrap_err().is_damaged_rows());
         }
     }
 }

@@ -122,7 +122,7 @@ impl RocksEngine {
         self.db.cf_handle(column.name()).ok_or_else(|| {
             let path = self.db.path().display();
             let name = column.name();
-            damaged(format!("{path}: the column {name} is missing")).of_rows()
+            damaged(format!("{path}: the column {name} is missing")).into_damaged_rows()
         })
     }
 
@@ -212,7 +212,7 @@ impl Engine for RocksEngine {
             .map_err(|error| self.fault(&error))
     }
 
-    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+    fn get_durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::Persisted);
         let found = self.db.get_pinned_cf_opt(self.family(column)?, key, &options);
@@ -223,7 +223,7 @@ impl Engine for RocksEngine {
         self
     }
 
-    fn cached(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, NotCached> {
+    fn get_cached(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, NotCached> {
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::BlockCache);
         let family = self.db.cf_handle(column.name()).ok_or(NotCached)?;

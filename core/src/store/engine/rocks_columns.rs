@@ -48,7 +48,9 @@ pub(super) fn check_columns(path: &Path, found: &[String], known: &[&str]) -> Re
     }
     let is_found = |name: &str| found.iter().any(|it| it == name);
     match known.iter().take(REQUIRED_COLUMNS).find(|name| !is_found(name)) {
-        Some(lost) => Err(damaged(format!("{path}: the column {lost} is missing")).of_rows()),
+        Some(lost) => {
+            Err(damaged(format!("{path}: the column {lost} is missing")).into_damaged_rows())
+        }
         None => Ok(()),
     }
 }

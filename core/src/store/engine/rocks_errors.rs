@@ -25,8 +25,8 @@ pub(crate) fn fault(path: &Path, error: &impl AsRef<str>) -> Fault {
     let error = error.as_ref();
     let what = format!("{}: {error}", path.display());
     if DAMAGE.iter().any(|kind| error.starts_with(kind)) {
-        return damaged(what).of_rows();
+        return damaged(what).into_damaged_rows();
     }
     let known = IO_ERRORS.iter().find(|(text, _)| what.contains(text));
-    disk_fault(what, known.map_or(ErrorKind::Other, |(_, kind)| *kind)).of_rows()
+    disk_fault(what, known.map_or(ErrorKind::Other, |(_, kind)| *kind)).into_damaged_rows()
 }

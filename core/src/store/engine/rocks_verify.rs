@@ -109,7 +109,7 @@ mod tests {
             for at in (0..160).step_by(13).chain([end / 2, end - 1]) {
                 flip(table, at);
                 let fault = engine.verify().expect_err(&format!("{table:?} at {at}"));
-                assert!(fault.is_damaged_store(), "{fault}");
+                assert!(fault.is_damaged_rows(), "{fault}");
                 assert!(!fault.detail.contains("verify-"), "it names the store's file: {fault}");
                 flip(table, at);
             }
@@ -117,8 +117,8 @@ mod tests {
         engine.verify().unwrap();
         assert_eq!(fs::read_dir(dir.path().join(Name::Checkpoints)).unwrap().count(), 0);
         fs::remove_file(&tables[0]).unwrap();
-        assert!(engine.verify().unwrap_err().is_damaged_store());
+        assert!(engine.verify().unwrap_err().is_damaged_rows());
         drop(engine);
-        assert!(verify_closed(&state).unwrap_err().is_damaged_store());
+        assert!(verify_closed(&state).unwrap_err().is_damaged_rows());
     }
 }

@@ -11,8 +11,8 @@
 //! The numbers in memory describe the newest revision. If a reader sees another revision, the count
 //! is corrected with the column `births`, which lists the creations and deletions of keys.
 //!
-//! [`Counts`] also maintains the *gaps*: ranges whose keys were all deleted, and which scans skip
-//! (`deleted/gaps.rs`).
+//! [`Counts`] sees every mutation, so it also owns the *gaps*: ranges whose keys were all deleted,
+//! and which scans skip. `column_gaps.rs` maintains them.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +21,12 @@ use parking_lot::RwLock;
 
 use super::births::net_created_between;
 use super::chunks::{Chunk, Chunks, Place};
+use super::column_gaps::ColumnGaps;
 use super::deleted::gaps::Gaps;
 use super::deleted::live::Live;
 use crate::disk::faults::damaged;
 use crate::store::batch::Batch;
-use crate::store::codec::{self, encode_number, lease_key, row_of_latest};
+use crate::store::codec::{self, encode_number, row_of_latest};
 use crate::store::columns::Column;
 use crate::store::engine::{Engine, Reads};
 use crate::store::state::StateRow;
@@ -34,21 +35,10 @@ use crate::store::state::StateRow;
 const CHUNK_KEYS: i64 = 128;
 
 /// The key counts of all chunks. Only the writing thread updates them; all threads read them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Counts {
     counted: RwLock<ChunksAtRevision>,
-    gaps: Gaps,
-    lease_gaps: Gaps,
-}
-
-impl Default for Counts {
-    fn default() -> Self {
-        Self {
-            counted: RwLock::default(),
-            gaps: Gaps::of(Column::Latest),
-            lease_gaps: Gaps::of(Column::LeaseKeys),
-        }
-    }
+    gaps: ColumnGaps,
 }
 
 /// The chunks as they are after a revision.
@@ -61,11 +51,27 @@ struct ChunksAtRevision {
 /// How a batch changes the key count of each chunk.
 #[derive(Debug, Default)]
 pub struct ChunkChanges {
+    /// A `Place` is the position of a chunk in memory. It is valid until the next split or merge.
     by_chunk: BTreeMap<Place, i64>,
+}
+
+impl ChunkChanges {
+    /// Adds `difference` to the change of the chunk that contains `key`.
+    fn add(&mut self, chunks: &Chunks, key: &[u8], difference: i64) {
+        // The keys of a range delete ascend, so most are in the last chunk that has changed.
+        if let Some(last) = self.by_chunk.last_entry()
+            && chunks.contains(*last.key(), key)
+        {
+            *last.into_mut() += difference;
+        } else {
+            *self.by_chunk.entry(chunks.place_of(key)).or_default() += difference;
+        }
+    }
 }
 
 /// A range, divided at the borders of chunks.
 struct DividedRange {
+    /// The revision at which `keys_in_whole_chunks` is exact.
     revision: i64,
     /// The parts of the range in the chunks at its ends. Their keys must be read.
     partial_ends: Vec<KeyRange>,
@@ -99,45 +105,27 @@ impl Counts {
         *self.counted.write() =
             ChunksAtRevision { revision: state.revision, chunks: Chunks::new(chunks) };
         self.gaps.clear();
-        self.lease_gaps.clear();
         Ok(())
     }
 
     /// The gaps in the column `latest`. [`Self::track`] keeps them up to date.
     pub const fn gaps(&self) -> &Gaps {
-        &self.gaps
+        &self.gaps.latest
     }
 
     /// The gaps in the column `lease_keys`.
     pub(super) const fn lease_gaps(&self) -> &Gaps {
-        &self.lease_gaps
+        &self.gaps.lease_keys
     }
 
     /// Calls [`Gaps::settle`] for both columns.
     pub fn settle_gaps(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
-        self.gaps.settle(reads, revision)?;
-        self.lease_gaps.settle(reads, revision)
+        self.gaps.settle(reads, revision)
     }
 
-    fn track_gaps(&self, mutation: &Mutation) {
-        let Self { gaps, lease_gaps, .. } = self;
-        match mutation {
-            Mutation::LogBirth { key, born: true, .. } => gaps.track_created(key),
-            Mutation::LogBirth { key, born: false, at } => gaps.track_deleted(key, at.main),
-            Mutation::RemoveLiveRange { first, last } => {
-                gaps.track_removed(KeyRange::spanning(first.clone(), last));
-            }
-            Mutation::Attach { lease, key } => lease_gaps.track_created(&lease_key(*lease, key)),
-            Mutation::Detach { lease, key } => lease_gaps.track_detached(&lease_key(*lease, key)),
-            Mutation::DetachUntil { lease, last } => {
-                lease_gaps.track_detached_range(&lease_key(*lease, &[]), &lease_key(*lease, last));
-            }
-            _ => {}
-        }
-    }
-
+    /// Returns a reader of the existing keys that skips the gaps.
     fn live<'r>(&'r self, reads: &'r dyn Reads) -> Live<'r> {
-        Live { reads, column: Column::Latest, gaps: Some(&self.gaps) }
+        Live { reads, column: Column::Latest, gaps: Some(self.gaps()) }
     }
 
     /// Records in `changes` how a mutation changes the key counts, and updates the gaps. `reads`
@@ -151,24 +139,16 @@ impl Counts {
         reads: &dyn Reads,
         batch: &mut Batch,
     ) -> Result<(), Fault> {
-        self.track_gaps(mutation);
+        self.gaps.track(mutation);
+        // `LogBirth` records both the creation and the deletion of a key.
         let Mutation::LogBirth { key, born, .. } = mutation else { return Ok(()) };
         if changes.by_chunk.is_empty() {
             // Split and merge only while `changes` is empty: both shift the places of chunks.
             self.split_large(reads, batch)?;
-            let delete_row = |start: &[u8]| batch.delete(Column::Counts, &[start]);
-            self.counted.write().chunks.merge_empty(delete_row);
+            self.merge_empty(batch);
         }
-        let chunks = &self.counted.read().chunks;
         let difference = if *born { 1 } else { -1 };
-        // The keys of a range delete ascend, so most are in the last chunk that has changed.
-        if let Some(last) = changes.by_chunk.last_entry()
-            && chunks.contains(*last.key(), key)
-        {
-            *last.into_mut() += difference;
-        } else {
-            *changes.by_chunk.entry(chunks.place_of(key)).or_default() += difference;
-        }
+        changes.add(&self.counted.read().chunks, key, difference);
         Ok(())
     }
 
@@ -209,8 +189,10 @@ impl Counts {
             count += count_live(live, end)?;
         }
         if divided.revision <= revision {
+            // The numbers may be older than the reader, so add the changes that they lack.
             count += net_created_between(reads, &divided.whole_chunks, divided.revision, revision)?;
         } else {
+            // The numbers are newer than the reader, so subtract the changes that it does not see.
             count -=
                 net_created_between(newest, &divided.whole_chunks, revision, divided.revision)?;
             if StateRow::read(newest)?.compacted > revision {
@@ -219,6 +201,12 @@ impl Counts {
             }
         }
         Ok(count)
+    }
+
+    /// Merges the chunks that contain no keys, and deletes their rows.
+    fn merge_empty(&self, batch: &mut Batch) {
+        let delete_row = |start: &[u8]| batch.delete(Column::Counts, &[start]);
+        self.counted.write().chunks.merge_empty(delete_row);
     }
 
     /// Splits the chunks that contain too many keys. It reads their keys to find the new borders.
@@ -293,33 +281,36 @@ impl ChunksAtRevision {
             return None;
         }
         let chunks = &self.chunks;
-        let first = chunks.place_of(range.start());
-        let last = range.end().map_or(chunks.end(), |end| chunks.place_of(end));
-        let starts_whole = *chunks.get(first)?.start == **range.start();
-        let from = if starts_whole { first } else { chunks.next(first) };
-        if from >= last {
+        let start_chunk = chunks.place_of(range.start());
+        let end_chunk = range.end().map_or(chunks.end(), |end| chunks.place_of(end));
+        let starts_at_border = *chunks.get(start_chunk)?.start == **range.start();
+        let first_whole_chunk =
+            if starts_at_border { start_chunk } else { chunks.next(start_chunk) };
+        if first_whole_chunk >= end_chunk {
             return None;
         }
-        let start = chunks.start(from)?;
-        let until = chunks.start(last);
+        let whole_start_key = chunks.start(first_whole_chunk)?;
+        let whole_end_key = chunks.start(end_chunk);
         let mut partial_ends = Vec::new();
-        if !starts_whole {
-            partial_ends.push(KeyRange::between(range.start().clone(), Some(start.clone())));
+        if !starts_at_border {
+            partial_ends
+                .push(KeyRange::between(range.start().clone(), Some(whole_start_key.clone())));
         }
-        if let Some(until) = &until {
-            partial_ends.push(range.starting_at(until.clone()));
+        if let Some(whole_end_key) = &whole_end_key {
+            partial_ends.push(range.starting_at(whole_end_key.clone()));
         }
         Some(DividedRange {
             revision: self.revision,
             partial_ends,
-            whole_chunks: KeyRange::between(start, until),
-            keys_in_whole_chunks: chunks.keys_between(from, last),
+            whole_chunks: KeyRange::between(whole_start_key, whole_end_key),
+            keys_in_whole_chunks: chunks.keys_between(first_whole_chunk, end_chunk),
         })
     }
 }
 
 fn impossible_sum_fault() -> Fault {
-    damaged("the data in column counts: the chunks have more keys than the store").of_rows()
+    damaged("the data in column counts: the chunks have more keys than the store")
+        .into_damaged_rows()
 }
 
 #[cfg(test)]

@@ -95,9 +95,11 @@ fn parse(pod: &str, text: &str) -> Option<Report> {
     // With the readiness mode `local`, the probe passes without a leader, so `is_ready` tests for a
     // leader separately.
     let passes = probes.iter().any(|it| it.name == "readiness" && it.passes);
+    let knows_no_members = cluster.is_empty();
+    let has_no_data = core.is_some_and(|core| core.has_no_data());
     Some(Report {
         is_ready: passes && member.leader_id.is_some(),
-        is_empty: cluster.is_empty() && core.is_some_and(|core| core.has_no_data()),
+        is_empty: knows_no_members && has_no_data,
         leader_term: (member.role == "leader").then_some(member.term),
         members: cluster.len(),
         voters: voters.map(voter).collect(),

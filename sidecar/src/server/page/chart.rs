@@ -5,19 +5,22 @@ use std::fmt::Write;
 use super::markup::Markup;
 use crate::report::drawing::{Drawing, HEIGHT};
 
+/// The space above and below the curve, in the units of the SVG.
+const MARGIN: u64 = 4;
+
 pub(super) fn chart(markup: &mut Markup, drawing: &Drawing) {
     markup.raw("<figure").attribute("id", drawing.id).raw("><figcaption>");
     markup.element("<span class=\"what\">", drawing.title, "</span> ");
     markup.element("<b class=\"now\">", &drawing.now, "</b></figcaption><svg role=\"img\"");
     markup.attribute("aria-label", &in_words(drawing));
     let width = drawing.slots.saturating_sub(1).max(1);
-    markup.attribute("viewBox", &format!("0 -4 {width} {}", HEIGHT + 8));
+    markup.attribute("viewBox", &format!("0 -{MARGIN} {width} {}", HEIGHT + 2 * MARGIN));
     markup.raw(" preserveAspectRatio=\"none\"><path class=\"base\"");
     markup.attribute("d", &format!("M0 {HEIGHT}H{width}")).raw("/>");
     let Paths { area, line } = paths(drawing);
     for mark in &drawing.marks {
-        let line = format!("M0 {}H{width}", HEIGHT - mark.point);
-        markup.raw("<path class=\"mark\"").attribute("d", &line).raw(">");
+        let horizontal = format!("M0 {}H{width}", HEIGHT - mark.point);
+        markup.raw("<path class=\"mark\"").attribute("d", &horizontal).raw(">");
         markup.element("<title>", &mark.text, "</title></path>");
     }
     markup.raw("<path class=\"area\"").attribute("d", &area).raw("/>");
@@ -49,9 +52,9 @@ fn paths(drawing: &Drawing) -> Paths {
     let mut area = String::new();
     let mut line = String::new();
     let begin = drawing.slots.saturating_sub(drawing.points.len());
-    let positions: Vec<_> = (begin..).zip(&drawing.points).collect();
+    let positions: Vec<_> = (begin..).zip(drawing.points.iter().copied()).collect();
     for run in positions.split(|(_, point)| point.is_none()) {
-        let mut points = run.iter().filter_map(|(x, point)| Some((*x, HEIGHT - (**point)?)));
+        let mut points = run.iter().filter_map(|&(x, point)| Some((x, HEIGHT - point?)));
         let Some((first_x, first_y)) = points.next() else { continue };
         add(&mut line, format_args!("M{first_x} {first_y}"));
         add(&mut area, format_args!("M{first_x} {HEIGHT}L{first_x} {first_y}"));

@@ -17,7 +17,7 @@ use crate::api::limits::Held;
 use crate::api::status;
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::json::requests::JsonRequests;
-use crate::api::worker::call::{TIMEOUT, deadline};
+use crate::api::worker::call::{TIMEOUT_HEADER, deadline};
 use crate::api::worker::state::Worker;
 
 /// The router's function that starts a call.
@@ -48,7 +48,7 @@ impl Exchange {
         // A gRPC client cancels its call at the deadline, but an HTTP client does not, so the
         // deadline is enforced here.
         let deadline = deadline(&head.headers);
-        if let Some(timeout) = head.headers.get(&TIMEOUT)
+        if let Some(timeout) = head.headers.get(&TIMEOUT_HEADER)
             && deadline.is_none()
         {
             let timeout = String::from_utf8_lossy(timeout.as_bytes());

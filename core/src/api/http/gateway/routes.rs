@@ -69,9 +69,11 @@ const PATHS: &[(&str, &str)] = &[
 /// The error for a watch with an empty body, which would otherwise stay open and never respond.
 const NO_WATCH: &str = "metastore: the body has no request; send {\"create_request\":{\"key\":…}}";
 
+/// The RPC to which a path of the gateway leads.
 pub(super) struct Route {
     pub rpc: &'static Rpc,
     pub grpc_path: String,
+    /// The schema of the RPC's messages, for the conversion from and to JSON.
     pub method: Method,
 }
 

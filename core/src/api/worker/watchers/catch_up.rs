@@ -120,7 +120,7 @@ impl Inner {
         pacing.before_pass(Instant::now());
         let supply = memory.supply();
         // Even if memory is exhausted, a pass reads as much as when it is scarce.
-        hub.set_pass_bytes(outbox::bytes_for(supply.max(Supply::Scarce)));
+        hub.set_pass_bytes(outbox::bytes_max_at(supply.max(Supply::Scarce)));
         let takes_part = move |id: StreamId| {
             let has_space = streams.get(&id).is_some_and(|it| it.outbox.has_space(supply));
             has_space && !pacing.delays(id)

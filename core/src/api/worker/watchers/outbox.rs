@@ -1,8 +1,14 @@
 //! The *outbox* of a watch stream: the queue of responses that wait to be sent, bounded in bytes.
 //!
-//! The bound depends on the [`Supply`], which says how much of the member's memory for events is
-//! free. If the outbox is full, the stream's watchers lag, and later read their events from the
-//! store.
+//! Watchers fill the [`Outbox`], and the [`Drain`] empties it as the client reads. If the outbox is
+//! full, the stream's watchers lag, and later read their events from the store.
+//!
+//! An outbox counts bytes for two purposes:
+//!
+//! * Its *unsent bytes* decide whether it is full. Their limit falls with the [`Supply`], which
+//!   says how much of the member's memory for events is free.
+//! * Its *unshared memory* is charged to the member's memory budget. This excludes the encoded
+//!   events, which the outboxes of all their watchers share.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -26,21 +32,29 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::wire::response_body::ResponseStream;
 use crate::replica::read::watch_hub::PASS;
 
-/// An outbox that contains this many bytes accepts no more events. This is not a hard limit: an
-/// outbox with fewer bytes accepts this many more in one delivery, plus the rest of the last
-/// revision, however long that is.
+/// The limit on unsent bytes when memory is ample. It is the amount that is read from the store for
+/// lagging watchers at a time ([`PASS`]).
+///
+/// The limit is checked before each delivery of events, so an outbox can exceed it by one delivery.
+/// A delivery contains up to this many bytes, plus the rest of its last revision.
 pub(super) fn bytes_max() -> usize {
     Limit::WatchBufferBytes.or(PASS.bytes)
 }
 
-/// The limit that replaces [`bytes_max`] at this supply of memory. It falls with the supply.
-pub(super) fn bytes_for(supply: Supply) -> usize {
-    bytes_max().min(if supply == Supply::Exhausted { EXHAUSTED_BYTES } else { supply.part_bytes() })
+/// The limit on unsent bytes at this supply of memory. It is at most [`bytes_max`].
+pub(super) fn bytes_max_at(supply: Supply) -> usize {
+    let affordable =
+        if supply == Supply::Exhausted { EXHAUSTED_BYTES } else { supply.part_bytes() };
+    bytes_max().min(affordable)
 }
 
 /// The limit when memory is exhausted. A stream then still accepts a few events that are short, or
 /// that are already encoded for other streams.
 const EXHAUSTED_BYTES: usize = 4 << 10;
+/// The response that is being sent counts as at most this many unsent bytes, which is the limit
+/// when memory is scarce. A long response then fills the outbox by itself, so that no second one is
+/// queued behind it. With more memory, it leaves space for further events.
+const SENDING_BYTES_MAX: usize = Supply::Scarce.part_bytes();
 /// The memory of the queue is charged to the budget in multiples of this size, rounded down. The
 /// remainder is covered by the memory that is reserved for the stream itself.
 const CHARGE_STEP: usize = 2 << 10;
@@ -54,31 +68,31 @@ pub(crate) struct Outbox {
     inner: Mutex<Inner>,
     /// Signals that a full outbox has space again.
     drained: Notify,
-    /// A watcher of the stream may have stopped lagging.
+    /// The worker signals this when a watcher of the stream has stopped lagging or was removed. The
+    /// stream waits for it in `watching.rs`.
     pub(super) caught_up: Notify,
     /// The highest revision in a header so far. Only the thread of the stream's worker uses it.
     revision: AtomicI64,
-    /// The events in all outboxes of the worker.
+    /// The number of events in all outboxes of the worker.
     pending_events: Arc<AtomicI64>,
 }
 
 #[derive(Debug)]
 struct Inner {
     queue: VecDeque<Queued>,
-    /// The size of the queued responses, which counts towards the limit of the outbox.
+    /// The unsent bytes of the entries in `queue`.
     queued_bytes: usize,
-    /// The length of the response that is being sent, capped at the size of a part when memory is
-    /// scarce. It counts towards the limit, so that a stream does not queue one part behind another
-    /// while memory is scarce.
+    /// The unsent bytes of the response that is being sent, up to [`SENDING_BYTES_MAX`].
     sending_bytes: usize,
     /// When the unsent bytes fall below this number, the lagging watchers and the reader of the
     /// stream's requests are woken. It is 0 if nothing waits for space.
     wake_below: usize,
-    /// The memory of the entries besides the queue's slots and the shared events. It is charged to
-    /// `memory`, and does not count towards the limit of the outbox.
+    /// The unshared memory of the entries in `queue`, without the queue's own slots.
     unshared_memory: usize,
+    /// The share of the memory budget to which `unshared_memory` and the slots are charged.
     memory: Share,
-    waker: Option<Waker>,
+    /// Wakes the [`Drain`], if it has found the queue empty.
+    drain_waker: Option<Waker>,
     /// The stream ends after the queued responses.
     is_ended: bool,
     /// The error with which it ends, until that is sent.
@@ -92,8 +106,8 @@ enum Queued {
     /// client is ready for it. Built in advance, the responses would take memory for each watcher
     /// and revision, whereas watchers share the events.
     Revisions { header: pb::ResponseHeader, watch_id: i64, events: Chunk },
-    /// The fragments of a long revision. They are one entry, because etcd's Go client loses events
-    /// if another response comes between them.
+    /// The responses into which a long revision is split. They are one entry, because etcd's Go
+    /// client loses events if another response comes between them.
     Fragments { fragments: ResponseStream, event_count: usize },
 }
 
@@ -169,8 +183,8 @@ impl Inner {
                     self.queue.push_front(rest);
                 }
                 let header = pb::ResponseHeader { revision, ..header };
-                let is_part = false;
-                let response = encode::response(header, watch_id, is_part, taken.bytes());
+                let is_fragment = false;
+                let response = encode::response(header, watch_id, is_fragment, taken.bytes());
                 (Next::Response(response), taken.count())
             }
         };
@@ -191,7 +205,7 @@ impl Outbox {
             wake_below: 0,
             unshared_memory: 0,
             memory,
-            waker: None,
+            drain_waker: None,
             is_ended: false,
             error: None,
         });
@@ -226,7 +240,7 @@ impl Outbox {
     /// arranges for [`Drain`] to signal when there is space again.
     pub(super) fn has_space(&self, supply: Supply) -> bool {
         let mut inner = self.inner.lock();
-        let limit = bytes_for(supply);
+        let limit = bytes_max_at(supply);
         let has_space = inner.unsent_bytes() < limit;
         if !has_space {
             inner.wake_below = inner.wake_below.max(limit);
@@ -273,7 +287,7 @@ impl Outbox {
         inner.unshared_memory += queued.unshared_memory();
         inner.queue.push_back(queued);
         inner.charge_memory();
-        if let Some(waker) = inner.waker.take() {
+        if let Some(waker) = inner.drain_waker.take() {
             waker.wake();
         }
     }
@@ -285,7 +299,7 @@ impl Outbox {
             inner.is_ended = true;
             inner.error = error;
         }
-        if let Some(waker) = inner.waker.take() {
+        if let Some(waker) = inner.drain_waker.take() {
             waker.wake();
         }
     }
@@ -295,13 +309,14 @@ fn signed(event_count: usize) -> i64 {
     i64::try_from(event_count).unwrap_or_default()
 }
 
-/// The responses in the order in which they are sent. Calls `on_space` when a full outbox has space
-/// again or the fragments of a long revision are sent, and `on_end` when the stream has ended.
+/// The receiving end of an [`Outbox`]: a stream of its responses, in the order of the queue.
 pub(crate) struct Drain {
     outbox: Arc<Outbox>,
     /// The long revision that is being sent.
     fragments: Option<ResponseStream>,
+    /// Called when a full outbox has space again, and when all fragments of a revision are sent.
     on_space: Box<dyn Fn() + Send>,
+    /// Called when the drain is dropped.
     on_end: Box<dyn Fn() + Send>,
 }
 
@@ -314,11 +329,12 @@ impl Drain {
         Self { outbox, fragments: None, on_space, on_end }
     }
 
+    /// Takes the next entry from the outbox, and signals if this has made space.
     fn poll_outbox(&self, cx: &Context<'_>) -> Poll<Option<Result<Next, Status>>> {
         let mut inner = self.outbox.inner.lock();
         let popped = inner.pop();
         inner.sending_bytes = match &popped {
-            Some((Next::Response(response), _)) => response.len().min(Supply::Scarce.part_bytes()),
+            Some((Next::Response(response), _)) => response.len().min(SENDING_BYTES_MAX),
             _ => 0,
         };
         if inner.unsent_bytes() < inner.wake_below {
@@ -334,7 +350,7 @@ impl Drain {
             // An error is returned once. Without one, or after it, the stream is at its end.
             return Poll::Ready(inner.error.take().map(Err));
         }
-        inner.waker = Some(cx.waker().clone());
+        inner.drain_waker = Some(cx.waker().clone());
         Poll::Pending
     }
 }

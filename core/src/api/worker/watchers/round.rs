@@ -19,7 +19,7 @@ use metastore_domain::watch::{Run, StreamId, WatcherId, interleave};
 
 use super::offer::Offer;
 use super::outbox::{self, Outbox};
-use super::owner::{Moment, Owner};
+use super::owner::{Owner, ResponseInputs};
 use crate::api::limits::{Client, SMALL_MESSAGE_BYTES, Share, Supply};
 use crate::replica::read::watch_hub::{Delivery, WatchHub};
 
@@ -47,7 +47,7 @@ pub(super) enum Origin {
 
 pub(super) struct Round<'r> {
     /// What all responses depend on: the context, the memory for events, and the newest revision.
-    pub now: Moment<'r>,
+    pub now: ResponseInputs<'r>,
     pub hub: &'r mut WatchHub,
     /// The client's side of each watcher, which forms its responses.
     pub owners: &'r mut BTreeMap<WatcherId, Owner>,
@@ -120,7 +120,7 @@ impl Round<'_> {
         let mut space = if has_space { self.grant_space(recipients, supply) } else { 0 };
         // The events that are encoded for this stream take their memory from `now.memory`.
         let memory = if self.uses_reserve(supply) { self.reserve } else { self.now.memory };
-        let now = Moment { memory, ..self.now };
+        let now = ResponseInputs { memory, ..self.now };
 
         let first_joined = recipients.partition_point(|recipient| !recipient.is_joined);
         let (separate, joined) = recipients.split_at(first_joined);
@@ -140,7 +140,7 @@ impl Round<'_> {
     /// Grants the bytes that a stream takes in this round. The last revision may exceed them.
     fn grant_space(&self, recipients: &[Recipient<'_>], supply: Supply) -> usize {
         let space = if supply != Supply::Exhausted {
-            outbox::bytes_for(supply)
+            outbox::bytes_max_at(supply)
         } else if self.uses_reserve(supply) && self.events_fit_reserve(recipients) {
             SMALL_MESSAGE_BYTES
         } else {
@@ -188,7 +188,12 @@ impl Round<'_> {
 
     /// Sends each revision in its own response to these watchers of one stream, in the order of the
     /// revisions, until `space` is used up.
-    fn send_each(&mut self, now: Moment<'_>, recipients: &[Recipient<'_>], space: &mut usize) {
+    fn send_each(
+        &mut self,
+        now: ResponseInputs<'_>,
+        recipients: &[Recipient<'_>],
+        space: &mut usize,
+    ) {
         // The usual case requires no allocation.
         if let [only] = recipients {
             let count = only.offer.deduct_fitting(space);
@@ -222,7 +227,7 @@ impl Round<'_> {
     /// Sends `events`, which is a part of the `total` events that the watcher takes in this round.
     fn send_run(
         &mut self,
-        now: Moment<'_>,
+        now: ResponseInputs<'_>,
         recipient: &Recipient<'_>,
         events: Range<usize>,
         total: usize,
@@ -244,7 +249,12 @@ impl Round<'_> {
     }
 
     /// Sends or gathers as many of the watcher's revisions as fit into `space`.
-    fn send_joined(&mut self, now: Moment<'_>, recipient: &Recipient<'_>, space: &mut usize) {
+    fn send_joined(
+        &mut self,
+        now: ResponseInputs<'_>,
+        recipient: &Recipient<'_>,
+        space: &mut usize,
+    ) {
         let Recipient { stream, id, offer, .. } = *recipient;
         let count = offer.deduct_fitting(space);
         // With these events, the watcher has everything up to the revision `reached`.

@@ -29,10 +29,13 @@ const DELETE: u8 = 1;
 /// A put whose value is stored apart. Three numbers precede the `KeyValue`: the value's length, its
 /// checksum, and the length of the fields that follow the value.
 const PUT_APART: u8 = 2;
-const APART_LEN: usize = 3 * size_of::<u32>();
+const APART_NUMBERS_LEN: usize = 3 * size_of::<u32>();
 
-const CHECK_ROWS: u64 = 1 << 14;
+/// The number of rows after which [`add_all`] asks whether to abort.
+const ROWS_PER_CHECK: u64 = 1 << 14;
 
+/// Encodes every readable version and delete as a record, and sorts the records by revision. The
+/// result is a set of sorted runs, which [`add_all`] merges.
 pub(super) fn sort(
     reads: &dyn Reads,
     state: &StateRow,
@@ -60,7 +63,7 @@ fn add_record(
     }
     head.clear();
     let Some((fields_before, value, fields_after)) = row.around_value() else {
-        // The row contains its value, or is a delete.
+        // No value is stored apart: the row contains its value, or is a delete.
         head.put_u8(if entry.is_tombstone { DELETE } else { PUT });
         put_key_header(head, row.key);
         return sorter.add(row.modified, &[head, row.key, row.fields]);
@@ -80,8 +83,8 @@ fn put_key_header(head: &mut BytesMut, key: &[u8]) {
     put_varint(head, key.len() as u64);
 }
 
-/// Adds all rows to `tree`, and returns their number. `check` is called every [`CHECK_ROWS`] rows,
-/// and may abort the export.
+/// Adds all rows to `tree`, and returns their number. `check` is called every [`ROWS_PER_CHECK`]
+/// rows, and may abort the export.
 pub(super) fn add_all(
     reads: &dyn Reads,
     runs: &Runs,
@@ -91,7 +94,7 @@ pub(super) fn add_all(
     let mut rows = 0_u64;
     runs.merge(&mut |at, body| {
         rows += 1;
-        if rows.is_multiple_of(CHECK_ROWS) {
+        if rows.is_multiple_of(ROWS_PER_CHECK) {
             check()?;
         }
         add_row(reads, at, body, tree)
@@ -110,7 +113,7 @@ fn add_row(
     let key = revision_key(at);
     let [kind] = body.take()?;
     if kind == PUT_APART {
-        let mut numbers = &body.take::<APART_LEN>()?[..];
+        let mut numbers = &body.take::<APART_NUMBERS_LEN>()?[..];
         let value = Apart { len: numbers.get_u32() as usize, crc: numbers.get_u32() };
         let fields_after_len = numbers.get_u32() as usize;
         return tree.add_with(&key, body.left() + value.len, &mut |put| {

@@ -81,13 +81,13 @@ impl Alarms {
     }
 
     /// Checks a command that makes the store grow. Fails while NOSPACE or CORRUPT is raised.
-    pub fn refuse_growth(&self) -> Result<(), Rejection> {
-        self.refuse_everything()?;
+    pub fn check_growth_allowed(&self) -> Result<(), Rejection> {
+        self.check_not_corrupt()?;
         if self.is_raised(AlarmKind::NoSpace) { Err(Rejection::NoSpace) } else { Ok(()) }
     }
 
     /// Checks any change of keys or leases. Fails while CORRUPT is raised.
-    pub fn refuse_everything(&self) -> Result<(), Rejection> {
+    pub fn check_not_corrupt(&self) -> Result<(), Rejection> {
         if self.is_raised(AlarmKind::Corrupt) { Err(Rejection::Corrupt) } else { Ok(()) }
     }
 }
@@ -107,9 +107,9 @@ mod tests {
         alarms.raise(alarm(AlarmCause::Disk));
         assert_eq!(alarms.listed().len(), 1);
         assert_eq!(alarms.clear(7, AlarmKind::NoSpace, AlarmCause::Disk).len(), 1);
-        assert!(alarms.refuse_growth().is_err());
+        assert!(alarms.check_growth_allowed().is_err());
         assert_eq!(alarms.clear(7, AlarmKind::NoSpace, AlarmCause::Operator).len(), 1);
-        assert!(alarms.refuse_growth().is_ok());
+        assert!(alarms.check_growth_allowed().is_ok());
     }
 
     #[test]

@@ -98,7 +98,7 @@ pub(crate) enum Command {
         shell: Shell,
     },
     /// Print the version, the commit and the version of the etcd API
-    // The help lists `--version`, and must fit on a screen.
+    // This command is hidden because the help already lists `--version`, and must fit on a screen.
     #[command(hide = true)]
     Version,
 }
@@ -139,24 +139,33 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
     let program = words.next().unwrap_or_default();
     // The program stands in for etcd if it is run through a link named `etcd`, or if its first
     // argument is `etcd`, as in a container whose command was written for etcd's image.
-    let is_etcd = |word: &OsString| Path::new(word).file_name().is_some_and(|it| it == "etcd");
-    let removed_etcd_word = words.next_if(is_etcd);
-    let stands_for_etcd = removed_etcd_word.is_some() || is_etcd(&program);
-    let (mut flags, mut words) = metastore_settings::split_arguments(words.collect(), is_etcd_flag);
+    let skipped_etcd_word = words.next_if(names_etcd).is_some();
+    let stands_for_etcd = skipped_etcd_word || names_etcd(&program);
+
+    let (mut flags, mut clap_words) =
+        metastore_settings::split_arguments(words.collect(), is_etcd_flag);
     if stands_for_etcd && flags.is_empty() {
-        // etcd's defaults apply only if there is a flag, so `--` serves as a flag that sets
-        // nothing.
+        // The settings use etcd's defaults only if `flags` is not empty. Adding `--` selects those
+        // defaults without setting anything.
         flags.push("--".into());
     }
-    // Kubelet runs `probe` and `prestop`. Their only option is help, which is recognised in any
-    // position. Otherwise `--` makes clap treat all arguments as values, so that `prestop -1` does
-    // not fail.
+    disable_options_of_kubelet_commands(&mut clap_words);
+    let matches = clap_command().try_get_matches_from([program].into_iter().chain(clap_words))?;
+    Ok(Invocation { flags, command: Arguments::from_arg_matches(&matches)?.command })
+}
+
+fn names_etcd(word: &OsString) -> bool {
+    Path::new(word).file_name().is_some_and(|it| it == "etcd")
+}
+
+/// Makes clap treat all arguments of `probe` and `prestop`, which kubelet runs, as values, so that
+/// `prestop -1` does not fail. The exception is a request for help, which counts in any position.
+fn disable_options_of_kubelet_commands(words: &mut Vec<OsString>) {
     if words.first().is_some_and(|it| it == "probe" || it == "prestop") {
         let wants_help = words.iter().any(|it| it == "--help" || it == "-h");
-        words.insert(1, if wants_help { "--help" } else { "--" }.into());
+        let first_argument = if wants_help { "--help" } else { "--" };
+        words.insert(1, first_argument.into());
     }
-    let matches = clap_command().try_get_matches_from([program].into_iter().chain(words))?;
-    Ok(Invocation { flags, command: Arguments::from_arg_matches(&matches)?.command })
 }
 
 pub(crate) fn version() -> ExitCode {
@@ -173,9 +182,9 @@ pub(crate) fn completions(shell: Shell) -> ExitCode {
 /// Prints a usage error on standard error, or the help or the version on standard output.
 pub(crate) fn report(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
-    // The error may quote a private key that was given as an argument, and is then printed without
-    // the key. A closed stream does not change the exit code.
+    // The error may quote a private key that was given as an argument, which must not be printed.
     let redacted = metastore_backups::without_private_keys(&text);
+    // Errors in writing are ignored, so that a closed stream does not change the exit code.
     if redacted == text {
         drop(error.print());
     } else {

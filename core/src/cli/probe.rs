@@ -10,7 +10,7 @@
 //! | 503 | – | 1 | 1 | 1 |
 //! | no response | no process listens | 1 | 1 | 1 |
 //! | no response | times out | 1 | 1 | 0, because core may only be busy |
-//! | no response | responds | 0 once it migrates, replays or serves | 0 while it serves | 0 |
+//! | no response | responds | 0 if `started` passes | 0 if `ready` passes | 0 |
 
 use std::fmt;
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ const SIDECAR_DEADLINE: Duration = Duration::from_millis(900);
 /// Core answers from memory too. Both deadlines together are shorter than the timeout of the
 /// chart's liveness probe, which runs this command.
 const CORE_DEADLINE: Duration = Duration::from_millis(900);
-/// Bytes of a response that are read.
+/// At most this many bytes of the sidecar's response are read.
 const RESPONSE_MAX: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -189,6 +189,7 @@ fn ready(observed: &ObserveResponse, mode: ReadinessMode) -> Finding {
     if mode == ReadinessMode::Quorum && consensus.leader_id == 0 {
         return Finding::failing("RAFT NO LEADER");
     }
+    // `unfit` contains the reason why the member cannot serve clients, if there is one.
     if !consensus.unfit.is_empty() {
         return Finding::failing(&consensus.unfit);
     }

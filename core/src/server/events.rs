@@ -1,5 +1,5 @@
 //! Logs what happens to the cluster: each new leader, a lost leader, and each change of members.
-//! `api/peer/link.rs` logs the connections.
+//! `api/peer/link_log.rs` logs the connections.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

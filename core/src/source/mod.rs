@@ -5,12 +5,13 @@
 //! proves, and `error.rs` explains it to the operator. `relay.rs` and `renewals.rs` send the writes
 //! and the keep-alives that a standby forwards, over the connection in `link.rs`. `take_over.rs`
 //! contains the calls with which a standby takes over from its source, and `limits.rs` examines the
-//! source beforehand.
+//! source beforehand. `follow_target.rs` finds out which cluster `METASTORE_FOLLOW` points to.
 
 mod client;
 mod connect;
 mod error;
 mod failure;
+mod follow_target;
 mod limits;
 mod link;
 mod raw;
@@ -19,14 +20,17 @@ mod renewals;
 mod snapshot;
 mod take_over;
 mod watch;
+mod watch_decoder;
 
 pub use client::{ANY_KEY, PastRead, SourceClient, SourceHash, Token};
 pub use connect::Access;
 pub use error::{FailedChange, SourceError};
+pub use follow_target::{FollowTarget, identify};
 pub use limits::Space;
-pub use link::{Connected, Link, Traffic};
+pub use link::{Link, LinkState, Traffic};
 pub use raw::framed;
 pub use relay::{Incoming, Unanswered, take_header};
 pub use snapshot::Download;
-pub use take_over::{Described, Named, Report, identify, standing, voter_url};
-pub use watch::{Decoded, Watch, WatchDecoder, Watched};
+pub use take_over::{Described, PrimarySource, Report, standing, voter_url};
+pub use watch::{Watch, Watched};
+pub use watch_decoder::{Decoded, WatchDecoder};

@@ -2,6 +2,8 @@
 //!
 //! Every batch that completes log entries contains this row. After a crash, the row therefore shows
 //! which entries must be applied again.
+//!
+//! This file also writes the two rows that describe the raft log: its lineage and its members.
 
 use bytes::Buf;
 use metastore_domain::mvcc::{DeadTotals, Totals};
@@ -113,6 +115,7 @@ fn decode_totals(bytes: &[u8]) -> Option<Totals> {
 impl Batch {
     /// Adds the row `meta/state`.
     pub fn set_state(&mut self, machine: &Machine, applied: Applied) {
+        // I6 is the invariant "Stable formats" in ARCHITECTURE.md.
         debug_assert!(
             machine.compacted <= machine.revision,
             "I6: the compacted revision exceeds the revision, which a restart would refuse"

@@ -283,7 +283,7 @@ fn load_trust(
         let damaged = |_| file.error("it is not a whole revocation list", "write the file again");
         let mut next_updates = Vec::new();
         for list in &file.revocation_lists()? {
-            let next_update = trust.revoke(list).map_err(damaged)?;
+            let next_update = trust.add_revocation_list(list).map_err(damaged)?;
             next_updates.extend(next_update);
         }
         expiries.extend(Expiry::earliest(file, next_updates.into_iter()));

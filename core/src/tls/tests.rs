@@ -133,7 +133,7 @@ fn a_list_revokes_only_what_its_ca_has_issued() {
     let one = make("one", None, as_ca);
     let other = make("other", None, as_ca);
     let mut trust = trusting(&[&one, &other]);
-    trust.revoke(one.revoking(7).der()).unwrap();
+    trust.add_revocation_list(one.revoking(7).der()).unwrap();
     assert_eq!(verified(&trust, &[&one.leaf("a")]), Err(Revoked));
     assert!(verified(&trust, &[&other.leaf("a")]).is_ok());
 }
@@ -327,7 +327,7 @@ async fn a_self_signed_pair_is_private_and_is_kept_until_it_expires() {
 fn name_in(trusted: &[&Made], chain: &[&Made], revoker: Option<&Made>) -> Option<String> {
     let mut trust = trusting(trusted);
     if let Some(revoker) = revoker {
-        trust.revoke(revoker.revoking(9).der()).unwrap();
+        trust.add_revocation_list(revoker.revoking(9).der()).unwrap();
     }
     verified(&trust, chain).ok()
 }

@@ -4,11 +4,15 @@
 //! - Connections: sockets with long paths ([`socket_path`]), errors of the admin socket
 //!   ([`cause`]), and requests to the sidecar ([`http`]).
 //! - The volume that both programs use: the names in it ([`data_dir`]), how much of it stays free
-//!   ([`free_space`]), and who may read the files ([`file_modes`]).
+//!   ([`free_space`]), who may read the files ([`file_modes`]), and how to read a large file
+//!   without delaying the raft log ([`sequential`]).
+//! - [`kubernetes`]: recognises the objects that an API server stores.
 //! - [`web`]: the conventions of both HTTP servers.
 //! - Text for people: numbers ([`words`]), the usage by prefix ([`usage`]), the lines of a log
 //!   ([`lines`]), and the reasons of leadership transfers.
 //! - [`failpoints`]: how a test crashes or pauses core, and shrinks its limits.
+//!
+//! The private modules `secrets` and `transfers` only add implementations to generated types.
 
 pub mod cause;
 pub mod data_dir;

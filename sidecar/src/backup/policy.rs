@@ -52,7 +52,8 @@ pub struct OwnMember {
     pub has_leader: bool,
     /// Whether the member is a voter, has a leader, and does not lag.
     pub is_current: bool,
-    /// The voters, ordered by name. A scale-down removes the last ones.
+    /// The voters, ordered by name, which is the order in which they take over. The members that a
+    /// scale-down removes thus come last.
     pub voters: Vec<Voter>,
 }
 
@@ -129,8 +130,8 @@ struct AppliedSample {
 }
 
 impl Waits {
-    /// Forgets the samples up to `settled_index`, which need no upload any more, and samples the
-    /// applied index.
+    /// Forgets the samples up to `settled_index`, which need no upload any more, and those that
+    /// are ahead of the member's applied index. Then samples the applied index.
     ///
     /// An upload does not restart the wait for the entries that it leaves unstored: their samples
     /// remain, with their original times. An uploader that works but falls behind is thus replaced
@@ -195,7 +196,7 @@ impl Waits {
     }
 
     /// Whether it is this member's turn to make a due backup.
-    pub fn makes_backup(&self, own: &OwnMember, uploader: Option<u64>, now: Instant) -> bool {
+    pub fn is_backup_turn(&self, own: &OwnMember, uploader: Option<u64>, now: Instant) -> bool {
         let delay = own.delay(uploader, BACKUP_GRACE, BACKUP_STAGGER);
         let is_another_uploading =
             self.other_upload_seen_at.is_some_and(|at| now - at < BACKUP_GRACE);
@@ -253,7 +254,7 @@ mod tests {
         (0..600).find(|&second| {
             let now = start + Duration::from_secs(second);
             waits.note_backup(true, now);
-            waits.makes_backup(own, uploader, now)
+            waits.is_backup_turn(own, uploader, now)
         })
     }
 
@@ -295,8 +296,8 @@ mod tests {
         let mut waits = Waits::default();
         waits.note_backup(true, start);
         waits.note_upload(start);
-        assert!(!waits.makes_backup(&own(1), None, start + BACKUP_GRACE / 2));
-        assert!(waits.makes_backup(&own(1), None, start + BACKUP_GRACE));
+        assert!(!waits.is_backup_turn(&own(1), None, start + BACKUP_GRACE / 2));
+        assert!(waits.is_backup_turn(&own(1), None, start + BACKUP_GRACE));
     }
 
     #[test]

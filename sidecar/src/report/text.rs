@@ -21,9 +21,8 @@ const LABEL_WIDTH: usize = 16;
 const FIRST_COLUMN_WIDTH: usize = 22;
 /// The member's name is cut to this many characters in the first line.
 const MEMBER_NAME_MAX: usize = 36;
-/// The width of a chart.
-const COLUMNS: usize = 40;
-/// The indentation of the lines below a title.
+const CHART_WIDTH: usize = 40;
+/// The width of the two spaces with which the lines below a title lead.
 const MARGIN: usize = 2;
 const PROBE_NAME_WIDTH: usize = 14;
 const PROBE_STATUS_WIDTH: usize = 6;
@@ -66,10 +65,10 @@ pub fn render(report: &Report, colour: Colour) -> String {
     page.alarms(&report.alarms);
     page.advice(report);
     // The quotas come near the top if one is full or almost full.
-    let quotas = quotas::table(report);
-    let (urgent_quotas, other_quotas) =
-        if quotas::has_trouble(report) { (quotas, None) } else { (None, quotas) };
-    if let Some(table) = urgent_quotas {
+    let mut quotas = quotas::table(report);
+    if quotas::has_trouble(report)
+        && let Some(table) = quotas.take()
+    {
         page.table(&table);
     }
     if let Some(table) = events(report) {
@@ -81,7 +80,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
             page.row(row);
         }
     }
-    let by_prefix = report.usage.iter().map(usage::table).chain(other_quotas);
+    let by_prefix = report.usage.iter().map(usage::table).chain(quotas);
     for table in by_prefix.chain(tables(report)) {
         page.table(&table);
     }
@@ -130,19 +129,19 @@ impl Page {
         self.line(&format!("\n{title}"));
     }
 
-    /// Writes `begin`, which is `indent` columns wide, and then `text`. Wrapped lines are indented
-    /// by `indent`.
-    fn wrapped(&mut self, begin: &str, indent: usize, level: Level, text: &str) {
-        let mut begin = begin.to_owned();
+    /// Writes `lead`, which is `indent` columns wide without its colour codes, and then `text`.
+    /// Wrapped lines are indented by `indent`.
+    fn wrapped(&mut self, lead: &str, indent: usize, level: Level, text: &str) {
+        let mut lead = lead.to_owned();
         for line in wrap(text, WIDTH - indent) {
             let line = self.colour.paint(level, &line);
-            self.line(&format!("{begin}{line}"));
-            begin = " ".repeat(indent);
+            self.line(&format!("{lead}{line}"));
+            lead = " ".repeat(indent);
         }
     }
 
-    /// Writes `prefix`, which must be plain ASCII, and then `text`. Wrapped lines begin below the
-    /// start of `text`.
+    /// Writes `prefix`, which must be plain ASCII, and then `text`. Wrapped lines start below the
+    /// beginning of `text`.
     fn paragraph(&mut self, prefix: &str, level: Level, text: &str) {
         self.wrapped(prefix, prefix.len(), level, text);
     }
@@ -169,8 +168,8 @@ impl Page {
                 self.paragraph("  Runbook: ", Level::Plain, &finding.runbook);
             }
         }
-        if let Some(old) = staleness_note(report) {
-            self.paragraph("", Level::Warn, &old);
+        if let Some(warning) = staleness_note(report) {
+            self.paragraph("", Level::Warn, &warning);
         }
     }
 
@@ -181,9 +180,9 @@ impl Page {
                 if probe.passes { (Level::Good, "ok") } else { (Level::Bad, "FAILS") };
             let word = self.colour.paint(level, &format!("{word:<PROBE_STATUS_WIDTH$}"));
             let reason = probe.reason.as_deref().unwrap_or_default();
-            let begin = format!("  {:<PROBE_NAME_WIDTH$}{word}", harmless(&probe.name));
+            let lead = format!("  {:<PROBE_NAME_WIDTH$}{word}", harmless(&probe.name));
             let indent = MARGIN + PROBE_NAME_WIDTH + PROBE_STATUS_WIDTH;
-            self.wrapped(&begin, indent, Level::Plain, reason);
+            self.wrapped(&lead, indent, Level::Plain, reason);
         }
     }
 
@@ -195,9 +194,9 @@ impl Page {
             let measured = format_reading(check.reading.as_ref());
             let probes = format!("({})", check.probes.join(", "));
             let detail = check.reason.clone().unwrap_or(measured);
-            let begin = format!("  {:<CHECK_NAME_WIDTH$}{word}", harmless(label(&check.name)));
+            let lead = format!("  {:<CHECK_NAME_WIDTH$}{word}", harmless(label(&check.name)));
             let indent = MARGIN + CHECK_NAME_WIDTH + CHECK_STATUS_WIDTH;
-            self.wrapped(&begin, indent, Level::Plain, &format!("{detail} {probes}"));
+            self.wrapped(&lead, indent, Level::Plain, &format!("{detail} {probes}"));
         }
     }
 
@@ -238,22 +237,14 @@ impl Page {
         self.title(&table.title.to_uppercase());
         for line in &table.lines {
             let name = harmless(&line.name);
-            if name.chars().count() < FIRST_COLUMN_WIDTH {
-                self.wrapped(
-                    &format!("  {name:<FIRST_COLUMN_WIDTH$}"),
-                    FIRST_COLUMN_WIDTH + MARGIN,
-                    line.level,
-                    &line.phrase,
-                );
+            let indent = MARGIN + FIRST_COLUMN_WIDTH;
+            let lead = if name.chars().count() < FIRST_COLUMN_WIDTH {
+                format!("  {name:<FIRST_COLUMN_WIDTH$}")
             } else {
                 self.paragraph("  ", Level::Plain, &name);
-                self.wrapped(
-                    &" ".repeat(FIRST_COLUMN_WIDTH + MARGIN),
-                    FIRST_COLUMN_WIDTH + MARGIN,
-                    line.level,
-                    &line.phrase,
-                );
-            }
+                " ".repeat(indent)
+            };
+            self.wrapped(&lead, indent, line.level, &line.phrase);
         }
         if !table.note.is_empty() {
             self.paragraph("  ", Level::Plain, &table.note);
@@ -277,9 +268,9 @@ impl Page {
 fn bars(drawing: &Drawing) -> String {
     let slots = drawing.slots.max(1);
     let missing = slots.saturating_sub(drawing.points.len());
-    let mut columns = [None; COLUMNS];
+    let mut columns = [None; CHART_WIDTH];
     for (at, point) in (missing..slots).zip(&drawing.points) {
-        if let Some(column) = columns.get_mut(at.saturating_mul(COLUMNS) / slots) {
+        if let Some(column) = columns.get_mut(at.saturating_mul(CHART_WIDTH) / slots) {
             *column = (*column).max(*point);
         }
     }
@@ -298,7 +289,7 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
     let text = harmless(text);
-    for piece in text.split_whitespace().flat_map(|word| pieces(word, width)) {
+    for piece in text.split_whitespace().flat_map(|word| split_long_word(word, width)) {
         let columns_used = line.chars().count();
         if columns_used > 0 && columns_used + 1 + piece.chars().count() > width {
             lines.push(std::mem::take(&mut line));
@@ -312,7 +303,7 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-fn pieces(word: &str, width: usize) -> Vec<String> {
+fn split_long_word(word: &str, width: usize) -> Vec<String> {
     let letters: Vec<char> = word.chars().collect();
     letters.chunks(width).map(|piece| piece.iter().collect()).collect()
 }

@@ -110,11 +110,11 @@ fn bars_stand_at_the_right_and_leave_gaps() {
         range: String::new(),
         points: vec![Some(0), None, Some(100)],
         marks: Vec::new(),
-        slots: COLUMNS,
+        slots: CHART_WIDTH,
     };
     assert_eq!(bars(&drawing).trim_start(), "▁ █");
-    assert_eq!(bars(&drawing).chars().count(), COLUMNS);
+    assert_eq!(bars(&drawing).chars().count(), CHART_WIDTH);
     let endless = Drawing { slots: usize::MAX, ..drawing.clone() };
-    assert_eq!(bars(&endless).chars().count(), COLUMNS);
+    assert_eq!(bars(&endless).chars().count(), CHART_WIDTH);
     assert_eq!(bars(&Drawing { points: vec![], ..drawing }).trim(), "");
 }

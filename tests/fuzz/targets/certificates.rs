@@ -25,7 +25,7 @@ fuzz_target!(|data: &[u8]| {
     let parts: Vec<_> = std::iter::from_fn(|| input.bytes()).take(6).collect();
     for part in &parts {
         let mut no_one = Trust::default();
-        no_one.revoke(part).ok();
+        no_one.add_revocation_list(part).ok();
         assert!(!accepts(&no_one, part, &[]), "no CA is trusted");
     }
     let mut chain: Vec<_> = parts.into_iter().filter_map(signed).collect();

@@ -1,5 +1,5 @@
 //! The decoder of a source's watch gives the same result however its input is cut
-//! (`core/src/source/watch.rs`). That of a forwarded write's response never panics.
+//! (`core/src/source/watch_decoder.rs`). That of a forwarded write's response never panics.
 //!
 //! Input: the size of a read (1 byte), then the body of the response.
 

@@ -1,20 +1,20 @@
 //! The state machine: it takes one command and returns its effects.
 //!
 //! A cluster is either a *primary*, which accepts writes, or a *standby*, which copies another
-//! cluster, its *source*. In a *take-over*, a standby becomes the primary. If the source is also
-//! metastore, it takes part by a *hand-over*, which makes it a standby.
+//! cluster, its *source*. `follow.rs` applies the commands that copy the source, and those that
+//! exchange the two roles.
 
 use super::level::{LEVEL_AUTH, LEVEL_FIRST, LEVEL_HAND_OVER, LEVEL_STANDBY, LEVEL_TAKE_OVER};
 use super::marks::Marks;
 use crate::alarm::{Alarm, Alarms};
 use crate::auth::{Auth, Caller, Row};
 use crate::cluster::membership::{MemberChange, Membership};
-use crate::command::{Command, Follow, SourceRevision, TokenChange};
+use crate::command::{Command, TokenChange};
 use crate::effects::{Effects, Mutation, Response};
 use crate::lease::Leases;
 use crate::mvcc::{self, Change, Totals, Writer};
-use crate::role::{self, Claim, HandOver, Phase, SourceKind, Standby, Stop, TakeOver};
-use crate::{Fault, Overlay, Rejection, Revision, View, standby, txn};
+use crate::role::{HandOver, Phase, SourceKind, Standby, TakeOver};
+use crate::{Fault, Overlay, Rejection, Revision, View, txn};
 
 /// The replicated state that is small enough to keep in memory. The rest is behind [`View`].
 #[derive(Debug, Clone, PartialEq)]
@@ -32,15 +32,15 @@ pub struct Machine {
     pub auth: Auth,
     /// `None`: the cluster is a primary.
     pub standby: Option<Standby>,
-    /// The newest attempt of this cluster to take over from its source.
+    /// The newest attempt of this cluster to replace its source as the primary.
     pub take_over: Option<TakeOver>,
-    /// The newest hand-over by this cluster.
+    /// The newest hand-over, in which this cluster gave the role of the primary to a standby.
     pub hand_over: Option<HandOver>,
 }
 
-/// The result of a command that is not a [`Fault`]. A rejection is the same on every member,
-/// whereas a fault stops only this member.
-type Outcome = Result<Response, Rejection>;
+/// The response to a command, or its rejection. Every member reaches the same outcome, unlike a
+/// [`Fault`], which stops only this member.
+pub(super) type Outcome = Result<Response, Rejection>;
 
 impl Default for Machine {
     fn default() -> Self {
@@ -61,7 +61,8 @@ impl Default for Machine {
 }
 
 impl Machine {
-    /// Applies one command. `proposed_at` is the leader's steady time, in milliseconds.
+    /// Applies one command. `proposed_at` is the leader's steady time in milliseconds: the store's
+    /// own clock, which is independent of the wall clock.
     ///
     /// On return, the mutations are already visible in `overlay` and in `self`. If the caller
     /// cannot write them, the member must stop.
@@ -75,9 +76,10 @@ impl Machine {
         let mut change = Change::default();
         let level_before = self.level();
 
-        // The rights may have changed since the command was proposed.
-        let first_key = |lease, from: &[u8]| overlay.first_lease_key(lease, from);
-        let authorized = self.auth.tables.check(caller, &command, &first_key)?;
+        // The rights may have changed since the command was proposed. A command on a lease can
+        // require rights to the keys of that lease, so the check must be able to read them.
+        let first_lease_key = |lease, from: &[u8]| overlay.first_lease_key(lease, from);
+        let authorized = self.auth.tables.check(caller, &command, &first_lease_key)?;
         let allowed = authorized
             .map_err(Rejection::Auth)
             .and_then(|()| self.check_role(&command))
@@ -132,21 +134,22 @@ impl Machine {
 
     /// Whether this cluster has just taken over: it accepts writes, but still copies the last
     /// changes of users from its former source.
-    fn is_settling(&self) -> bool {
+    pub(super) fn is_settling(&self) -> bool {
         self.take_over.is_some_and(|it| it.phase == Phase::Settling)
     }
 
-    /// Refuses what a raised alarm forbids.
+    /// Refuses what a raised alarm forbids. NOSPACE forbids the commands that make the store grow.
+    /// CORRUPT also forbids the other changes of keys, leases and history.
     fn check_alarms(&self, command: &Command) -> Result<(), Rejection> {
         match command {
-            _ if command.grows() => self.alarms.refuse_growth(),
+            _ if command.grows() => self.alarms.check_growth_allowed(),
             Command::Put(_)
             | Command::DeleteRange(_)
             | Command::Txn(_)
             | Command::Compact { .. }
             | Command::LeaseGrant { .. }
             | Command::Follow(_)
-            | Command::LeaseRevoke { .. } => self.alarms.refuse_everything(),
+            | Command::LeaseRevoke { .. } => self.alarms.check_not_corrupt(),
             Command::LeaseCheckpoint(_)
             | Command::RaiseAlarm { .. }
             | Command::ClearAlarm { .. }
@@ -157,8 +160,8 @@ impl Machine {
         }
     }
 
-    /// Runs a command that has passed the checks, and collects its mutations and events in
-    /// `change`.
+    /// Runs a command that has passed the checks, and records its mutations and events in `change`,
+    /// which must be empty.
     fn execute<V: View>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
@@ -210,138 +213,24 @@ impl Machine {
             }
             Command::ChangeMember(member) => self.change_member(member, change),
             Command::Auth(auth) => {
-                store_auth_rows(self.auth.change(auth).map_err(Rejection::Auth), change)
+                let rows = self.auth.change(auth).map_err(Rejection::Auth);
+                rows.map(|it| store_auth_rows(it, change))
             }
             Command::Tokens(tokens) => self.change_tokens(tokens, change),
             Command::Follow(follow) => {
-                // The response is `Follow` also if the command has copied users or a compaction.
+                // The response is `Follow` even if the command has copied users or a compaction.
                 self.follow(overlay, follow, change)?.map(|_| Response::Follow)
             }
         })
     }
 
-    /// Applies a command that copies a change from the source, or that changes the cluster's role.
-    fn follow<V: View>(
-        &mut self,
-        overlay: &mut Overlay<'_, V>,
-        command: Follow,
-        change: &mut Change,
-    ) -> Result<Outcome, Fault> {
-        let Some(standby) = self.standby.filter(|it| it.stopped.is_none()) else {
-            return Ok(self.follow_without_source(command, change));
-        };
-        Ok(match command {
-            Follow::Revision(revision) => self.copy_revision(overlay, standby, revision, change)?,
-            Follow::Compact { revision } => self.compact(overlay, revision, change)?,
-            Follow::Leases { granted, ended } => {
-                change.mutations =
-                    standby::leases::update(&mut self.leases, overlay, granted, ended)?;
-                Ok(Response::Follow)
-            }
-            Follow::Users(users) => store_auth_rows(self.auth.follow(*users), change),
-            Follow::Compared(comparison) => {
-                self.update_standby(Standby { comparison: Some(comparison), ..standby }, change);
-                Ok(Response::Follow)
-            }
-            Follow::Stop { revision, reason } if revision == self.revision => {
-                self.update_standby(Standby { stopped: Some(reason), ..standby }, change);
-                Ok(Response::Follow)
-            }
-            Follow::Stop { .. } | Follow::HandOver(_) => Err(Rejection::OutOfOrder),
-            Follow::TakeOver { attempt, change: step } => self.take_over(attempt, &step, change),
-        })
-    }
-
-    /// Like [`Self::follow`], for a primary, or for a standby that has stopped following.
-    fn follow_without_source(&mut self, command: Follow, change: &mut Change) -> Outcome {
-        match command {
-            Follow::TakeOver { attempt, change: step } => self.take_over(attempt, &step, change),
-            Follow::HandOver(claim) => self.hand_over(&claim, change),
-            Follow::Users(users) if self.is_settling() => {
-                store_auth_rows(self.auth.follow(*users), change)
-            }
-            _ => Err(Rejection::OutOfOrder),
-        }
-    }
-
-    /// Writes the next revision of the source.
-    fn copy_revision<V: View>(
-        &mut self,
-        overlay: &mut Overlay<'_, V>,
-        standby: Standby,
-        revision: SourceRevision,
-        change: &mut Change,
-    ) -> Result<Outcome, Fault> {
-        if revision.number != self.revision + 1 {
-            return Ok(Err(Rejection::OutOfOrder));
-        }
-        let fits_stored_keys = standby::revision::follows(overlay, &revision)?;
-        if !fits_stored_keys {
-            // The command is rejected, but it still records that the standby has diverged.
-            self.update_standby(Standby { stopped: Some(Stop::Diverged), ..standby }, change);
-            return Ok(Err(Rejection::OutOfOrder));
-        }
-        let lease_mutations = standby::leases::add_leases_of_puts(&mut self.leases, &revision);
-        self.write_keys(overlay, change, |writer, _| {
-            standby::revision::write(writer, revision.changes)
-        })?;
-        // These are added last, because `write_keys` replaces `change`.
-        change.mutations.extend(lease_mutations);
-        Ok(Ok(Response::Follow))
-    }
-
-    /// Stores `standby`, unless it equals the current state.
-    fn update_standby(&mut self, standby: Standby, change: &mut Change) {
-        if self.standby != Some(standby) {
-            self.standby = Some(standby);
-            change.mutations.push(Mutation::SetStandby(self.standby));
-        }
-    }
-
-    /// Applies one step of a take-over attempt.
-    fn take_over(&mut self, attempt: u64, step: &role::Change, change: &mut Change) -> Outcome {
-        let after = TakeOver::after(self.take_over, self.standby, self.revision, attempt, step)?;
-        if let role::Change::Finish { leases, may_renew } = step {
-            change.mutations = standby::leases::extend(&mut self.leases, leases);
-            // The source was not seen to step down, and may still renew leases, so give them extra
-            // time.
-            if *may_renew {
-                change.mutations.extend(standby::leases::double_remaining_times(&mut self.leases));
-            }
-        }
-        if after.serves() && self.standby.is_some() {
-            self.standby = None;
-            change.mutations.push(Mutation::SetStandby(None));
-        }
-        self.take_over = Some(after);
-        change.mutations.push(Mutation::SetTakeOver(self.take_over));
-        Ok(Response::Follow)
-    }
-
-    /// Makes this primary a standby of the cluster that sent `claim`, provided that the claim is
-    /// current and that its sender can still copy everything that it lacks.
-    fn hand_over(&mut self, claim: &Claim, change: &mut Change) -> Outcome {
-        let is_primary = self.standby.is_none() && !self.is_settling();
-        let can_catch_up =
-            claim.can_catch_up(self.compacted, self.revision, self.auth.tables.version());
-        if !is_primary || !can_catch_up {
-            return Err(Rejection::OutOfOrder);
-        }
-        let after = HandOver::after(self.hand_over, claim).ok_or(Rejection::OutOfOrder)?;
-        self.hand_over = Some(after);
-        let source_bump = self.take_over.and_then(|it| it.source_bump);
-        self.standby = Some(Standby { source_bump, ..Standby::of(claim.successor.cluster_id) });
-        change.mutations = standby::leases::clear_checkpoints(&mut self.leases);
-        change.mutations.push(Mutation::SetStandby(self.standby));
-        change.mutations.push(Mutation::SetHandOver(self.hand_over));
-        Ok(Response::Follow)
-    }
-
+    /// Changes the tokens of logged-in users. If a login exceeds a limit on the number of tokens,
+    /// the response names the tokens that the proposer must evict.
     fn change_tokens(&mut self, tokens: TokenChange, change: &mut Change) -> Outcome {
         let is_login = matches!(tokens, TokenChange::Issue { .. });
         let rows = self.auth.change_tokens(tokens)?;
         let evictions = if is_login { self.auth.tokens.choose_evictions(&rows) } else { None };
-        let response = store_auth_rows(Ok(rows), change)?;
+        let response = store_auth_rows(rows, change);
         Ok(evictions.map_or(response, Response::Evictions))
     }
 
@@ -389,9 +278,9 @@ impl Machine {
         Ok(Response::ChangeMember)
     }
 
-    /// Runs `rule`, which writes keys at the next revision, and replaces `change` with what it
-    /// wrote.
-    fn write_keys<V: View, T>(
+    /// Runs `rule`, which writes keys at the next revision, and stores what it wrote in `change`.
+    /// `change` must still be empty, because it is overwritten.
+    pub(super) fn write_keys<V: View, T>(
         &mut self,
         overlay: &mut Overlay<'_, V>,
         change: &mut Change,
@@ -403,7 +292,7 @@ impl Machine {
         Ok(result)
     }
 
-    fn compact<V: View>(
+    pub(super) fn compact<V: View>(
         &mut self,
         overlay: &Overlay<'_, V>,
         revision: i64,
@@ -412,6 +301,7 @@ impl Machine {
         if let Err(rejection) = mvcc::compact::check(revision, self.compacted, self.revision) {
             return Ok(Err(rejection));
         }
+        // The versions that were replaced or deleted up to `revision` can no longer be read.
         let unreadable = overlay.dead_until(revision)?;
         self.totals.forget(unreadable);
         self.compacted = revision;
@@ -452,13 +342,14 @@ impl Machine {
             change.mutations.push(Mutation::RemoveLease { id });
         } else {
             self.leases.set_ending(id);
+            // A stored TTL of 0 marks the lease as partly revoked.
             change.mutations.push(Mutation::SetLease { id, ttl: 0 });
         }
         Ok(Ok(Response::LeaseRevoke))
     }
 }
 
-fn store_auth_rows(rows: Result<Vec<Row>, Rejection>, change: &mut Change) -> Outcome {
-    change.mutations.extend(rows?.into_iter().map(|row| Mutation::Auth(Box::new(row))));
-    Ok(Response::Auth)
+pub(super) fn store_auth_rows(rows: Vec<Row>, change: &mut Change) -> Response {
+    change.mutations.extend(rows.into_iter().map(|row| Mutation::Auth(Box::new(row))));
+    Response::Auth
 }

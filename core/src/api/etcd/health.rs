@@ -43,7 +43,7 @@ fn require_known_service(request: &pb::HealthCheckRequest) -> Result<(), Status>
 }
 
 fn serving_status(status: &MemberStatus) -> ServingStatus {
-    let serves = status.unfit().is_none() && status.withholds_data_despite_quorum().is_none();
+    let serves = status.unfit().is_none() && status.withholds_data_ignoring_old_rights().is_none();
     if serves { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 

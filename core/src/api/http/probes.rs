@@ -83,7 +83,7 @@ async fn unhealthy_reason(worker: &Worker, excluded: &[&str], is_local: bool) ->
     if status.disk_hangs() {
         return Some(Unfit::DiskHangs.to_string());
     }
-    if let Some(why) = status.withholds_data_despite_quorum() {
+    if let Some(why) = status.withholds_data_ignoring_old_rights() {
         return Some(why.to_string());
     }
     if let Some(why) = worker.context.readiness.accept_failure() {

@@ -21,7 +21,8 @@ pub enum Unready {
 }
 
 impl Unready {
-    /// Explains why `features` cannot be used yet. It is a plural, such as "users and roles".
+    /// Explains why `features` cannot be used yet. `features` must be a plural noun, such as "users
+    /// and roles".
     pub fn explain(&self, features: &str) -> String {
         match self {
             Self::Older(name) => format!(
@@ -52,7 +53,7 @@ impl Unready {
 
 impl Worker {
     /// Checks that every member can apply the commands of a feature level. A member of an older
-    /// release would stop at the entry.
+    /// release would stop at the first log entry with such a command.
     pub async fn check_level(&self, level: u32) -> Result<(), Unready> {
         let until = Instant::now() + CONTACT_TIMEOUT;
         loop {
@@ -69,7 +70,7 @@ impl Worker {
     /// members support it.
     fn find_unready(&self, required: u32) -> Option<Unready> {
         let context = &self.context;
-        let status = &self.context.replica.status;
+        let status = &context.replica.status;
         if status.state().level >= required {
             return None;
         }

@@ -88,7 +88,7 @@ impl Worker {
             return Err(Rejection::Standby.into());
         }
         if member_status.has_alarms() && command.grows() {
-            Alarms::new(member_status.alarms()).refuse_growth()?;
+            Alarms::new(member_status.alarms()).check_growth_allowed()?;
         }
         // Prefixes come before the store, because a full prefix must not raise the alarm.
         if options.prefix_reservation.is_none() {

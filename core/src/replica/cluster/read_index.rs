@@ -55,7 +55,7 @@ pub(crate) struct ReadIndexQueue {
     number_base: u64,
     /// The number of the newest request.
     newest_number: u64,
-    /// The number of [`Requester::LeadershipCheck`] that have no response yet.
+    /// How many leadership checks have no response yet.
     leadership_checks: usize,
     /// After this time without a response, the request is sent again, under a new number: with the
     /// same number, the raft library would count late responses to the first request for the retry.
@@ -145,6 +145,7 @@ impl ReadIndexQueue {
             match requester {
                 Requester::Read(round) => self.indexed.push(IndexedRound { round, index }),
                 Requester::Member { id, request } => {
+                    // The peer protocol calls the number of a request `question`.
                     responses.push((id, ReadIndex { question: request, index }));
                 }
                 Requester::LeadershipCheck => self.leadership_checks -= 1,
@@ -155,7 +156,7 @@ impl ReadIndexQueue {
 
     /// Drops all requesters except this member's own reads, because this member is not the leader.
     /// Other members will ask the new leader.
-    pub(crate) fn forget_members(&mut self) {
+    pub(crate) fn retain_local_reads(&mut self) {
         self.leadership_checks = 0;
         let is_local_read = |requester: &Requester| matches!(requester, Requester::Read(_));
         self.waiting.retain(is_local_read);

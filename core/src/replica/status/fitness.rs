@@ -6,7 +6,7 @@ use super::{MemberStatus, Operation};
 use crate::clock;
 
 /// A disk call that takes longer counts as hanging. Writes begin to time out soon after.
-const HANGS_MS: i64 = 5000;
+const DISK_HANG_MS: i64 = 5000;
 /// A store read counts as hanging only after this additional time. A single step of a read may have
 /// to skip millions of deleted rows, and then does so on all members at once.
 const READ_EXTRA_MS: i64 = 25_000;
@@ -67,7 +67,7 @@ impl MemberStatus {
 
     /// Whether a disk call has taken so long that writes time out.
     pub fn disk_hangs(&self) -> bool {
-        self.has_waited_for_disk(HANGS_MS)
+        self.has_waited_for_disk(DISK_HANG_MS)
     }
 
     /// Whether a disk call that is under way has taken more than `limit_ms`.
@@ -96,13 +96,13 @@ impl MemberStatus {
 
     /// Like [`Self::withholds_data`], but ignores [`Withheld::OldRights`]. That reason results from
     /// a missing leader, which the health checks that call this function report in their own way.
-    pub fn withholds_data_despite_quorum(&self) -> Option<Withheld> {
+    pub fn withholds_data_ignoring_old_rights(&self) -> Option<Withheld> {
         self.withholds_data().filter(|why| *why != Withheld::OldRights)
     }
 
     /// Whether the cluster has users, and this member has not caught up since its start.
     pub fn may_have_old_rights(&self) -> bool {
         let state = self.state();
-        !state.has_caught_up && (state.has_users_in_log || self.auth().is_used())
+        !state.has_caught_up && (state.had_uncommitted_auth_change || self.auth().is_used())
     }
 }

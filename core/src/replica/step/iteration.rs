@@ -28,7 +28,7 @@ impl Replica {
         self.submit_proposals(&raft_status, outputs);
         self.request_read_index(&raft_status, outputs);
         let append_began = (self.config.clock)();
-        self.status.enter(Operation::LogAppend);
+        self.status.enter_consensus(Operation::LogAppend);
         self.driver.withhold_committed(self.is_backlog_full());
         let iteration = self.driver.begin()?;
         let has_committed = iteration.as_ref().is_some_and(|it| !it.committed.is_empty());
@@ -38,7 +38,7 @@ impl Replica {
         if !self.waits_for_syncs() || has_committed {
             self.driver.start_sync()?;
         }
-        self.status.leave();
+        self.status.leave_consensus();
 
         let Some(iteration) = iteration else { return Ok(false) };
         let append_ended = (self.config.clock)();
@@ -137,7 +137,11 @@ impl Replica {
         let status = Arc::clone(&self.status);
         let wait = self.waits_for_syncs();
         let sync_took_us = self.driver.finish(wait, &mut |is_syncing| {
-            if is_syncing { status.enter(Operation::LogSync) } else { status.leave() }
+            if is_syncing {
+                status.enter_consensus(Operation::LogSync)
+            } else {
+                status.leave_consensus()
+            }
         })?;
         let has_synced = sync_took_us.is_some();
         if has_synced || !self.driver.is_syncing() {
@@ -192,7 +196,7 @@ impl Replica {
     fn request_read_index(&mut self, raft_status: &RaftStatus, outputs: &mut Outputs) {
         let is_leader = raft_status.role == Role::Leader;
         if !is_leader {
-            self.read_index.forget_members();
+            self.read_index.retain_local_reads();
         }
         // The raft library drops a ReadIndex request that comes before the first commit of the
         // term.

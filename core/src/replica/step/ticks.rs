@@ -37,7 +37,7 @@ impl Replica {
     pub fn tick(&mut self, outputs: &mut Outputs) {
         self.count_late_heartbeats();
         let failed_transfer = self.driver.tick();
-        self.status.set_tick(self.now_ms);
+        self.status.set_ticked_at(self.now_ms);
         self.leases.forget_revocations(self.applied.index);
         let raft_status = self.driver.raft_status();
         let followers = self.driver.followers();
@@ -46,7 +46,7 @@ impl Replica {
             self.publish_followers(&followers);
         }
         self.publish_late(&raft_status, &followers, outputs);
-        self.follow_space(&raft_status, &followers);
+        self.react_to_disk_space(&raft_status, &followers);
 
         let is_periodic_check_due = self.now_ms >= self.periodic_check_at + PERIODIC_CHECK_MS;
         if is_periodic_check_due {
@@ -183,7 +183,7 @@ impl Replica {
         // No lease expires while an alarm refuses all writes, because each revocation would be
         // refused and proposed again. Nor does a lease expire while the source of a standby may
         // still renew it.
-        let refuses_all_writes = self.alarms.refuse_everything().is_err();
+        let refuses_all_writes = self.alarms.check_not_corrupt().is_err();
         if refuses_all_writes || self.status.state().suspends_leases() {
             return;
         }

@@ -2,7 +2,8 @@
 //!
 //! etcd commits its database every 100 ms, and after a crash it replays its write-ahead log. This
 //! program replays only the revocations of leases. It therefore refuses a database that lacks any
-//! other change that etcd may have acknowledged.
+//! other change that etcd may have acknowledged. To find out, it *reconciles* the imported store
+//! with the *tail* of the log, which consists of the entries after the database's last one.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -22,9 +23,10 @@ const DATABASE: &str = "snap/db";
 /// At most this many bytes of a `*.snap` file are read. Such a file is small unless it contains
 /// keys of the v2 API.
 const SNAP_BYTES_MAX: u64 = 64 << 20;
-const CLEAN_COPY: &str = "start etcd on this directory (if you have renamed `member`, rename it \
-    back first, or etcd starts empty) and on a majority of its members, and then either save a \
-    snapshot with `etcdctl snapshot save`, or stop its clients and stop it with SIGTERM";
+/// Tells the operator how to obtain a database that contains every write.
+const CLEAN_COPY_ADVICE: &str = "start etcd on this directory (if you have renamed `member`, \
+    rename it back first, or etcd starts empty) and on a majority of its members, and then either \
+    save a snapshot with `etcdctl snapshot save`, or stop its clients and stop it with SIGTERM";
 
 /// Where a member keeps its files.
 #[derive(Clone, Copy)]
@@ -58,6 +60,7 @@ pub(super) fn load(
     let file = open_stopped(&path, "etcd")?;
     let len = file.metadata().map_err(|error| unreadable(&path, &error))?.len();
     let bolt = Bolt::open(&file, len, &path.display().to_string())?;
+    // The database has the format of a snapshot, and is checked and imported like one.
     let contents = snapshot::check(&bolt, scratch)?;
     if purpose == Purpose::Inspection {
         return load_for_inspection(files, &bolt, &contents, scratch);
@@ -69,8 +72,8 @@ pub(super) fn load(
     let incomplete_database = || {
         Fault::corrupt(format!(
             "{}: etcd's log has entries up to {last}, and its db ends with entry {applied}, so \
-             writes would be lost; {CLEAN_COPY}. etcd 3.4 also leaves such entries after a refused \
-             request: make one successful put before you stop it",
+             writes would be lost; {CLEAN_COPY_ADVICE}. etcd 3.4 also leaves such entries after a \
+             refused request: make one successful put before you stop it",
             member.display()
         ))
     };
@@ -100,22 +103,22 @@ pub(super) fn load(
 
 /// The size of the member's cluster, with the member itself even if it was removed.
 fn count_members(files: Files<'_>, contents: &Contents, tail: &Tail) -> usize {
-    let mut ids = contents.members.clone();
+    let mut member_ids = contents.members.clone();
     // The database may list stale members, for example after a restore with etcdctl 3.4, so they
     // are checked against Raft's files. etcd 3.6, which writes a storage version, removes the stale
     // rows itself.
-    if ids.len() > 1
+    if member_ids.len() > 1
         && !contents.has_storage_version
         && let Some(known) = known_to_raft(files)
     {
-        ids.retain(|id| known.contains(id));
+        member_ids.retain(|id| known.contains(id));
     }
-    // `tail` is the part of the log after the database. Its `ids` are those of this member.
-    ids.extend(tail.added.difference(&tail.removed));
-    if let Some(own) = tail.ids {
-        ids.insert(own.member);
+    member_ids.extend(tail.added.difference(&tail.removed));
+    // The log also records the ids of the member that wrote it.
+    if let Some(own_ids) = tail.ids {
+        member_ids.insert(own_ids.member);
     }
-    ids.len()
+    member_ids.len()
 }
 
 /// Returns the members in the newest Raft snapshot, and those that the log adds after it. Returns
@@ -127,7 +130,9 @@ fn known_to_raft(files: Files<'_>) -> Option<BTreeSet<u64>> {
     File::open(newest).ok()?.take(SNAP_BYTES_MAX).read_to_end(&mut bytes).ok()?;
     let (index, mut ids) = members::in_snap_file(bytes.into())?;
     let log = read_log(files.log, index).ok()?;
-    let log_continues_snapshot = log.last <= index || !log.entries.is_empty();
+    // `entries` stops at a gap, so it is empty if the entry after the snapshot is missing.
+    let ends_with_snapshot = log.last <= index;
+    let log_continues_snapshot = ends_with_snapshot || !log.entries.is_empty();
     ids.extend(log.added);
     log_continues_snapshot.then_some(ids)
 }
@@ -139,16 +144,14 @@ fn load_for_inspection(
     contents: &Contents,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
-    let etcd = Some(Description::read(bolt)?);
+    let description = Description::read(bolt)?;
     let store = snapshot::write(bolt, contents, Purpose::Inspection, scratch)?;
     let applied = contents.applied_index;
     let tail = read_log(files.log, applied).ok();
-    let mut entries = None;
-    if let Some(tail) = &tail
-        && let Ok(last) = highest_acknowledged_index(files.member, tail)
-    {
-        entries = entries_to_reconcile(tail, applied, last);
-    }
+    let entries = tail.as_ref().and_then(|tail| {
+        let last = highest_acknowledged_index(files.member, tail).ok()?;
+        entries_to_reconcile(tail, applied, last)
+    });
     let completeness = match entries {
         Some(entries) => reconcile(entries, &store, contents.compacted, Revocations::Report)?,
         None => Completeness::LacksChanges,
@@ -161,7 +164,12 @@ fn load_for_inspection(
     let ids = tail.and_then(|it| it.ids);
     let cluster_id = ids.map(|it| it.cluster);
     let member_id = ids.map(|it| it.member);
-    let origin = Origin { cluster_id, member_id, etcd, ..OriginKind::EtcdDirectory.into() };
+    let origin = Origin {
+        cluster_id,
+        member_id,
+        etcd: Some(description),
+        ..OriginKind::EtcdDirectory.into()
+    };
     Ok(Loaded { store, origin, warnings })
 }
 

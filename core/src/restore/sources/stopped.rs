@@ -1,10 +1,10 @@
 //! Loads the data directory of a stopped metastore as the source of a restore.
 //!
 //! Opening a store or a log repairs and rewrites files. So both are copied first, and the entries
-//! that the rows lack are applied to the copy.
+//! that the store lacks are applied to the copy.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use metastore_domain::{Fault, FaultKind};
@@ -24,8 +24,17 @@ use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use crate::store::directory::{self, Identity, Name};
 use crate::store::snapshot::{Incoming, origin};
 
-/// Bytes of the log that are applied at once.
+/// The log is read and applied in batches of this many bytes.
 const READ_BYTES: u64 = 16 << 20;
+/// The kind of a log entry that contains a proposal. The other kinds change the membership.
+const NORMAL_ENTRY: u8 = 0;
+
+/// A file that could not be hard-linked.
+struct FileToCopy {
+    from: PathBuf,
+    to: PathBuf,
+    bytes: u64,
+}
 
 /// Whether `path` is a data directory of metastore.
 pub(super) fn is_at(path: &Path) -> bool {
@@ -35,23 +44,21 @@ pub(super) fn is_at(path: &Path) -> bool {
 /// Copies the store and the log into `scratch`, and replays the log there. The result contains a
 /// warning if entries were applied that are not known to be committed.
 pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
-    let lock = path.join(Name::Lock);
     // The lock keeps core from starting until this function returns.
-    let locked = lock.exists().then(|| open_stopped(&lock, "core")).transpose();
-    let _lock = locked.map_err(|fault| match fault.kind {
-        FaultKind::InUse => Fault { kind: FaultKind::CoreIsRunning, ..fault },
-        _ => fault,
-    })?;
+    let _lock = lock_directory(path)?;
     let Identity { cluster_id, member_id, .. } = read_identity(path)?;
 
     let log_copy = scratch.path.join(Name::Log);
     copy_directory(&path.join(Name::State), &scratch.state(), scratch)?;
     copy_directory(&path.join(Name::Log), &log_copy, scratch)?;
-    // The copy does not keep the record that its data came from the snapshot of another member.
+    // The origin names the member whose snapshot the data came from. It matters only when the
+    // members of the old cluster compare their checksums.
     origin::remove(&scratch.state());
     let store = scratch.open_store()?;
     store.engine().verify()?;
-    let mut log = FileLog::open(&log_copy, Arc::new(Ballast::new(scratch.path, 0)))?;
+    // A log requires a ballast, which reserves disk space. This temporary log reserves none.
+    let empty_ballast = Arc::new(Ballast::new(scratch.path, 0));
+    let mut log = FileLog::open(&log_copy, empty_ballast)?;
     let uncertain = replay_log(&store, &mut log, member_id)?;
 
     let mut warnings = Vec::new();
@@ -70,12 +77,28 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     Ok(Loaded { store, origin, warnings })
 }
 
+/// Locks the data directory, if it has a lock file. Fails if core is running.
+fn lock_directory(path: &Path) -> Result<Option<fs::File>, Fault> {
+    let lock = path.join(Name::Lock);
+    if !lock.exists() {
+        return Ok(None);
+    }
+    match open_stopped(&lock, "core") {
+        Ok(file) => Ok(Some(file)),
+        Err(fault) if fault.kind == FaultKind::InUse => {
+            Err(Fault { kind: FaultKind::CoreIsRunning, ..fault })
+        }
+        Err(fault) => Err(fault),
+    }
+}
+
 /// Reads the identity of the directory. Fails if the data has another format, or if the member was
 /// about to replace its data with a snapshot.
 fn read_identity(path: &Path) -> Result<Identity, Fault> {
     let name = path.display();
     let identity = directory::identity_of_any_format(path).ok().flatten();
     let identity = identity.ok_or_else(|| damaged(format!("{name}: IDENTITY cannot be read")))?;
+    // These two formats have the same rows, and differ only in whether the log may be compressed.
     if ![FORMAT, FORMAT_COMPRESSED_LOG].contains(&identity.format) {
         return Err(Fault::corrupt(format!(
             "{name}: the data has format {}, and this version reads {FORMAT}; start and stop the \
@@ -83,6 +106,7 @@ fn read_identity(path: &Path) -> Result<Identity, Fault> {
             identity.format
         )));
     }
+    // Any of these files in the staging directory shows that the data was to be replaced.
     let markers = [Name::Differs, Name::Diverged, Name::Damaged, Name::Complete];
     if markers.into_iter().any(|marker| Incoming::of(path).stage.has(marker)) {
         return Err(Fault::corrupt(format!(
@@ -96,39 +120,48 @@ fn read_identity(path: &Path) -> Result<Identity, Fault> {
 /// they are hard-linked where the file system allows that.
 fn copy_directory(from: &Path, to: &Path, scratch: Scratch<'_>) -> Result<(), Fault> {
     fs::create_dir(to).map_err(|error| io_fault(to, "create", &error))?;
+    let files = link_tables_and_list_rest(from, to)?;
+    let total = files.iter().map(|file| file.bytes).sum();
+    check_space(scratch.path, total)?;
+    let mut done = 0;
+    for file in files {
+        copy_synced(&file.from, &file.to)?;
+        done += file.bytes;
+        scratch.report(Stage::Copying, done, total);
+    }
+    Ok(())
+}
+
+/// Hard-links RocksDB's tables into `to`, and returns the files that remain to be copied.
+fn link_tables_and_list_rest(from: &Path, to: &Path) -> Result<Vec<FileToCopy>, Fault> {
     let mut files = Vec::new();
     for entry in fs::read_dir(from).map_err(|error| unreadable(from, &error))? {
         let entry = entry.map_err(|error| unreadable(from, &error))?;
         let path = entry.path();
         let copy = to.join(entry.file_name());
-        let kind = path.extension().unwrap_or_default();
-        if kind == "spare" {
+        let extension = path.extension().unwrap_or_default();
+        if extension == "spare" {
             continue;
         }
-        if kind == "sst" {
+        if extension == "sst" {
             let linked = fs::hard_link(&path, &copy);
             if linked.is_ok() {
                 continue;
             }
         }
         let bytes = entry.metadata().map_err(|error| unreadable(&path, &error))?.len();
-        files.push((path, copy, bytes));
+        files.push(FileToCopy { from: path, to: copy, bytes });
     }
+    Ok(files)
+}
 
-    let mut done = 0;
-    let total = files.iter().map(|(.., bytes)| bytes).sum();
-    check_space(scratch.path, total)?;
-    for (path, copy, bytes) in files {
-        let mut file = fs::File::open(&path).map_err(|error| unreadable(&path, &error))?;
-        let copied = fs::File::create_new(&copy).and_then(|mut copy| {
-            std::io::copy(&mut file, &mut copy)?;
-            copy.sync_all()
-        });
-        copied.map_err(|error| io_fault(&copy, "write", &error))?;
-        done += bytes;
-        scratch.report(Stage::Copying, done, total);
-    }
-    Ok(())
+fn copy_synced(from: &Path, to: &Path) -> Result<(), Fault> {
+    let mut original = fs::File::open(from).map_err(|error| unreadable(from, &error))?;
+    let copied = fs::File::create_new(to).and_then(|mut copy| {
+        std::io::copy(&mut original, &mut copy)?;
+        copy.sync_all()
+    });
+    copied.map_err(|error| io_fault(to, "write", &error))
 }
 
 /// Applies all entries that the store lacks, even beyond the recorded commit index, because a write
@@ -153,9 +186,8 @@ fn replay_log(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Faul
     Ok(if is_certain { 0 } else { last.saturating_sub(commit) })
 }
 
-/// Converts a log entry for the replay. Kind 0 is a normal entry, and any other kind is a
-/// membership change.
+/// Converts a log entry for the replay.
 fn committed(LogEntry { index, term, kind, data }: LogEntry) -> Result<Committed, Fault> {
-    let payload = if kind == 0 { data } else { members::payload(index, &data)? };
+    let payload = if kind == NORMAL_ENTRY { data } else { members::payload(index, &data)? };
     Ok(Committed { index, term, payload })
 }

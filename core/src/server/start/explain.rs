@@ -11,7 +11,8 @@ use crate::server::cluster::{force, leaving};
 use crate::store::directory::{Name, cluster_id};
 use crate::store::snapshot::flushed_revision;
 
-/// The message if the reason for a refusal is no longer found when the message is built.
+/// Some refusals read the files again to build their message. This is the message if the cause has
+/// disappeared by then.
 const CHANGED: &str = "its files have changed while core read them; start core again";
 pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no empty cluster; \
     give pod 0 the standby's volume, or remove that setting";
@@ -19,38 +20,44 @@ pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no 
 /// Lists the steps that a start would take now, up to the first step that needs answers from other
 /// members. This changes nothing, but it queries the object store if a forced recovery is due.
 pub fn explain_start(settings: &Settings) -> Vec<String> {
-    let exit = |fault: Fault| {
-        let why = settings.reworded(&fault.to_string());
-        format!("exit with code {}: {}", fault.kind.exit_code(), harmless(&why))
-    };
     let member = &settings.member;
     let disk = facts::read_disk(settings);
-    if let Ok(Some(found)) = foreign(&member.data_dir) {
-        return vec![exit(Fault::corrupt(found.to_string()))];
+    if let Ok(Some(foreign_data)) = foreign(&member.data_dir) {
+        return vec![describe_exit(settings, &Fault::corrupt(foreign_data.to_string()))];
     }
     // A member without data asks DNS for the first members. Assume that DNS lists others.
     let asks_dns = member.discovery.is_some() && matches!(disk.data, Data::None | Data::Unfinished);
-    let wishes = facts::wishes(settings, member.cluster.len() > 1 || asks_dns);
+    let lists_other_members = member.cluster.len() > 1 || asks_dns;
+    // The wishes are what the settings ask of a start.
+    let wishes = facts::wishes(settings, lists_other_members);
     let mut facts = Facts { disk, wishes, known: Known::default() };
     let mut lines = Vec::new();
     loop {
         let step = start::next(&facts);
-        lines.push(match step {
-            StartStep::Refuse(refusal) => exit(fault(settings, refusal)),
-            StartStep::Force => {
-                format!("{step}{}", backup_comparison(settings).unwrap_or_default())
-            }
-            _ => step.to_string(),
-        });
+        lines.push(describe_step(settings, &step));
         match step {
             StartStep::Refuse(_) | StartStep::Create(_) | StartStep::Open => return lines,
             StartStep::AskForQuorum | StartStep::AskSiblings | StartStep::AskListed => {
                 lines.push("go on according to their answers".to_owned());
                 return lines;
             }
+            // Continue as if the step had succeeded.
             _ => facts.assume(&step),
         }
     }
+}
+
+fn describe_step(settings: &Settings, step: &StartStep) -> String {
+    match step {
+        StartStep::Refuse(refusal) => describe_exit(settings, &fault(settings, *refusal)),
+        StartStep::Force => format!("{step}{}", backup_comparison(settings).unwrap_or_default()),
+        _ => step.to_string(),
+    }
+}
+
+fn describe_exit(settings: &Settings, fault: &Fault) -> String {
+    let why = settings.reworded(&fault.to_string());
+    format!("exit with code {}: {}", fault.kind.exit_code(), harmless(&why))
 }
 
 /// For a forced recovery, compares this member's data with the backups. Returns text to append to
@@ -60,7 +67,8 @@ fn backup_comparison(settings: &Settings) -> Option<String> {
     let _backup_url = settings.backup.url.as_ref()?;
     let path = &settings.member.data_dir;
     let revision = flushed_revision(&path.join(Name::State)).ok()?;
-    Some(format!("; {}", force::compare_with_backups(settings, cluster_id(path)?, revision)?))
+    let comparison = force::compare_with_backups(settings, cluster_id(path)?, revision)?;
+    Some(format!("; {comparison}"))
 }
 
 /// Returns a warning if the value of `METASTORE_FORCE_NEW_CLUSTER` was already used. The value is a
@@ -69,8 +77,8 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
     let highest_used = force::highest_used_number(settings);
     // The value 0 means that the setting is absent.
     let is_used_up = (1..=highest_used).contains(&settings.member.force_new_cluster);
-    // The exception is data restored from etcd with settings that omit etcd's other members. Even a
-    // used value has an effect there, so there is no warning.
+    // Even a used value has an effect if the data was restored from etcd, and the settings omit
+    // etcd's other members: it overrides the refusal to start.
     if !is_used_up || omitted_peers(settings).is_some() {
         return Vec::new();
     }
@@ -86,44 +94,45 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
 /// Builds the error with which a refused start exits.
 pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
     let path = &settings.member.data_dir;
-    let why = match refusal {
+    let unusable = |why: &str| Fault::corrupt(format!("{}: {why}", path.display()));
+    match refusal {
         Refusal::Unusable => match facts::classify_data(settings) {
-            Err(fault) => return fault,
-            Ok(_) => CHANGED,
+            Err(fault) => fault,
+            Ok(_) => unusable(CHANGED),
         },
         Refusal::OmitsPeers => match omitted_peers(settings) {
-            Some(error) => return Fault::setting(error.to_string()),
-            None => CHANGED,
+            Some(error) => Fault::setting(error.to_string()),
+            None => unusable(CHANGED),
         },
         Refusal::Duplicate => {
-            return leaving::duplicate_refusal(path, "another process has run as this member");
+            leaving::duplicate_refusal(path, "another process has run as this member")
         }
-        Refusal::BesideEtcd => return Fault::corrupt(beside_etcd(settings)),
-        Refusal::UnfinishedRestore => {
+        Refusal::BesideEtcd => Fault::corrupt(beside_etcd(settings)),
+        // In these messages, "restoring" and "incoming" are the names of directories.
+        Refusal::UnfinishedRestore => unusable(
             "a restore has not finished; run `metastore-core restore` again, or delete restoring in \
-             this directory to start without its data"
-        }
-        Refusal::ForceWithoutData => {
+             this directory to start without its data",
+        ),
+        Refusal::ForceWithoutData => unusable(
             "it is empty, and METASTORE_FORCE_NEW_CLUSTER is only for a member with data that is to \
-             leave its cluster; mount the volume, or remove that setting"
-        }
-        Refusal::BesideSnapshot => {
+             leave its cluster; mount the volume, or remove that setting",
+        ),
+        Refusal::BesideSnapshot => unusable(
             "it has no member's data, but a complete snapshot in incoming; to begin with an empty \
-             store, move incoming away"
-        }
+             store, move incoming away",
+        ),
         Refusal::OnlyJoins if settings.follow.promote.is_some() => {
-            &format!("no pod has data, and {NOTHING_TO_PROMOTE}")
+            unusable(&format!("no pod has data, and {NOTHING_TO_PROMOTE}"))
         }
-        Refusal::OnlyJoins if !settings.follow.urls.is_empty() => {
+        Refusal::OnlyJoins if !settings.follow.urls.is_empty() => unusable(
             "it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the \
-             volume mounted? To make a new copy of the source, set it to new"
-        }
-        Refusal::OnlyJoins => {
+             volume mounted? To make a new copy of the source, set it to new",
+        ),
+        Refusal::OnlyJoins => unusable(
             "it is empty, and METASTORE_INITIAL_CLUSTER_STATE=existing allows no new cluster; is the \
-             volume mounted? To begin with an empty store, set it to new"
-        }
-    };
-    Fault::corrupt(format!("{}: {why}", path.display()))
+             volume mounted? To begin with an empty store, set it to new",
+        ),
+    }
 }
 
 /// The message for a data directory that contains etcd's unconverted data. It is empty if that data

@@ -1,8 +1,8 @@
 //! Small files whose presence or text must survive a crash.
 //!
-//! Some settings must act only once, such as a forced recovery. For each of them, a file (`FORCED`,
-//! `RECOVERED` or `RESTORE-TOKEN`) records the value that was used. The file is written before the
-//! member serves, and each start compares the setting with the recorded value.
+//! One use is for settings that must act only once, such as a forced recovery. For each of them, a
+//! file (`FORCED`, `RECOVERED` or `RESTORE-TOKEN`) records the value that was used. The file is
+//! written before the member serves, and each start compares the setting with the recorded value.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

@@ -17,11 +17,14 @@ use super::signature::ALGORITHMS;
 /// 32 KiB.
 const HINT_BYTES_MAX: usize = 30_000;
 
+/// The requirements for the certificate of the other side of a connection.
 #[derive(Debug, Default)]
 pub struct Trust {
     pub trusted: Vec<Certificate>,
     revocation_lists: Vec<RevocationList>,
+    /// The leaf must have one of these CommonNames. An empty list allows any.
     pub allowed_cn: Vec<String>,
+    /// The leaf must be valid for one of these hosts. An empty list allows any.
     pub allowed_hostname: Vec<String>,
 }
 
@@ -42,7 +45,7 @@ impl Trust {
 
     /// Adds a revocation list, and returns its nextUpdate in Unix seconds. The list stays in effect
     /// after that time.
-    pub fn revoke(&mut self, der: &[u8]) -> Result<Option<i64>, CertificateError> {
+    pub fn add_revocation_list(&mut self, der: &[u8]) -> Result<Option<i64>, CertificateError> {
         let Ok((rest, list)) = CertificateRevocationList::from_der(der) else {
             return Err(CertificateError::BadEncoding);
         };
@@ -53,7 +56,8 @@ impl Trust {
         let message = list.tbs_cert_list.as_ref();
         let signature = &list.signature_value.data;
         let has_signed = |it: &Certificate| it.key.has_signed(ALGORITHMS.all, message, signature);
-        let signers = (0..).zip(&self.trusted).filter(|(_, it)| has_signed(it)).map(|(at, _)| at);
+        let signers =
+            self.trusted.iter().enumerate().filter(|(_, it)| has_signed(it)).map(|(at, _)| at);
         let serials = list.iter_revoked_certificates().map(|it| it.serial().to_bytes_be());
         self.revocation_lists
             .push(RevocationList { signers: signers.collect(), serials: serials.collect() });
@@ -69,7 +73,8 @@ impl Trust {
             names.insert(&certificate.subject);
             // If the trusted certificate is a leaf and not a CA, a client selects it by the name of
             // its issuer.
-            if certificate.check_issuing(true).is_err() {
+            let is_trusted = true;
+            if certificate.check_issuing(is_trusted).is_err() {
                 names.insert(&certificate.issuer);
             }
         }
@@ -81,6 +86,7 @@ impl Trust {
     }
 
     /// Verifies the chain of a client or server at the time `at`, and returns the parsed leaf.
+    /// `others` are the certificates that were sent after the leaf.
     pub fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -104,8 +110,9 @@ impl Trust {
     ) -> Result<(), Refusal> {
         // A trusted intermediate CA can be revoked by its issuer. The other side need not send that
         // CA, so checking the sent chain is not enough: the CA is removed from the trusted CAs.
+        let is_self_issued = |it: &Certificate| it.subject == it.issuer;
         let (revoked_cas, trusted): (Vec<_>, Vec<_>) =
-            self.trusted.iter().partition(|it| it.subject != it.issuer && self.is_revoked(it));
+            self.trusted.iter().partition(|it| !is_self_issued(it) && self.is_revoked(it));
         let verified = path::verify(leaf, others, &trusted, role, at);
         // A valid chain is refused if any sent certificate is revoked. For an invalid chain, the
         // revocation of the leaf's issuer is reported as the reason.

@@ -12,6 +12,9 @@ pub(super) mod prune;
 mod redact;
 pub(super) mod repository;
 pub(super) mod restore;
+pub(super) mod retry;
+mod search;
+mod transport;
 mod trust;
 pub(super) mod upload;
 

@@ -26,7 +26,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::timeout;
 
-use super::connect::{Variables, checked, connect};
+use super::connect::{Variables, connect, validate_variables};
 use super::directory::{Listed, subdirectories, walk};
 use super::listing::BadPage;
 use super::location::{Location, Service};
@@ -230,7 +230,7 @@ impl Objects {
     /// Builds the clients. No request is sent.
     pub(super) fn open(location: &Location, variables: Variables) -> Result<Self> {
         let unusable = |reason: String| Error::usage(format!("cannot use {location}: {reason}"));
-        let variables = checked(location, variables).map_err(unusable)?;
+        let variables = validate_variables(location, variables).map_err(unusable)?;
         let secrets = variables.iter().filter(|(name, value)| redact::is_secret(name, value));
         let secrets: Vec<_> = secrets.map(|(_, value)| value.clone()).collect();
         let clocks = Arc::new(Clocks::default());

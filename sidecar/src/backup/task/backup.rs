@@ -52,7 +52,7 @@ impl Task {
     fn is_backup_turn(&self, own: &OwnMember) -> bool {
         self.running_backup.is_none()
             && self.has_elapsed(self.last_ended_backup.map(|it| it.at), self.pause_after_backup())
-            && self.waits.makes_backup(own, self.head().author(), self.now())
+            && self.waits.is_backup_turn(own, self.head().author(), self.now())
     }
 
     /// The shortest time between the end of this process's last backup and the start of its next.

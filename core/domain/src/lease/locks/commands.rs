@@ -12,10 +12,12 @@ use crate::command::{Compare, DeleteRange, Operand, Operation, Put, Range, Relat
 
 /// The keys that are in the queue of `name`: all that begin with `name/`.
 pub fn range(name: &[u8]) -> KeyRange {
+    // `0` is the byte after `/`, so `name0` is the first key without the prefix.
     KeyRange::between([name, b"/"].concat().into(), Some([name, b"0"].concat().into()))
 }
 
-/// The key with which a lease waits: `name/`, and the lease in hexadecimal digits with its sign.
+/// The key with which a lease waits: `name/`, followed by the lease's id in hexadecimal. A negative
+/// id has a minus sign, as in Go.
 pub fn key(name: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()

@@ -1,18 +1,26 @@
 //! Forms the responses that carry the events of one watcher. An [`Owner`] is the client's side of a
 //! watcher: its stream, its options, and the events that are held back for it.
 //!
-//! Programs rely on the shape of etcd's responses: some read only the first event, some resume
-//! after the header, and some ignore a response whose header is not newer than the previous one.
-//! The headers of a stream must also never decrease.
+//! The header of each response contains a revision, and "header" here means that revision. Programs
+//! rely on the shape of etcd's responses: some read only the first event, some resume after the
+//! header, and some ignore a response whose header is not newer than the previous one. The headers
+//! of a stream must also never decrease.
 //!
-//! A watcher that is up to date gets each revision in its own response. That is impossible for a
-//! watcher that starts in the past, because the response to its creation already had the newest
-//! revision in its header. So its events are *gathered*: they are held back until they have reached
-//! the revision of that header, and are then sent in one response.
+//! A watcher that is up to date gets each revision in its own response, with that revision as the
+//! header. A watcher that starts in the past cannot. If it is created at revision 100 and starts at
+//! 90, its stream has already sent the header 100. A response with only revision 90 would have a
+//! header of at least 100, and a client that resumed there would miss the revisions in between. So
+//! the events are *gathered*: they are held back until they reach the header, and are then sent in
+//! one response.
+//!
+//! A parameter `reached` is the revision up to which the watcher has all its events, counting those
+//! that are passed in the same call.
 
+use std::iter::Peekable;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use metastore_messages::etcdserverpb as pb;
 use tokio::time::Instant;
 
@@ -25,13 +33,12 @@ use crate::api::wire::response::BATCH_BYTES_MAX;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
 
-/// Gathered events are sent early if the stream's newest header has advanced for this long, and
-/// their watcher has come no closer to it. Otherwise the other watchers of the stream could keep
-/// them waiting for ever.
+/// The other watchers of a stream keep raising its header, so gathered events might never reach it.
+/// They are sent anyway if their watcher has come no closer to a rising header within this time.
 const OUTRUN_AFTER: Duration = Duration::from_secs(5);
 /// Adjacent gathered chunks are copied into one chunk of up to this length, because each chunk is
 /// sent as its own frame.
-const COPIED_MAX: usize = 4 << 10;
+const MERGED_BYTES_MAX: usize = 4 << 10;
 
 /// The stream of a watcher, and what the client has asked for.
 #[derive(Debug)]
@@ -47,7 +54,7 @@ pub(super) struct Owner {
     /// The revision in the header of its last response with events, or of its creation.
     pub last_header: i64,
     pub gathered: Option<Box<Gathered>>,
-    /// The memory of the watcher itself.
+    /// Charges the watcher itself to the memory budget, until the watcher is dropped.
     pub _memory: Share,
 }
 
@@ -59,15 +66,17 @@ pub(crate) struct StreamClient {
     /// Whether this is etcd's Go client, which hides the reason why a running watcher was
     /// cancelled.
     pub is_go_client: bool,
-    /// An empty share of the memory for responses, from which long revisions reserve theirs.
+    /// A share of the memory budget for responses. It stays empty, and serves to create the shares
+    /// of revisions that have too many events for memory.
     pub memory: Share,
 }
 
 /// What a response depends on, apart from its watcher.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Moment<'c> {
+pub(super) struct ResponseInputs<'c> {
     pub context: &'c Context,
-    /// An empty share of the memory for events, from which new chunks reserve theirs.
+    /// A share of the memory budget for events. It stays empty, and serves to create the shares of
+    /// new chunks, with [`Share::another`].
     pub memory: &'c Share,
     /// The newest revision whose events the worker has passed to its watchers.
     pub newest: i64,
@@ -101,7 +110,8 @@ impl LagSample {
 impl Gathered {
     fn add(&mut self, mut chunk: Chunk) {
         self.bytes += chunk.len();
-        if let Some(last) = self.chunks.pop_if(|last| last.len() + chunk.len() <= COPIED_MAX) {
+        if let Some(last) = self.chunks.pop_if(|last| last.len() + chunk.len() <= MERGED_BYTES_MAX)
+        {
             let mut both =
                 ChunkBuilder::with_capacity(last.len() + chunk.len(), last.count() + chunk.count());
             both.append(&last);
@@ -112,8 +122,9 @@ impl Gathered {
         self.memory.resize(size_of::<Self>() + self.chunks.capacity() * size_of::<Chunk>());
     }
 
-    /// Whether enough memory is free to gather more events. Less is required if the watcher is
-    /// alone on its stream and its events would still fit into the outbox.
+    /// Whether enough memory is free to gather more events. That normally requires an ample supply.
+    /// A moderate one suffices if the watcher is alone on its stream, and its gathered events are
+    /// no more than the stream's outbox could hold.
     fn may_grow(&self, is_alone: bool) -> bool {
         let fits_outbox = is_alone && self.bytes < outbox::bytes_max();
         let required = if fits_outbox { Supply::Moderate } else { Supply::Ample };
@@ -121,78 +132,119 @@ impl Gathered {
     }
 }
 
+/// The encoded events of one message. A response that is not split consists of one fragment.
+struct Fragment {
+    slices: Vec<Bytes>,
+    event_count: usize,
+}
+
+impl Fragment {
+    /// Removes as many events from the front of `chunks` as fit into `space` bytes, but at least
+    /// one, however long it is.
+    fn take(chunks: &mut Peekable<impl Iterator<Item = Chunk>>, mut space: usize) -> Self {
+        let mut slices = Vec::new();
+        let mut event_count = 0;
+        while let Some(chunk) = chunks.peek_mut() {
+            let events_min = if event_count == 0 { 1 } else { 0 };
+            let Some(events) = chunk.take_events(space, events_min) else { break };
+            space = space.saturating_sub(events.len());
+            event_count += events.count();
+            slices.push(events.bytes());
+            if chunk.count() == 0 {
+                chunks.next();
+            }
+        }
+        Self { slices, event_count }
+    }
+}
+
 impl Owner {
     /// The lowest revision that the next header may contain. It is not below any earlier header of
     /// the stream. It is also newer than the watcher's previous header, if the store has a newer
     /// revision.
-    pub(super) fn lowest_header(&self, now: Moment<'_>) -> i64 {
-        let after_last_header = (self.last_header + 1).min(now.newest);
+    pub(super) fn lowest_header(&self, inputs: ResponseInputs<'_>) -> i64 {
+        let after_last_header = (self.last_header + 1).min(inputs.newest);
         self.outbox.revision().max(after_last_header)
     }
 
-    /// Chooses and records the header of the next response. With that response, the watcher has all
-    /// events up to `reached`.
-    pub(super) fn next_header(&mut self, now: Moment<'_>, reached: i64) -> pb::ResponseHeader {
-        self.last_header = self.outbox.advance_revision(reached.max(self.lowest_header(now)));
-        header::at(now.context, self.last_header)
+    /// Chooses and records the header of the next response.
+    pub(super) fn next_header(
+        &mut self,
+        inputs: ResponseInputs<'_>,
+        reached: i64,
+    ) -> pb::ResponseHeader {
+        self.last_header = self.outbox.advance_revision(reached.max(self.lowest_header(inputs)));
+        header::at(inputs.context, self.last_header)
     }
 
     /// Sends each revision in its own response. None may be below [`Self::lowest_header`].
-    pub(super) fn send_each(&mut self, now: Moment<'_>, mut chunk: Chunk) {
-        if chunk.len() > self.fragment_bytes(now) {
+    pub(super) fn send_each(&mut self, inputs: ResponseInputs<'_>, mut chunk: Chunk) {
+        let may_need_fragments = chunk.len() > self.fragment_bytes(inputs);
+        if may_need_fragments {
             while let Some((revision, events)) = chunk.take_revision() {
-                self.send(now, revision, [events]);
+                self.send(inputs, revision, [events]);
             }
         } else if let Some(last) = chunk.last_revision() {
-            let header = self.next_header(now, last);
+            let header = self.next_header(inputs, last);
             self.outbox.push_revisions(header, self.watch_id, chunk);
         }
     }
 
-    /// Sends the revisions of `chunk` in as few responses as possible, or gathers them. With
-    /// `chunk`, the watcher has all events up to `reached`. `is_alone` says that the stream has no
-    /// other watcher.
+    /// Sends the revisions of `chunk` in as few responses as possible, or gathers them. `is_alone`
+    /// says that the stream has no other watcher.
     pub(super) fn send_joined(
         &mut self,
-        now: Moment<'_>,
+        inputs: ResponseInputs<'_>,
         mut chunk: Chunk,
         reached: i64,
         is_alone: bool,
     ) {
-        while let Some(next) = chunk.first_revision() {
-            let Some(part) = chunk.take_fitting_revisions(BATCH_BYTES_MAX - self.gathered_bytes())
-            else {
-                // The next revision does not fit beside the gathered events, or not even alone.
-                if self.gathered.is_some() {
-                    self.send_gathered(now, next - 1);
-                } else if let Some((revision, too_long)) = chunk.take_revision() {
-                    self.send(now, revision, [too_long]);
+        while let Some(first_revision) = chunk.first_revision() {
+            let space = BATCH_BYTES_MAX - self.gathered_bytes();
+            if let Some(part) = chunk.take_fitting_revisions(space) {
+                let part_reached = chunk.first_revision().map_or(reached, |next| next - 1);
+                let is_last_part = chunk.count() == 0;
+                if is_last_part && part_reached < self.lowest_header(inputs) {
+                    self.gather(inputs, part, part_reached, is_alone);
+                } else {
+                    self.send_with_gathered(inputs, part, part_reached);
                 }
-                continue;
-            };
-            // With `part`, the watcher has all events up to `until`. If that is still below the
-            // next header, the last part waits for the events in between.
-            let until = chunk.first_revision().map_or(reached, |next| next - 1);
-            let is_last_part = chunk.count() == 0;
-            let should_wait = is_last_part && until < self.lowest_header(now);
-            if !should_wait && self.gathered.is_none() {
-                self.send(now, until, [part]);
-                continue;
-            }
-            let gathered = self.ensure_gathered(now, until);
-            gathered.add(part);
-            let keeps_gathering = should_wait && gathered.may_grow(is_alone);
-            if !keeps_gathering {
-                self.send_gathered(now, until);
+            } else if self.gathered.is_some() {
+                // The first revision does not fit beside the gathered events, so make room for it.
+                self.send_gathered(inputs, first_revision - 1);
+            } else if let Some((revision, events)) = chunk.take_revision() {
+                // The first revision exceeds the limit by itself.
+                self.send(inputs, revision, [events]);
             }
         }
     }
 
-    /// Returns whether the gathered events should be sent, now that the watcher has all events up
-    /// to `reached`. They are due if the watcher has caught up with the stream's headers, or if it
-    /// is being outrun. To detect the latter, this takes a new sample every [`OUTRUN_AFTER`].
-    pub(super) fn check_gathered_due(&mut self, now: Moment<'_>, reached: i64) -> bool {
-        if reached >= self.lowest_header(now).min(now.newest) {
+    /// Holds `events` back for a later response. If memory is short, sends all gathered events now.
+    fn gather(&mut self, inputs: ResponseInputs<'_>, events: Chunk, reached: i64, is_alone: bool) {
+        let gathered = self.ensure_gathered(inputs, reached);
+        gathered.add(events);
+        if !gathered.may_grow(is_alone) {
+            self.send_gathered(inputs, reached);
+        }
+    }
+
+    /// Sends one response with the gathered events, if there are any, followed by `events`.
+    fn send_with_gathered(&mut self, inputs: ResponseInputs<'_>, events: Chunk, reached: i64) {
+        if let Some(gathered) = &mut self.gathered {
+            gathered.add(events);
+            self.send_gathered(inputs, reached);
+        } else {
+            self.send(inputs, reached, [events]);
+        }
+    }
+
+    /// Returns whether the gathered events should be sent. They are due if the watcher has caught
+    /// up with the stream's header, or if it comes no closer to it. To detect the latter, this
+    /// takes a new sample every [`OUTRUN_AFTER`].
+    pub(super) fn check_gathered_due(&mut self, inputs: ResponseInputs<'_>, reached: i64) -> bool {
+        // The watcher cannot get further than the newest revision that its worker knows.
+        let target = self.lowest_header(inputs).min(inputs.newest);
+        if reached >= target {
             return true;
         }
         let Some(gathered) = &mut self.gathered else { return false };
@@ -207,57 +259,49 @@ impl Owner {
     }
 
     /// Sends the gathered events, if there are any.
-    pub(super) fn send_gathered(&mut self, now: Moment<'_>, reached: i64) {
+    pub(super) fn send_gathered(&mut self, inputs: ResponseInputs<'_>, reached: i64) {
         if let Some(gathered) = self.gathered.take() {
-            self.send(now, reached, gathered.chunks);
+            self.send(inputs, reached, gathered.chunks);
         }
     }
 
     /// Sends one response, in fragments if it is long and the client accepts them.
-    fn send(&mut self, now: Moment<'_>, reached: i64, chunks: impl IntoIterator<Item = Chunk>) {
-        let header = self.next_header(now, reached);
+    fn send(
+        &mut self,
+        inputs: ResponseInputs<'_>,
+        reached: i64,
+        chunks: impl IntoIterator<Item = Chunk>,
+    ) {
+        let header = self.next_header(inputs, reached);
         let mut chunks = chunks.into_iter().peekable();
-        // Each iteration fills and queues one fragment.
         while chunks.peek().is_some() {
-            let mut space = self.fragment_bytes(now);
-            let mut parts = Vec::new();
-            let mut count = 0;
-            while let Some(chunk) = chunks.peek_mut() {
-                // A fragment contains at least one event, however long that is.
-                let events_min = if count == 0 { 1 } else { 0 };
-                let Some(events) = chunk.take_events(space, events_min) else { break };
-                space = space.saturating_sub(events.len());
-                count += events.count();
-                parts.push(events.bytes());
-                if chunk.count() == 0 {
-                    chunks.next();
-                }
-            }
-            let mut parts = parts.into_iter();
-            let Some(first) = parts.next() else { return };
-            let is_part = chunks.peek().is_some();
-            let mut response = encode::response(header, self.watch_id, is_part, first);
-            response.rest.extend(parts);
-            self.outbox.push_events(response, count);
+            let Fragment { slices, event_count } =
+                Fragment::take(&mut chunks, self.fragment_bytes(inputs));
+            let mut slices = slices.into_iter();
+            let Some(first) = slices.next() else { return };
+            let has_more_fragments = chunks.peek().is_some();
+            let mut response = encode::response(header, self.watch_id, has_more_fragments, first);
+            response.rest.extend(slices);
+            self.outbox.push_events(response, event_count);
         }
     }
 
     /// The most bytes of events in one message. There is no limit unless the client accepts
     /// fragments.
-    fn fragment_bytes(&self, now: Moment<'_>) -> usize {
+    fn fragment_bytes(&self, inputs: ResponseInputs<'_>) -> usize {
         if self.accepts_fragments {
-            now.context.max_message_bytes().min(BATCH_BYTES_MAX)
+            inputs.context.max_message_bytes().min(BATCH_BYTES_MAX)
         } else {
             usize::MAX
         }
     }
 
-    fn ensure_gathered(&mut self, now: Moment<'_>, reached: i64) -> &mut Gathered {
+    fn ensure_gathered(&mut self, inputs: ResponseInputs<'_>, reached: i64) -> &mut Gathered {
         self.gathered.get_or_insert_with(|| {
             Box::new(Gathered {
                 chunks: Vec::new(),
                 bytes: 0,
-                memory: now.memory.another(),
+                memory: inputs.memory.another(),
                 last_sample: LagSample::of(&self.outbox, reached),
             })
         })

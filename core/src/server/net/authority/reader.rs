@@ -70,9 +70,10 @@ impl Rewriting {
             self.fill(buffer);
         }
         step.made_progress();
-        // The frames are not counted here, so each read spends as much of the cooperative budget as
-        // a read with very many frames.
-        spend_steps(cx, usize::MAX);
+        // `traffic.rs` makes a task yield sooner if a read contained many frames. Their number is
+        // not known here, so assume the worst.
+        let assumed_frames = usize::MAX;
+        spend_steps(cx, assumed_frames);
         Poll::Ready(Ok(()))
     }
 }

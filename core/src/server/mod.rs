@@ -1,5 +1,7 @@
 //! The process: it opens the data, starts the threads, and stops them in reverse order.
 //!
+//! The paths below are relative to this folder or, for other modules, to `core/src` or `core`.
+//!
 //! | thread | file | purpose |
 //! |---|---|---|
 //! | main | `run.rs`, `net/listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
@@ -41,16 +43,16 @@
 //! | takes the data directory | `store/directory/locked.rs` | 69 if it is in use, 65 if it is another program's |
 //! | reads the certificates and keys of TLS | `net/tls.rs` | 64 |
 //! | starts the admin socket: from here on the sidecar can call core | `admin.rs` | 69 |
-//! | takes the steps of `domain/src/cluster/start/rules.rs`, of which these are the main ones: | `start/steps.rs` | |
+//! | performs the steps that `domain/src/cluster/start/rules.rs` selects, mainly these: | `start/steps.rs` | |
 //! | … in a pod whose data is unusable: moves the data to a subdirectory | `pod/rejoin.rs` | 74 |
 //! | … migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
 //! | … without data, with METASTORE_DISCOVERY_SRV: asks DNS for the first members | `net/srv.rs` | 69 without records, 64 without a record for this member |
 //! | … with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
-//! | … with restored data: waits for the other members, and names them | `cluster/restored.rs` | 65 if the restore has not finished |
+//! | … with restored data: waits for the other members, and adds them to the member list | `cluster/restored.rs` | 65 if the restore has not finished |
 //! | … without data: joins the other members, or agrees with them on the first members | `cluster/join.rs`, `cluster/bootstrap.rs` | waits |
 //! | … without data, with METASTORE_RESTORE_FROM or METASTORE_FOLLOW: restores, or waits for the first member | `start/restores.rs` | waits |
 //! | … with data that is damaged or differs from the cluster's: fetches a snapshot | `cluster/resync.rs`, `cluster/repair.rs` | waits |
-//! | … measures how fast the disk syncs, and installs a complete snapshot | `disk/write_probe.rs`, `open.rs` | 74 |
+//! | … measures how fast the disk syncs, and installs a complete snapshot | `disk/write_probe.rs`, `snapshot_install.rs` | 74 |
 //! | … in a forced recovery: removes the other members, and records that | `cluster/force.rs` | 65 if this member was removed |
 //! | … opens the store and the log, or creates them for a new cluster | `open.rs` | 65 if the data is damaged or from a newer release |
 //! | starts the threads, and serves the metrics URLs | `running.rs` | 71 |
@@ -74,6 +76,7 @@ mod consensus;
 mod events;
 mod freed_memory;
 mod limits;
+mod log_commands;
 mod maintenance;
 mod net;
 mod open;
@@ -84,6 +87,7 @@ mod pod;
 mod run;
 mod running;
 mod signals;
+mod snapshot_install;
 mod standby;
 mod start;
 mod threads;

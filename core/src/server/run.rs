@@ -16,14 +16,14 @@ use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
 use super::cluster::{bootstrap, leadership, root};
 use super::maintenance::quota;
-use super::net::listener::{self, Acceptor};
+use super::net::listener::{self, Acceptor, BoundSockets};
 use super::net::{serving, systemd, tls};
 use super::open::{FirstMembers, Opening};
 use super::pod::{leave, recover, rejoin, token};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
 use super::standby::unwritten;
-use super::start::steps::{Start, take_with_retry};
+use super::start::steps::{Start, retry_while_in_use};
 use super::{admin, limits, threads};
 use crate::api::admin::compact_without_sidecar;
 use crate::api::admin::observe::Process;
@@ -87,8 +87,9 @@ async fn start_and_serve(
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
 
     // Bind the ports, and lock the data directory.
-    let (for_clients, for_metrics) = take_with_retry(|| listener::bind(&settings.listen)).await?;
-    let directory = take_with_retry(|| Directory::take(&settings.member.data_dir)).await?;
+    let BoundSockets { for_clients, for_metrics } =
+        retry_while_in_use(|| listener::bind(&settings.listen)).await?;
+    let directory = retry_while_in_use(|| Directory::take(&settings.member.data_dir)).await?;
     private::tighten(directory.path());
     tls::start(settings)?;
     let (fault_sender, mut faults) = mpsc::channel(FAULTS);

@@ -6,7 +6,8 @@
 //!
 //! Each column frees its space in its own way:
 //!
-//! * `events` and `births` are in revision order, so whole files are deleted.
+//! * `events` and `births` (the creations and deletions of keys) are in revision order, so whole
+//!   files are deleted.
 //! * `history` is in key order, so all its files are rewritten without the old rows.
 //! * `values` contains the large values. It is in revision order, but a value of an old revision
 //!   may still be live. The column `garbage` lists the values whose versions were overwritten or
@@ -14,7 +15,9 @@
 //!   disk has space for only one. The remains of neighbouring files are merged, so that the number
 //!   of files depends on the amount of live values and not on their age.
 //!
-//! [`Thoroughness`] decides when a rewrite is worth its cost.
+//! [`Thoroughness`] decides when a rewrite is worth its cost. The costs are estimated from two
+//! totals in the [`StateRow`]: `dead` counts the versions that were ever overwritten or deleted,
+//! and `forgotten` counts those among them that were compacted.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,9 +35,9 @@ use super::read::births;
 use super::state::StateRow;
 use super::store::Store;
 
-/// A thrifty run skips the scan of `garbage` until this many bytes for each row of that column were
-/// compacted since the last scan. Each row stands for a value of at least 4 KiB, so skipping delays
-/// freeing at most a sixteenth of the listed space.
+/// A scan of `garbage` reads all its rows, so a thrifty run scans only if this many bytes per row
+/// were compacted since the last scan. A row stands for a value of at least 4 KiB, so the space
+/// that waits for the next scan is at most a sixteenth of the size of these values.
 const COMPACTED_BYTES_PER_SCANNED_ROW: u64 = 256;
 
 /// Files of `values` are merged up to this number of rows, which bounds the index of a file.
@@ -80,15 +83,6 @@ struct Rewrite {
     frees_space: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RewriteOutcome {
-    Done,
-    /// There were no files, or rewriting them was not worth its cost.
-    Skipped,
-    /// The files could not be rewritten, as on a full disk.
-    Failed,
-}
-
 impl Rewrite {
     /// Whether the following file, `next`, can be added without exceeding the limits for a merged
     /// file.
@@ -107,6 +101,14 @@ impl Rewrite {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RewriteOutcome {
+    /// The files were rewritten, or no rewrite was worth its cost.
+    Settled,
+    /// The files could not be rewritten, as on a full disk.
+    Failed,
+}
+
 impl Store {
     /// Keeps everything readable that can be read now, until the guard is dropped.
     /// [`Self::reclaim`] waits for the guard for a limited time (`kept.rs`).
@@ -117,12 +119,13 @@ impl Store {
     /// Frees the space of rows that no read at the revision `compacted` or later needs. The record
     /// of that compaction must be durable. May take a minute and more.
     pub fn reclaim(&self, compacted: i64, thoroughness: Thoroughness) -> Result<(), Fault> {
-        self.reclaim_when(|| Pressure::NONE, || (), compacted, thoroughness)
+        let on_wait_ended = || ();
+        self.reclaim_under_pressure(|| Pressure::NONE, on_wait_ended, compacted, thoroughness)
     }
 
     /// As [`Self::reclaim`], but `pressure` shortens the wait for readers. Calls `on_wait_ended`
     /// after the wait.
-    pub fn reclaim_when(
+    pub fn reclaim_under_pressure(
         &self,
         pressure: impl Fn() -> Pressure,
         on_wait_ended: impl FnOnce(),
@@ -137,7 +140,7 @@ impl Store {
     }
 
     /// Like [`Self::reclaim`], but it waits for readers for at most `timeout`.
-    pub fn reclaim_after(
+    pub fn reclaim_with_timeout(
         &self,
         timeout: Duration,
         compacted: i64,
@@ -171,8 +174,11 @@ impl Store {
     }
 
     /// Returns the number of versions and tombstones that compactions have removed since the state
-    /// `since`, and the current state. As in etcd, the tombstones of the compacted revision remain.
-    /// It must be called before the space of these compactions is reclaimed.
+    /// `since`. Also returns the current state, which is the `since` of the next call. As in etcd,
+    /// the tombstones of the compacted revision remain.
+    ///
+    /// It must be called before the space of these compactions is reclaimed, because it counts the
+    /// tombstones in `births`.
     pub fn compacted_rows(&self, since: &StateRow) -> Result<(u64, StateRow), Fault> {
         let reads = self.engine().newest();
         let state = StateRow::read(reads)?;
@@ -188,23 +194,42 @@ impl Store {
         thoroughness: Thoroughness,
         state: &StateRow,
     ) -> Result<(), Fault> {
-        // `forgotten` is the total of all versions that were ever compacted.
         let compacted_bytes = state.totals.forgotten.bytes;
         let unscanned =
             compacted_bytes.abs_diff(self.compacted_bytes_at_last_scan.load(Ordering::Relaxed));
         if !thoroughness.should_scan(unscanned, self.rows_in_files(Column::Garbage)?) {
             return Ok(());
         }
+        let outcome = self.scan_and_rewrite_values(compacted, thoroughness)?;
         // Only a complete scan is recorded, so that an incomplete scan is repeated. If `state`
         // includes a newer compaction, this scan does not cover `compacted_bytes`.
-        let mut is_complete = state.compacted == compacted;
+        if outcome == RewriteOutcome::Settled && state.compacted == compacted {
+            self.compacted_bytes_at_last_scan.store(compacted_bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Groups neighbouring files of `values`, and rewrites each group that is worth it. If one
+    /// rewrite fails, the others are still tried, and the outcome is `Failed`.
+    fn scan_and_rewrite_values(
+        &self,
+        compacted: i64,
+        thoroughness: Thoroughness,
+    ) -> Result<RewriteOutcome, Fault> {
         // A thorough run may be short of space. Its limit is 0, so that it merges no files.
         let bytes_max =
             if thoroughness == Thoroughness::Thrifty { self.engine().file_bytes_max() } else { 0 };
         let mut files = self.engine().files(Column::Values)?;
         files.sort_by(|one, other| one.first.cmp(&other.first));
 
-        // The run of neighbouring files that the next file may join.
+        let mut outcome = RewriteOutcome::Settled;
+        let mut finish_group = |group: Option<Rewrite>| -> Result<(), Fault> {
+            if self.rewrite_values(group)? == RewriteOutcome::Failed {
+                outcome = RewriteOutcome::Failed;
+            }
+            Ok(())
+        };
+        // The group that the next file may join.
         let mut neighbours: Option<Rewrite> = None;
         for span in files {
             let unreadable = self.unreadable_values(compacted, &span)?;
@@ -214,29 +239,23 @@ impl Store {
                 span.bytes < bytes_max / SMALL_SHARE && span.rows < MERGED_ROWS_MAX / SMALL_SHARE;
             let file = Rewrite { span, files: 1, unreadable, frees_space };
             if !frees_space && !is_small {
-                // The file stays as it is, and so ends the run of neighbours.
-                let ended_run = neighbours.take();
-                is_complete &= self.rewrite_values(ended_run)? != RewriteOutcome::Failed;
+                // The file stays as it is, and so ends the group.
+                finish_group(neighbours.take())?;
             } else if let Some(neighbours) = &mut neighbours
                 && neighbours.can_join(&file, bytes_max)
             {
                 neighbours.join(file);
             } else {
-                let ended_run = neighbours.replace(file);
-                is_complete &= self.rewrite_values(ended_run)? != RewriteOutcome::Failed;
+                finish_group(neighbours.replace(file))?;
             }
         }
-        is_complete &= self.rewrite_values(neighbours)? != RewriteOutcome::Failed;
-        if is_complete {
-            self.compacted_bytes_at_last_scan.store(compacted_bytes, Ordering::Relaxed);
-        }
-        Ok(())
+        finish_group(neighbours)?;
+        Ok(outcome)
     }
 
     /// Rewrites the column `history` if enough of its rows are unreadable. This is often
     /// unnecessary, because RocksDB's own compactions drop these rows too.
     fn reclaim_history(&self, thoroughness: Thoroughness, state: &StateRow) -> Result<(), Fault> {
-        // `dead` counts all versions that were ever overwritten or deleted.
         let readable_rows = state.totals.dead.rows.abs_diff(state.totals.forgotten.rows);
         let rows = self.rows_in_files(Column::History)?;
         if thoroughness.should_rewrite(rows.saturating_sub(readable_rows), rows) {
@@ -253,7 +272,7 @@ impl Store {
     fn rewrite_values(&self, rewrite: Option<Rewrite>) -> Result<RewriteOutcome, Fault> {
         let due = rewrite.filter(|it| it.frees_space || it.files >= SMALL_FILES_MIN);
         let Some(Rewrite { span, mut unreadable, .. }) = due else {
-            return Ok(RewriteOutcome::Skipped);
+            return Ok(RewriteOutcome::Settled);
         };
         // The keys may be out of order: files overlap if a replay of the log has written the same
         // values again.
@@ -268,7 +287,7 @@ impl Store {
             batch.delete(Column::Garbage, &[position]);
         }
         self.engine().write(&batch)?;
-        Ok(RewriteOutcome::Done)
+        Ok(RewriteOutcome::Settled)
     }
 
     /// Returns the keys of the values in `file` whose versions were overwritten or deleted at the

@@ -14,7 +14,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use super::server_name::unmasked;
 use super::x509::{ALGORITHMS, Certificate, Refusal, Role, Trust};
 
-type Signed = Result<HandshakeSignatureValid, Error>;
+type SignatureResult = Result<HandshakeSignatureValid, Error>;
 
 tokio::task_local! {
     /// Why the current handshake has refused a certificate. It is passed outside of rustls, because
@@ -36,7 +36,7 @@ fn refuse(refusal: Refusal) -> Error {
     kind.into()
 }
 
-/// Verifies callers.
+/// Verifies the certificates of callers, which are clients or other members.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     trust: Arc<Trust>,
@@ -66,7 +66,7 @@ pub(super) struct AnyServer;
 /// Verifies a handshake signature of TLS 1.2 with the key of the certificate `der`. The function of
 /// rustls is not used, because it parses the certificate with webpki, which refuses X.509 version
 /// 1.
-fn verify_tls12(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> Signed {
+fn verify_tls12(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> SignatureResult {
     let of_scheme = ALGORITHMS.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
     let algorithms = of_scheme.map(|(_, algorithms)| *algorithms).unwrap_or_default();
     let key = Certificate::parse(der).map_err(refuse)?.key;
@@ -77,7 +77,7 @@ fn verify_tls12(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> S
     }
 }
 
-fn verify_tls13(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> Signed {
+fn verify_tls13(message: &[u8], der: &[u8], signed: &DigitallySignedStruct) -> SignatureResult {
     let key = Certificate::parse(der).map_err(refuse)?.key;
     rustls::crypto::verify_tls13_signature_with_raw_key(message, &key.der, signed, &ALGORITHMS)
 }
@@ -91,7 +91,7 @@ macro_rules! verify_signatures {
             message: &[u8],
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
-        ) -> Signed {
+        ) -> SignatureResult {
             let unmasks: fn(&Self) -> bool = $unmasks;
             let message = if unmasks(self) { unmasked(message) } else { Cow::Borrowed(message) };
             verify_tls12(&message, certificate, signed)
@@ -102,7 +102,7 @@ macro_rules! verify_signatures {
             message: &[u8],
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
-        ) -> Signed {
+        ) -> SignatureResult {
             verify_tls13(message, certificate, signed)
         }
 

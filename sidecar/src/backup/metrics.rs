@@ -30,6 +30,7 @@ impl Default for BackupMetrics {
         };
         let failures = opts("failures_total", "Failed attempts of this member, by kind.");
         let failures = IntCounterVec::new(failures, &["kind"]).expect(VALID);
+        // Create each series, so that it is reported as 0 before the first failure.
         for step in BackupStep::ALL {
             failures.with_label_values(&[step.name()]).reset();
         }
@@ -78,7 +79,8 @@ impl BackupMetrics {
     pub(super) fn show(&self, state: &BackupState) {
         self.enabled.set(u8::from(state.url.is_some()).into());
         self.is_uploader.set(u8::from(state.is_uploader).into());
-        if state.is_listed {
+        let are_times_known = state.is_listed;
+        if are_times_known {
             set_time(&self.backup_time, state.backup_ms);
             set_time(&self.log_time, state.log_ms);
             set_time(&self.verified_time, state.verified_ms);

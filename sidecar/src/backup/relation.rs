@@ -9,6 +9,8 @@ use metastore_messages::admin::LogEntry;
 use super::head::{Head, Tip};
 use super::member::{Consistency, Log};
 
+const UNKNOWN_CHECKSUM: Id = Id(0);
+
 /// How a member's log relates to a stored entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Relation {
@@ -75,7 +77,7 @@ pub(super) fn read_after(
     term: Option<u64>,
     consistency: Consistency,
 ) -> Result<Following> {
-    let is_other_term = |members_term: u64| term.is_some_and(|term| term != members_term);
+    let is_other_term = |term_of_member: u64| term.is_some_and(|term| term != term_of_member);
     let mut response = log.read_log(position.index, consistency)?;
     // Only a linearizable read can tell a member that lags from a cluster that lacks the entry.
     if response.applied_index < position.index && consistency == Consistency::Local {
@@ -85,9 +87,9 @@ pub(super) fn read_after(
     let is_linearized = response.is_linearized();
 
     // The response begins with the entry at `position`, if the member has that entry.
-    let members_entry =
+    let entry_of_member =
         if response.entries.is_empty() { None } else { Some(entry(response.entries.remove(0))) };
-    let relation = match &members_entry {
+    let relation = match &entry_of_member {
         Some(it) if is_other_term(it.term) || !position.agrees_with(it.position().checksum) => {
             Relation::Differs
         }
@@ -96,9 +98,9 @@ pub(super) fn read_after(
         // history would have included it.
         None if applied_index < position.index && is_linearized => Relation::Differs,
         None if applied_index < position.index => Relation::Behind,
-        // The backup has no checksum, because its member's log began just after this entry. Only
-        // the term can be compared, which is done below.
-        None if position.checksum == Id(0) => Relation::Continues,
+        // The position is that of a backup whose member's log began just after this entry, so the
+        // checksum is unknown. Only the term can be compared, which is done below.
+        None if position.checksum == UNKNOWN_CHECKSUM => Relation::Continues,
         None => Relation::Gone,
     };
 

@@ -269,7 +269,7 @@ impl Member {
     /// Deletes what a compaction made unreadable. The record of the compaction must be durable.
     pub(crate) fn reclaim(&self, compacted: i64, how: Thoroughness) -> Result<(), Fault> {
         // This thread also runs the watchers, so it cannot wait for their holds.
-        self.store.reclaim_after(std::time::Duration::ZERO, compacted, how)
+        self.store.reclaim_with_timeout(std::time::Duration::ZERO, compacted, how)
     }
 }
 

@@ -2,7 +2,9 @@
 //! host.
 //!
 //! A *move in* replaces etcd with metastore, and a *move out* does the opposite. An *undo* returns
-//! to etcd's data from before the move in. The [`Record`] is this host's saved progress.
+//! to etcd's data from before the move in. The [`Record`] is this host's saved progress. Its
+//! *sources* are the members of the cluster that is being replaced, and its *targets* are the
+//! members of the cluster that replaces it.
 
 use std::path::Path;
 
@@ -23,14 +25,16 @@ use crate::rules::{
 
 /// A placeholder name for the members that may have been added since the move in. It is used if
 /// metastore's member list cannot be read, and the operator can pass it to `--assume-stopped`.
-const ADDED: &str = "added-members";
+const ADDED_MEMBERS: &str = "added-members";
 
 /// The facts of this host alone.
 pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> {
-    let metastore = host.local(Server::Metastore)?;
-    let etcd = host.local(Server::Etcd)?;
+    let metastore = host.state_of(Server::Metastore)?;
+    let etcd = host.state_of(Server::Etcd)?;
     let service = host.service(Server::Metastore).ok();
-    let has_metastore_served = metastore.has_data && !service.is_some_and(is_unused);
+    let is_restored_but_unused = service.is_some_and(has_restore_marker);
+    let has_metastore_served = metastore.has_data && !is_restored_but_unused;
+    // A member that has run without data was waiting for the data of the cluster that it joins.
     let has_begun_to_join = !metastore.has_data && service.is_some_and(has_run);
     let mut facts = Facts {
         route: host.route,
@@ -50,7 +54,7 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
         assumed_stopped: Vec::new(),
     };
     facts.record = current_record(host, stored, &facts);
-    // If metastore runs again, an earlier `undo stop` no longer counts.
+    // The command `undo stop` sets `is_halted`. That no longer counts if metastore runs again.
     if metastore.runs
         && let Some(record) = &mut facts.record
     {
@@ -61,7 +65,7 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
 
 /// Whether the store still has the marker that a restore leaves. Core removes it before it first
 /// serves clients.
-fn is_unused(metastore: &Service) -> bool {
+fn has_restore_marker(metastore: &Service) -> bool {
     metastore.data.join(Name::State).join(Name::Restored).exists()
 }
 
@@ -88,11 +92,7 @@ pub(super) fn has_etcd_served(host: &Host, record: &Record) -> bool {
 /// and etcd is stopped.
 fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<Record> {
     let has_moved = (facts.metastore.has_data || facts.metastore.runs) && !facts.etcd.runs;
-    let records_etcd_as_server = stored.as_ref().is_none_or(|record| match record.direction {
-        Direction::In => matches!(record.stage, Stage::Idle | Stage::Prepared),
-        Direction::Out => record.stage == Stage::Started,
-    });
-    if has_moved && records_etcd_as_server {
+    if has_moved && stored.as_ref().is_none_or(says_that_etcd_serves) {
         let details = stored.map_or_else(Details::default, |record| record.details);
         return record_from_settings(host, Server::Metastore, Stage::Started, details);
     }
@@ -100,6 +100,14 @@ fn current_record(host: &Host, stored: Option<Record>, facts: &Facts) -> Option<
         return record_from_settings(host, Server::Etcd, Stage::Idle, Details::default());
     }
     stored
+}
+
+/// Whether, according to the record, no move in has begun or a move out has finished.
+fn says_that_etcd_serves(record: &Record) -> bool {
+    match record.direction {
+        Direction::In => matches!(record.stage, Stage::Idle | Stage::Prepared),
+        Direction::Out => record.stage == Stage::Started,
+    }
 }
 
 /// Builds the record of a move in, or returns `None` if the settings of `server` cannot be read.
@@ -125,8 +133,8 @@ fn record_from_settings(
 }
 
 /// Like [`add_remote_facts`], but also probes the members that are listed only in the stopped
-/// metastore's data. That requires reading the whole store, so it is not done merely to give
-/// advice.
+/// metastore's data. That requires reading the whole store, so a caller that only advises the
+/// operator on the next step should not use it.
 pub(super) fn add_facts_for_undo(host: &Host, request: &Request, facts: &mut Facts) -> Result<()> {
     let mut unreadable = None;
     if let Some(record) = &mut facts.record
@@ -138,10 +146,10 @@ pub(super) fn add_facts_for_undo(host: &Host, request: &Request, facts: &mut Fac
     }
     add_remote_facts(host, request, facts)?;
     if let Some(refusal) = unreadable
-        && !request.assumed_stopped.iter().any(|name| name == ADDED)
+        && !request.assumed_stopped.iter().any(|name| name == ADDED_MEMBERS)
     {
         let cause = format!("metastore's member list cannot be read: {}", refusal.reason);
-        let added = Other { name: ADDED.to_owned(), seen: Seen::Unknown(cause) };
+        let added = Other { name: ADDED_MEMBERS.to_owned(), seen: Seen::Unknown(cause) };
         facts.sources.push(added.clone());
         facts.targets.push(added);
     }
@@ -174,7 +182,7 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
         facts.is_undone_elsewhere = is_undone_elsewhere(host, record);
     }
     if host.route == Route::Kubeadm {
-        facts.api_servers = api_servers(record)?;
+        facts.api_servers = probe_api_servers(record)?;
     }
     for other in facts.sources.iter_mut().chain(&mut facts.targets).chain(&mut facts.api_servers) {
         if matches!(other.seen, Seen::Unknown(_)) && request.assumed_stopped.contains(&other.name) {
@@ -186,7 +194,10 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
     // has every entry that was committed before the other members stopped.
     let source = record.direction.source();
     if reads_cluster(request.step, facts) {
-        let view = host.service(source).and_then(Client::connect).and_then(|client| client.view());
+        let view = host
+            .service(source)
+            .and_then(Client::connect)
+            .and_then(|client| client.linearizable_members());
         facts.view = Some(view.map_err(|refusal| refusal.reason));
     }
     Ok(())
@@ -215,8 +226,8 @@ fn refresh_members(host: &Host, server: Server, step: Step, facts: &mut Facts) {
     let Some(record) = &mut facts.record else { return };
     let known = match record.stage {
         Stage::Started if server == record.direction.target() => &mut record.targets,
-        // A cancel saves the record. With a refreshed list, the hosts could disagree about which
-        // member's data is converted.
+        // A migration converts the data of one member, which each host derives from the list. A
+        // cancel saves the record, so after a refresh the hosts could disagree about that member.
         Stage::Idle if step == Step::Cancel => return,
         Stage::Idle if server == record.direction.source() => &mut record.sources,
         _ => return,
@@ -239,9 +250,12 @@ fn is_undone_elsewhere(host: &Host, record: &Record) -> Option<bool> {
     (!ids.is_empty()).then(|| ids.contains(&own))
 }
 
-fn api_servers(record: &Record) -> Result<Vec<Other>> {
+/// Probes the Kubernetes API server on the host of each source member. All are assumed to use the
+/// same port as this host's.
+fn probe_api_servers(record: &Record) -> Result<Vec<Other>> {
     let (_address, port) = pods::api_server()?;
-    let port = port.parse().on("read the port in", manifest::active_path(manifest::API_SERVER))?;
+    let manifest_path = manifest::active_path(manifest::API_SERVER);
+    let port = port.parse().on("read the port in", manifest_path)?;
     let own = if pods::is_running(manifest::API_SERVER)? { Seen::Open } else { Seen::Stopped };
     let look = |member: &Member| Other {
         name: member.name.clone(),

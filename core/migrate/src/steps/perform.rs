@@ -58,7 +58,7 @@ impl Performer<'_> {
             Action::Switch(Direction::Out) => switch::to_etcd(self.host),
             Action::RequireUnusedEtcd => self.require_unused_etcd(),
             Action::SwitchBack => switch::back_to_metastore(self.host, self.record()?),
-            Action::Revert => switch::revert(self.host),
+            Action::Revert => switch::undo_move_in(self.host),
             Action::StopApiServer => pods::stop(manifest::API_SERVER),
             Action::StartApiServer => kubeadm::start_api_server(self.host),
         }
@@ -80,7 +80,7 @@ impl Performer<'_> {
         if self.host.route == Route::Kubeadm && server == Server::Etcd {
             kubeadm::save_etcd_manifest(self.host)?;
         }
-        let was_running = self.host.local(server)?.runs;
+        let was_running = self.host.state_of(server)?.runs;
         if let Err(failure) = self.host.stop(server) {
             // A permanent stop writes files, which fails on a full or read-only disk. An undo must
             // stop metastore anyway, so it tries a stop that writes nothing.

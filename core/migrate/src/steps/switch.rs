@@ -3,7 +3,8 @@
 //!
 //! No store is deleted: it is *set aside*, which means moved into a subdirectory `left.*/old`.
 //! Unless metastore has its own systemd units, both servers use the same data directory, and a
-//! drop-in for `etcd.service` or kubeadm's manifest decides which of them runs.
+//! drop-in for `etcd.service` or kubeadm's manifest decides which of them runs. While metastore
+//! runs in etcd's place, etcd's directory `member` is kept as `member.old` ([`OLD_MEMBER`]).
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -50,34 +51,36 @@ pub(super) fn identity_inode(directory: &Path) -> Option<u64> {
 
 /// Reverts [`to_etcd`]: sets etcd's data aside, and puts metastore's store and configuration back.
 ///
-/// etcd's data from before the migration to metastore stays aside, because its log may have been
-/// replaced.
+/// `member.old` is not brought back. If etcd has a separate `--wal-dir`, [`to_etcd`] may have
+/// replaced the log that belongs to it.
 pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
     let details = &record.details;
     let etcd = host.service(Server::Etcd)?;
     let metastore = host.service(Server::Metastore)?;
     files::remove_scratch(&etcd.data)?;
-    set_etcds_data_aside(etcd)?;
+    set_etcd_data_aside(etcd)?;
     if !has_store(&metastore.data) {
         bring_own_store_back(metastore, details.identity_inode)?;
     }
-    let text = details.cores_configuration.as_deref().unwrap_or_default();
+    let drop_in_or_manifest = details.metastore_configuration.as_deref().unwrap_or_default();
     match host.route {
         Route::OwnUnits => Ok(()),
-        Route::EtcdUnit => write_drop_in(text),
-        Route::Kubeadm => files::write(&manifest::stopped_path(manifest::ETCD), text, 0o600),
+        Route::EtcdUnit => write_drop_in(drop_in_or_manifest),
+        Route::Kubeadm => {
+            files::write(&manifest::stopped_path(manifest::ETCD), drop_in_or_manifest, 0o600)
+        }
     }
 }
 
-/// Sets aside etcd's data from before the migration, and the data that was restored for etcd. If
-/// an interrupted switch has moved only a part of the data, the rest is moved too.
-fn set_etcds_data_aside(etcd: &Service) -> Result<()> {
-    let is_restored = etcd.member_directory().is_dir();
-    let is_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
+/// Sets aside `member.old`, and the directory `member` that was restored for etcd. If [`to_etcd`]
+/// was interrupted while it set metastore's store aside, the rest of that store is moved too.
+fn set_etcd_data_aside(etcd: &Service) -> Result<()> {
+    let has_restored_member = etcd.member_directory().is_dir();
+    let is_store_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
     files::set_aside(&etcd.data, |name| {
-        name == OLD_MEMBER
-            || (is_restored && name == Name::EtcdMember.as_str())
-            || (is_half_moved && is_data(name))
+        let is_restored_member = has_restored_member && name == Name::EtcdMember.as_str();
+        let is_rest_of_store = is_store_half_moved && is_data(name);
+        name == OLD_MEMBER || is_restored_member || is_rest_of_store
     })?;
     Ok(())
 }
@@ -99,14 +102,15 @@ fn bring_own_store_back(metastore: &Service, inode: Option<u64>) -> Result<()> {
 
 /// Undoes a migration to metastore: sets metastore's store aside, and puts etcd's earlier data and
 /// configuration back.
-pub(super) fn revert(host: &Host) -> Result<()> {
+pub(super) fn undo_move_in(host: &Host) -> Result<()> {
     if host.route == Route::OwnUnits {
         return set_own_store_aside(host.service(Server::Metastore)?);
     }
     let etcd = host.service(Server::Etcd)?;
     let old = etcd.data.join(OLD_MEMBER);
     if host.route == Route::Kubeadm {
-        kubeadm::restore_etcd_manifest(host, old.exists())?;
+        let has_old_member = old.exists();
+        kubeadm::restore_etcd_manifest(host, has_old_member)?;
     }
     if has_database(&old) {
         files::set_aside(&etcd.data, is_data)?;

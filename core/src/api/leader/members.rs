@@ -26,7 +26,7 @@ use crate::api::auth::audit::Actor;
 use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::transport::{
-    RESPONSE_TIMEOUT, call_with_timeout, handshake, may_be_of_original, peer_errors,
+    RESPONSE_TIMEOUT, call_with_timeout, handshake, may_lead_to_original_cluster, peer_errors,
 };
 use crate::api::worker::context::Context;
 use crate::api::worker::proposals::{AS_MEMBER, ProposeOptions};
@@ -403,7 +403,7 @@ fn check_no_original(context: &Context, request: &MembersRequest) -> Result<(), 
         others.filter(|other| !context.is_connected(other.id) && !other.is_at(&request.peer_urls));
     // A new pod dials only the pods of its StatefulSet.
     let is_of_original =
-        |url| settings.pod.is_none() && may_be_of_original(url, &former, &settings);
+        |url| settings.pod.is_none() && may_lead_to_original_cluster(url, &former, &settings);
     let original = absent.find(|member| member.peer_urls.iter().any(is_of_original));
     let Some(Member { id, .. }) = original else { return Ok(()) };
     Err(Status::failed_precondition(format!(

@@ -18,13 +18,16 @@ const TOP: usize = 10;
 /// Seconds over which the calls and bytes of a client are averaged.
 const SPAN: usize = 10;
 /// The use of each rate limit is measured once in this many seconds.
-const RULE_SECONDS: u64 = 5;
+const RATE_LIMIT_MEASURE_SECONDS: u64 = 5;
 /// Refusals are counted over the last six periods of ten seconds, including the current one.
 const REFUSAL_PERIODS: usize = 6;
 const REFUSAL_PERIOD_SECONDS: u64 = 10;
 /// A client is reported as having lagging watchers only after this many seconds of lag, so that a
 /// new watcher that merely catches up does not count.
 const LAGGING_SECONDS: u64 = 3;
+/// A lag has ended if it was not reported for more than this many samples. The workers report once
+/// a second, so a single sample may miss a report.
+const LAG_GAP_SECONDS_MAX: u64 = 2;
 /// The most clients that are logged in one second.
 const LINES_MAX: usize = 10;
 
@@ -57,7 +60,7 @@ pub struct Busiest {
 struct History {
     /// The number of samples so far.
     seconds: u64,
-    /// When the use of the rules was measured last.
+    /// When the use of the rate limits was measured last.
     measured_at: Duration,
     clients: HashMap<ClientName, ClientHistory>,
 }
@@ -67,7 +70,7 @@ struct History {
 struct ClientHistory {
     last_seen_second: u64,
     /// A ring buffer of the client's totals at the last samples. The newest is at `second % SPAN`.
-    sums: [Used; SPAN],
+    totals: [Used; SPAN],
     /// All calls that were refused so far.
     refused: u64,
     /// The value of `refused` before each period; the oldest comes first.
@@ -77,7 +80,7 @@ struct ClientHistory {
     /// The earliest second in which the client may be logged again.
     next_log_second: u64,
     lagged: Option<Lag>,
-    listed: Option<Listed>,
+    listed: Option<RangeRead>,
 }
 
 /// A time in which a watcher of the client has lagged.
@@ -87,9 +90,9 @@ struct Lag {
     last_second: u64,
 }
 
-/// A range that the client has listed.
+/// A range of keys that the client has read.
 #[derive(Debug)]
-struct Listed {
+struct RangeRead {
     first_key: Arc<[u8]>,
     second: u64,
 }
@@ -108,7 +111,7 @@ impl Busiest {
             tracing::warn!(client, calls, "calls of a client were refused: too many requests");
         }
         *self.top.lock() = busiest(uses);
-        if second.is_multiple_of(RULE_SECONDS) {
+        if second.is_multiple_of(RATE_LIMIT_MEASURE_SECONDS) {
             let now = limiter::now();
             rates.measure(now - past.measured_at);
             past.measured_at = now;
@@ -131,7 +134,7 @@ impl History {
         let span_ago = history.replace_oldest_totals(used, second);
         history.record_refusals(refused, second);
         history.record_lag(client, second);
-        history.record_listed(client, second);
+        history.record_range_read(client, second);
 
         let per_second = |now: u64, before: u64| now.saturating_sub(before) / SPAN as u64;
         let [refused_before, ..] = history.refused_before;
@@ -171,7 +174,7 @@ impl ClientHistory {
     fn new(used: Used) -> Self {
         Self {
             last_seen_second: 0,
-            sums: [used; SPAN],
+            totals: [used; SPAN],
             refused: 0,
             refused_before: [0; REFUSAL_PERIODS],
             refused_in_log: 0,
@@ -184,7 +187,7 @@ impl ClientHistory {
     /// Stores the client's totals, and returns those of [`SPAN`] samples ago.
     fn replace_oldest_totals(&mut self, used: Used, second: u64) -> Used {
         let at = usize::try_from(second).unwrap_or_default() % SPAN;
-        self.sums.get_mut(at).map_or(used, |oldest| std::mem::replace(oldest, used))
+        self.totals.get_mut(at).map_or(used, |oldest| std::mem::replace(oldest, used))
     }
 
     /// Stores the client's total of refused calls, and begins a new period if one is due.
@@ -199,9 +202,7 @@ impl ClientHistory {
 
     /// Takes the client's report of a lagging watcher, which begins or extends a [`Lag`].
     fn record_lag(&mut self, client: &Client, second: u64) {
-        // Forget a lag that has not been reported for more than two samples. The workers report
-        // once a second, so a single sample may miss a report.
-        self.lagged.take_if(|lag| second - lag.last_second > 2);
+        self.lagged.take_if(|lag| second - lag.last_second > LAG_GAP_SECONDS_MAX);
         let has_lagged = client.has_lagged.swap(false, Ordering::Relaxed);
         if has_lagged {
             let first_second = self.lagged.map_or(second, |lag| lag.first_second);
@@ -210,10 +211,10 @@ impl ClientHistory {
     }
 
     /// Takes the range that the client has read since the last sample, and forgets an old one.
-    fn record_listed(&mut self, client: &Client, second: u64) {
+    fn record_range_read(&mut self, client: &Client, second: u64) {
         self.listed.take_if(|listed| second - listed.second >= SPAN as u64);
         if let Some(key) = client.listed.lock().take() {
-            self.listed = Some(Listed { first_key: key.into(), second });
+            self.listed = Some(RangeRead { first_key: key.into(), second });
         }
     }
 }

@@ -87,9 +87,9 @@ fn publish_conclusions(context: &Context, voters: Voters<'_>) {
 /// Records when lease renewals were last known to be served, here or by the leader.
 fn note_lease_renewer(context: &Context) {
     if is_renewing_leader(context, own_report(context)) || renews_at_source(context) {
-        context.readiness.note_renewer(Duration::ZERO);
+        context.readiness.note_keep_alives_served(Duration::ZERO);
     } else if let Some(leader) = renewing_leader(context) {
-        context.readiness.note_renewer(leader.disk_report_age());
+        context.readiness.note_keep_alives_served(leader.disk_report_age());
     }
 }
 

@@ -21,8 +21,8 @@ pub fn member_list(members: &[Member], index: u64, settings: &Settings) -> Membe
 
 fn configured_urls(member: &Member, settings: &Settings) -> Vec<String> {
     let Some(pod) = &settings.pod else {
-        let listed = settings.member.cluster.iter().find(|it| it.name == member.name);
-        return listed.map(|it| it.peer_urls.clone()).unwrap_or_default();
+        let configured = settings.member.cluster.iter().find(|it| it.name == member.name);
+        return configured.map(|it| it.peer_urls.clone()).unwrap_or_default();
     };
     // If the listed URL already names a pod of this StatefulSet, keep it. A URL built from this
     // pod's settings might have the wrong scheme (http or https).
@@ -38,7 +38,11 @@ fn configured_urls(member: &Member, settings: &Settings) -> Vec<String> {
 /// Whether the stored `url` may lead to the cluster from which this data directory was copied.
 /// `former` contains the URLs that were stored before the directory moved. A URL that is also in
 /// the settings is trusted, because the operator has chosen it.
-pub fn may_be_of_original(url: &String, former: &FormerUrls, settings: &Settings) -> bool {
+pub fn may_lead_to_original_cluster(
+    url: &String,
+    former: &FormerUrls,
+    settings: &Settings,
+) -> bool {
     let is_configured = match &settings.pod {
         Some(pod) => pod.ordinal_at(std::slice::from_ref(url)).is_some(),
         None => settings.member.cluster.iter().any(|it| is_among(url, &it.peer_urls)),

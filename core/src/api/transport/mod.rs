@@ -12,10 +12,11 @@ pub(super) mod peers;
 pub(super) mod pending;
 pub(super) mod protocol;
 pub(super) mod reach;
+pub(super) mod stall;
 
 pub(crate) use dial::with_cause;
 pub use dial::{RESPONSE_TIMEOUT, call_with_timeout, dial, handshake};
-pub use known::{may_be_of_original, member_list};
+pub use known::{may_lead_to_original_cluster, member_list};
 pub use peer::Peer;
 pub use peers::Peers;
 pub use pending::{CallerStream, PendingConnections};

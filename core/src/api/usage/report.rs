@@ -11,6 +11,8 @@ use crate::store::read::usage::Scanned;
 
 /// The number of most frequently written keys that a report lists.
 const HOTTEST: usize = 10;
+
+// The settings cannot depend on the domain crate, so they have their own copy of this limit.
 const _: () = assert!(DEPTH_MAX == metastore_settings::USAGE_DEPTH_MAX as usize);
 
 /// The writes and watchers of a running store, which a scan cannot show.
@@ -51,8 +53,8 @@ impl<'s> Activity<'s> {
     }
 }
 
-/// Builds the complete report, including the names of keys. The fields for the scan's timing are
-/// left unset.
+/// Builds the report on the prefixes, the largest keys and the most frequently written keys. The
+/// fields for the scan's timing are left unset.
 pub fn report(scanned: &Scanned, activity: Option<&Activity<'_>>) -> pb::UsageReport {
     let group_with_sizes = |name: &[u8], size: &Size| pb::KeyGroup {
         name: shown(name),

@@ -1,6 +1,10 @@
 //! Tracks whether this member can serve clients: whether its own linearizable reads complete
 //! (`read_probe.rs`), and whether it accepts connections. `docs/operations/monitoring.md` describes
 //! the consequences.
+//!
+//! It also records what is known about the cluster during a stall: whether the leader is
+//! overloaded, whether disks hang, and whether leases can still be renewed. `dismissal.rs` decides
+//! whether this member then ends the streams of its clients.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,8 +19,8 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 /// A listener's failure to accept connections is reported only after it has lasted this long, so
 /// that a short burst of connections is ignored.
 const NOT_ACCEPTING_MIN: Duration = Duration::from_secs(2);
-/// A listener that cannot accept connections reports that more often than this. After a longer gap,
-/// the failure counts as ended.
+/// A listener repeats its report while it cannot accept connections. If no report has arrived for
+/// this long, the failure counts as ended.
 const NOT_ACCEPTING_GAP: Duration = Duration::from_millis(500);
 /// The warning about refused connections lasts for this time.
 const REFUSAL_SHOWN: Duration = Duration::from_secs(60);
@@ -33,10 +37,12 @@ pub struct Readiness {
     refuses_keep_alives: AtomicBool,
     /// When the main thread last called [`Self::tick`].
     ticked_at: Mutex<Instant>,
-    overloaded_at: Mutex<Option<Instant>>,
+    /// When reads at the leader last waited behind writes.
+    leader_overloaded_at: Mutex<Option<Instant>>,
+    /// When the cluster was last found to be stalled by its disks.
     disks_stalled_at: Mutex<Option<Instant>>,
     /// When the leader or a standby's source last served keep-alives.
-    renewer_seen_at: Mutex<Option<Instant>>,
+    keep_alives_served_at: Mutex<Option<Instant>>,
     not_accepting: Mutex<Option<NotAccepting>>,
     last_refusal: Mutex<Option<Refusal>>,
 }
@@ -64,9 +70,9 @@ impl Readiness {
             is_stalled: AtomicBool::new(false),
             refuses_keep_alives: AtomicBool::new(false),
             ticked_at: Mutex::new(Instant::now()),
-            overloaded_at: Mutex::default(),
+            leader_overloaded_at: Mutex::default(),
             disks_stalled_at: Mutex::default(),
-            renewer_seen_at: Mutex::default(),
+            keep_alives_served_at: Mutex::default(),
             not_accepting: Mutex::default(),
             last_refusal: Mutex::default(),
         }
@@ -106,16 +112,15 @@ impl Readiness {
 
     /// Records that reads at the leader wait behind writes which it is applying.
     pub fn note_overload(&self) {
-        *self.overloaded_at.lock() = Some(Instant::now());
+        *self.leader_overloaded_at.lock() = Some(Instant::now());
     }
 
     pub fn is_leader_overloaded(&self) -> bool {
-        self.overloaded_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
+        self.leader_overloaded_at.lock().is_some_and(|at| at.elapsed() < self.timeout)
     }
 
-    /// Whether this member ends the keep-alive streams that require a leader. If it sends all its
-    /// clients away, it also ends the other keep-alive streams. In both cases, a stream stays open
-    /// if the member can forward its renewals.
+    /// Whether this member currently ends the keep-alive streams that require a leader, so that
+    /// their clients renew their leases at another member. This is reported to the other members.
     pub fn refuses_keep_alives(&self) -> bool {
         self.refuses_keep_alives.load(Relaxed)
     }
@@ -125,13 +130,13 @@ impl Readiness {
     }
 
     /// Records that the leader or a standby's source served keep-alives `age` ago.
-    pub fn note_renewer(&self, age: Duration) {
-        *self.renewer_seen_at.lock() = Instant::now().checked_sub(age);
+    pub fn note_keep_alives_served(&self, age: Duration) {
+        *self.keep_alives_served_at.lock() = Instant::now().checked_sub(age);
     }
 
     /// Whether the leader or a standby's source has served keep-alives within this time.
-    pub fn had_renewer(&self, within: Duration) -> bool {
-        self.renewer_seen_at.lock().is_some_and(|at| at.elapsed() < within)
+    pub fn were_keep_alives_served(&self, within: Duration) -> bool {
+        self.keep_alives_served_at.lock().is_some_and(|at| at.elapsed() < within)
     }
 
     /// Records that the whole cluster is stalled: a majority of the voters responds, but cannot

@@ -66,7 +66,7 @@ struct ListedBurst {
 }
 
 impl Listing {
-    /// `command` returns the line that goes back to a revision.
+    /// `command` returns the `undo` command line that restores the keys as they were at a revision.
     pub(super) fn new(
         prefix: &[u8],
         covered: &Covered,
@@ -82,12 +82,12 @@ impl Listing {
             to_revision: burst.first.revision - 1,
             command: command(burst.first.revision - 1),
         };
-        let newest: Vec<_> = bursts.newest().map(listed).collect();
+        let listed_bursts: Vec<_> = bursts.newest().map(listed).collect();
         Self {
             prefix: shown(prefix),
             covered: Span::new(covered.first, covered.last, clock),
-            omitted: bursts.count - newest.len() as u64,
-            bursts: newest,
+            omitted: bursts.count - listed_bursts.len() as u64,
+            bursts: listed_bursts,
             leased: bursts.leased,
             warnings: covered.warnings.clone(),
             backups_command: None,

@@ -445,7 +445,7 @@ mod tests {
         let kept = reader.keep();
         reader.status.make_visible(9, 5);
         store
-            .reclaim_after(std::time::Duration::ZERO, 5, crate::store::Thoroughness::Thrifty)
+            .reclaim_with_timeout(std::time::Duration::ZERO, 5, crate::store::Thoroughness::Thrifty)
             .unwrap();
         let is_readable = |revision: i64| {
             let query = Range::of(KeyRange::all());

@@ -59,7 +59,7 @@ fn batch(reader: &Reader, revision: i64, spilled: Option<i64>) -> EventBatch {
     let key = spilled.map(key);
     footprint.add(key.iter().zip(&key));
     let events = Vec::new();
-    let hold = reader.hold();
+    let hold = reader.hold_events();
     EventBatch { events, entry_bytes: 0, revision, is_spilled: spilled.is_some(), footprint, hold }
 }
 
@@ -160,7 +160,7 @@ fn a_large_delete_makes_only_its_watchers_lag_and_holds_their_events() {
         assert!(!hub.is_live(touched) && hub.is_live(other));
         reader.status.make_visible(10, 8);
         if is_over {
-            reader.store.reclaim_after(Duration::ZERO, 8, Thoroughness::Thrifty).unwrap();
+            reader.store.reclaim_with_timeout(Duration::ZERO, 8, Thoroughness::Thrifty).unwrap();
             assert_eq!(hub.catch_up(&reader, &|_| true).unwrap().compacted, [(touched, 8)]);
             continue;
         }

@@ -16,7 +16,8 @@ use metastore_settings::Settings;
 
 use crate::raft::LogStore;
 use crate::replica::remain_alone;
-use crate::server::open::{self, Entries, Opening};
+use crate::server::log_commands::{Entries, commands_after};
+use crate::server::open::{self, Opening};
 use crate::store::Recovered;
 use crate::store::directory::{Name, Record};
 
@@ -41,7 +42,7 @@ pub(crate) fn compare_with_backups(
     let backup_url = settings.backup.url.as_ref()?;
     let repository = Repository::open(backup_url);
     let ask = move |repository: &Repository| repository.archive(cluster_id).newest();
-    match repository.and_then(|it| it.within(BACKUPS_TIMEOUT, ask)) {
+    match repository.and_then(|it| it.run_with_timeout(BACKUPS_TIMEOUT, ask)) {
         Ok(Some(newest)) if newest.revision > revision => Some(format!(
             "this member's data has revision {revision}, and the object store has revision {}: a forced \
              recovery drops the writes in between, unless this member's log has them; to keep them, restore {}",
@@ -83,7 +84,7 @@ pub(crate) fn recover(opening: &Opening) -> Result<(), Fault> {
 
 /// The members that the entries after `applied` would add.
 fn added_after(log: &mut dyn LogStore, applied: u64) -> Result<Vec<u64>, Fault> {
-    open::commands_after(log, applied, Entries::OfMembers, |command| match command {
+    commands_after(log, applied, Entries::OfMembers, |command| match command {
         Command::ChangeMember(MemberChange::Add(member)) => Some(member.id),
         _ => None,
     })

@@ -14,6 +14,7 @@ use super::resync::{self, BESIDE_SNAPSHOT, SnapshotSource};
 use super::transfer::FetchError;
 use crate::api::transport::{call_with_timeout, dial, peer_errors};
 use crate::server::open::{self, FirstMembers, Opening};
+use crate::server::snapshot_install::create_from_snapshot;
 use crate::store::columns::FORMAT;
 use crate::store::directory::Identity;
 
@@ -125,5 +126,5 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
     let applied_and_members =
         source.fetch_snapshot(settings, request, on_begin, never_give_up).await?;
     let identity = Identity { format: FORMAT, cluster_id, member_id: id, name: name.to_owned() };
-    Ok(open::adopt(opening, applied_and_members, &identity)?)
+    Ok(create_from_snapshot(opening, applied_and_members, &identity)?)
 }

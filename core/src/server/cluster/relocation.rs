@@ -21,7 +21,9 @@ use tokio::time::timeout;
 
 use crate::api::Context;
 use crate::api::peer::{LatestCall, ask_if_removed};
-use crate::api::transport::{RESPONSE_TIMEOUT, handshake, may_be_of_original, member_list};
+use crate::api::transport::{
+    RESPONSE_TIMEOUT, handshake, may_lead_to_original_cluster, member_list,
+};
 use crate::rpc::names::have_same_address;
 use crate::store::directory::{Incarnation, read_incarnation};
 
@@ -69,7 +71,7 @@ pub(super) fn snapshot_sources(
     urls: impl IntoIterator<Item = String>,
 ) -> Vec<String> {
     let former = at_start(settings, id, members);
-    urls.into_iter().filter(|url| !may_be_of_original(url, &former, settings)).collect()
+    urls.into_iter().filter(|url| !may_lead_to_original_cluster(url, &former, settings)).collect()
 }
 
 /// The URLs that are not dialled once the log is replayed.
@@ -119,7 +121,10 @@ fn unconfigured_urls(context: &Context) -> Vec<String> {
     let settings = context.settings();
     let members = context.replica.status.members();
     let stored = urls_of_others(&members, context.identity.member_id);
-    stored.into_iter().filter(|url| may_be_of_original(url, &FormerUrls::All, &settings)).collect()
+    stored
+        .into_iter()
+        .filter(|url| may_lead_to_original_cluster(url, &FormerUrls::All, &settings))
+        .collect()
 }
 
 /// Waits up to 3 s for a call that arrives at one of the URLs `own`, or that comes from a member at

@@ -2,6 +2,8 @@
 //!
 //! All sockets are bound early in the start, so that a second process fails at once. The metrics
 //! URLs begin to listen when the data is open, and the client URLs when the store can serve.
+//!
+//! A connection beyond the connection limit is still accepted, but may only carry a health probe.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,8 +27,9 @@ use crate::tls::{self, Connection, Side};
 
 /// The pause after a failed `accept`, so that a lasting error does not cause a busy loop.
 pub(crate) const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Connections in each stage of a TLS handshake, if core may open enough files.
-const HANDSHAKES_MAX: usize = 1024;
+/// A new TLS connection passes three *stages*: it waits for the ClientHello, for the end of the
+/// handshake, and for its first request (`handshake.rs`). This is the most connections in a stage.
+const STAGE_CONNECTIONS_MAX: usize = 1024;
 
 /// The sockets for the URLs of one setting. `variable` names that setting in error messages.
 pub(crate) struct Sockets {
@@ -35,19 +38,25 @@ pub(crate) struct Sockets {
     serves: Serves,
 }
 
-/// Binds the sockets for clients, and those for metrics.
-pub(crate) fn bind(listen: &ListenSettings) -> Result<(Vec<Sockets>, Vec<Sockets>), Fault> {
+/// The two sets of sockets, which begin to listen at different times.
+pub(crate) struct BoundSockets {
+    pub for_clients: Vec<Sockets>,
+    pub for_metrics: Vec<Sockets>,
+}
+
+/// Binds the sockets, but does not listen on them yet.
+pub(crate) fn bind(listen: &ListenSettings) -> Result<BoundSockets, Fault> {
     let bind = |urls: &[ListenUrl], variable, serves| {
         sockets::bind(urls, variable, listen).map(|bound| Sockets { bound, variable, serves })
     };
     // If HTTP has URLs of its own, the client URLs serve only gRPC.
     let serves = if listen.client_http_urls.is_empty() { Serves::Everything } else { Serves::Grpc };
-    let clients = vec![
+    let for_clients = vec![
         bind(&listen.client_urls, "METASTORE_LISTEN_CLIENT_URLS", serves)?,
         bind(&listen.client_http_urls, "METASTORE_LISTEN_CLIENT_HTTP_URLS", Serves::Http)?,
     ];
     let metrics = bind(&listen.metrics_urls, "METASTORE_LISTEN_METRICS_URLS", Serves::Metrics)?;
-    Ok((clients, vec![metrics]))
+    Ok(BoundSockets { for_clients, for_metrics: vec![metrics] })
 }
 
 /// The tasks that accept connections. Dropping it ends them, and removes the files of Unix sockets.
@@ -78,9 +87,8 @@ pub(crate) fn listen(
     acceptor.tasks.push(tokio::spawn(Arc::clone(&limit).evict_near_memory_limit()));
     context.replica.status.connections_max.store(connections_max, Ordering::Relaxed);
     threads.unauthenticated.limit_connections(connections_max);
-    // Each of the three stages may hold a quarter of the connections. Two stages are for unfinished
-    // handshakes, and one is for connections that have sent no request yet.
-    let stage_max = HANDSHAKES_MAX.min(connections_max / 4);
+    // Each of the three stages may hold at most a quarter of the connections.
+    let stage_max = STAGE_CONNECTIONS_MAX.min(connections_max / 4);
     let handshakes =
         tls::port(Side::Client).map(|port| Arc::new(Handshakes::new(Arc::clone(port), stage_max)));
     for Sockets { bound, variable, serves } in sockets {
@@ -97,7 +105,7 @@ pub(crate) fn listen(
                 acceptor.files.push(file);
             }
             if let Some(socket) = socket.tcp_socket() {
-                // A kernel without the option still serves the clients.
+                // Receive buffers start small. If the kernel refuses that, the socket still works.
                 drop(receive_buffer::start_small(&socket));
             }
             let listener = socket.into_listener().map_err(|error| match error.kind() {
@@ -134,12 +142,12 @@ impl Intake {
         memory: Arc<ConnectionMemory>,
         limit: Arc<ConnectionLimit>,
     ) -> Option<()> {
-        // A kernel without the option still serves the client.
+        // If the kernel cannot limit the unsent bytes, the connection still works.
         drop(socket.limit_unsent());
-        // A connection beyond the limit has no memory, and may only carry a health probe.
-        let is_probe = slot.memory.is_none();
+        let is_beyond_limit = slot.is_beyond_limit();
         let opening = async {
-            if is_probe {
+            if is_beyond_limit {
+                // `open_probe` gives up after a timeout, or if newer connections displace this one.
                 Box::pin(limit.open_probe(self.establish_probe(socket, &memory, &limit))).await?
             } else {
                 Box::pin(self.establish(socket)).await
@@ -179,6 +187,7 @@ impl Intake {
         }
         let mut connection = Connection::plain(socket);
         let is_http2 = connection.is_http2().await.ok()?;
+        // The connection leaves this thread's runtime, so that a serving thread can take it over.
         connection.detach().ok()?;
         Some(Established { connection, is_http2 })
     }
@@ -201,9 +210,10 @@ async fn accept(listener: Listener, intake: Arc<Intake>, limit: Arc<ConnectionLi
             }
         };
         let has_tls = intake.handshakes.is_some();
+        // Until its client has authenticated, a connection is charged to a separate memory budget.
         let memory = intake.threads.unauthenticated.connect(socket.address().ip().into(), has_tls);
         let slot = limit.admit(socket.address(), has_tls, &memory);
-        let is_beyond_limit = slot.memory.is_none();
+        let is_beyond_limit = slot.is_beyond_limit();
         opening.spawn(Arc::clone(&intake).hand_to_thread(socket, slot, memory, Arc::clone(&limit)));
         if has_tls || is_beyond_limit {
             // Let the handshakes under way proceed first. A flood of new connections then waits in

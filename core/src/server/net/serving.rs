@@ -15,7 +15,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::http1::Http1;
-use super::http2::{self, Accounting};
+use super::http2;
+use super::http2_accounting::Accounting;
 use super::mailboxes::Mailboxes;
 use super::unsent::BoundedWrites;
 use crate::api::auth::{Remote, Serves};
@@ -109,6 +110,10 @@ impl ConnectionSlot {
     pub(super) fn count(counter: &Arc<AtomicUsize>) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
         Self { counter: Arc::clone(counter), memory: None }
+    }
+
+    pub(super) fn is_beyond_limit(&self) -> bool {
+        self.memory.is_none()
     }
 }
 
@@ -304,7 +309,7 @@ impl Thread {
             remote.is_beyond_limit = slots.of_member.memory.is_none();
             remote.has_tls = stream.has_tls();
             let thread = Arc::clone(&self);
-            let remote = Arc::new(remote.served_only(serves));
+            let remote = Arc::new(remote.restricted_to(serves));
             if is_http2 {
                 tokio::spawn(thread.serve_http2(stream, remote, slots));
             } else {
@@ -401,8 +406,8 @@ fn accounting(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Accounting> {
     let buffers = Arc::new(budget.share(Held::Buffers, &remote.connection.client.memory));
     let connection_memory = Arc::clone(&remote.memory);
     let note_buffers = Box::new(move |bytes| connection_memory.note_buffers(bytes));
-    let resets_stalled = Box::new(move |stalled| {
-        let must_reset = remote.must_yield(&context.admission.memory, stalled);
+    let confirm_reset = Box::new(move |stalled| {
+        let must_reset = remote.must_be_reset(&context.admission.memory, stalled);
         if must_reset {
             context.telemetry.note_stall(remote.connection.address);
         }
@@ -412,7 +417,7 @@ fn accounting(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Accounting> {
         budget,
         buffers,
         note_buffers,
-        resets_stalled,
+        confirm_reset,
         last_unblocked: Mutex::new(None),
     })
 }

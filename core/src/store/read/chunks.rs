@@ -15,7 +15,7 @@ use metastore_domain::KeyRange;
 const CHUNK_KEYS_MAX: i64 = 256;
 /// When this many chunks are empty, they are merged into their predecessors.
 const EMPTY_CHUNKS_MAX: usize = 64;
-/// The chunks of a new group. A group with more than twice as many is divided.
+/// The number of chunks in a new group. A group with more than twice as many is divided.
 const GROUP_CHUNKS: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,8 +164,8 @@ impl Chunks {
     }
 
     /// Merges each empty chunk into its predecessor, if at least [`EMPTY_CHUNKS_MAX`] chunks are
-    /// empty. The first chunk always stays. Calls `on_removed` with the first key of each
-    /// removed chunk.
+    /// empty. The first chunk always stays. Calls `on_removed` with the first key of each removed
+    /// chunk.
     pub(super) fn merge_empty(&mut self, mut on_removed: impl FnMut(&[u8])) {
         if self.empty_chunks < EMPTY_CHUNKS_MAX {
             return;

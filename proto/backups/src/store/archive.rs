@@ -66,7 +66,8 @@ impl Archive {
         self.timeline.is_some()
     }
 
-    fn covers(&self, timeline: Id) -> bool {
+    /// Whether listings include the objects of `timeline`.
+    fn includes_timeline(&self, timeline: Id) -> bool {
         self.timeline.is_none_or(|only| only == timeline)
     }
 
@@ -88,7 +89,7 @@ impl Archive {
     /// Lists the backups, sorted by timeline and index. The last one is the newest.
     pub fn backups(&self) -> Result<Vec<BackupName>> {
         let mut backups = self.objects.list(BACKUPS, None, |it| BackupName::parse(&it.name))?;
-        backups.retain(|it| self.covers(it.timeline));
+        backups.retain(|it| self.includes_timeline(it.timeline));
         backups.sort_unstable();
         Ok(backups)
     }
@@ -104,26 +105,27 @@ impl Archive {
         let mut heartbeats = Vec::new();
         self.objects.visit(HEARTBEATS, None, |object| {
             if let Some(heartbeat) = Heartbeat::parse(&object.name)
-                && self.covers(heartbeat.timeline)
+                && self.includes_timeline(heartbeat.timeline)
             {
                 heartbeats.push(heartbeat);
             }
             renew()
         })?;
 
-        // The backups are listed after the log. Retention deletes a backup before its log, so a
-        // backup that is still listed had not lost its log when the log was listed.
         let mut segments = Sorter::default();
         self.objects.visit(LOG, None, |object| {
             if let Some(name) = SegmentName::parse(&object.name)
-                && self.covers(name.timeline)
+                && self.includes_timeline(name.timeline)
             {
-                let written_ms = if name.first_ms == 0 { object.modified_ms } else { 0 };
-                segments.add(Link { written_ms, ..Link::whole(name) });
+                segments.add(link_of(name, object.modified_ms));
             }
             renew()
         })?;
-        Ok(Catalog::new(self.backups()?, segments.finish()).with_heartbeats(heartbeats))
+
+        // The backups are listed after the log. Retention deletes a backup before its log, so a
+        // backup that is still listed had not lost its log when the log was listed.
+        let backups = self.backups()?;
+        Ok(Catalog::new(backups, segments.finish()).with_heartbeats(heartbeats))
     }
 
     /// Whether the newest timeline has got a backup, a segment or a heartbeat since `known` was
@@ -154,9 +156,11 @@ impl Archive {
     /// The highest revision of a backup, or at the end of a timeline's log.
     pub(super) fn highest_revision(&self) -> Result<i64> {
         let mut highest = self.backups()?.iter().map(|backup| backup.revision).max();
-        for timeline in self.objects.below(LOG).directories()?.into_iter().flat_map(Id::try_from) {
-            // The revision of the last segment may be unknown, or below that of another branch.
-            let segments = self.last_directory(timeline)?;
+        let directory_names = self.objects.below(LOG).directories()?;
+        for timeline in directory_names.into_iter().flat_map(Id::try_from) {
+            // The last segment alone is not enough. Its revision may be unknown, or the log may
+            // have been continued twice from one entry, and the other segment may be further on.
+            let segments = self.segments_of_last_directory(timeline)?;
             highest = highest.max(segments.iter().map(|segment| segment.revision).max());
         }
         Ok(highest.unwrap_or_default())
@@ -211,20 +215,22 @@ impl Archive {
         timeline: Id,
         known: Option<SegmentName>,
     ) -> Result<Option<SegmentName>> {
-        let search =
-            || Ok(self.last_directory(timeline)?.into_iter().max_by_key(SegmentName::path));
+        let search = || {
+            Ok(self.segments_of_last_directory(timeline)?.into_iter().max_by_key(SegmentName::path))
+        };
         let Some(known) = known.filter(|known| known.timeline == timeline) else {
             return search();
         };
-        if self.location().directory().is_none() {
-            return self.last_in(&format!("{LOG}/{timeline}"), Some(&known.path()));
+        let is_bucket = self.location().directory().is_none();
+        if is_bucket {
+            return self.last_segment_in(&format!("{LOG}/{timeline}"), Some(&known.path()));
         }
 
         // A file system cannot start a listing at a name, and would walk all directories. Only the
         // directory of `known` and the following ones are listed instead.
         let mut found = None;
         for directory in known.directories() {
-            let Some(last) = self.last_in(&directory, None)? else { break };
+            let Some(last) = self.last_segment_in(&directory, None)? else { break };
             found = Some(last);
         }
         if found.is_some() { Ok(found) } else { search() }
@@ -232,7 +238,7 @@ impl Archive {
 
     /// Lists the segments in the last non-empty directory of a timeline's log. Listing all of a
     /// long log would take minutes.
-    fn last_directory(&self, timeline: Id) -> Result<Vec<SegmentName>> {
+    fn segments_of_last_directory(&self, timeline: Id) -> Result<Vec<SegmentName>> {
         let log = format!("{LOG}/{timeline}");
         self.objects.check_root()?;
         let mut names = self.objects.below(&log).directories()?;
@@ -248,7 +254,8 @@ impl Archive {
         Ok(Vec::new())
     }
 
-    fn last_in(&self, directory: &str, after: Option<&str>) -> Result<Option<SegmentName>> {
+    /// Returns the segment whose path sorts last, among those below `directory` and `after` itself.
+    fn last_segment_in(&self, directory: &str, after: Option<&str>) -> Result<Option<SegmentName>> {
         let mut last = after.unwrap_or_default().to_owned();
         self.objects.visit(directory, after, |object| {
             if object.name > last && SegmentName::parse(&object.name).is_some() {
@@ -277,7 +284,7 @@ impl Archive {
         Ok((name, bytes))
     }
 
-    /// The name that the hash of a segment covers.
+    /// The segment's path with the cluster id. It is included in the segment's hash.
     pub(super) fn hashed_path(&self, name: &SegmentName) -> String {
         format!("{:x}/{}", self.cluster_id, name.path())
     }
@@ -316,9 +323,17 @@ impl Archive {
         [top].into_iter().chain(below).collect()
     }
 
-    /// Creates the repository's local directory. A process that has already seen the directory must
-    /// not call this: if the directory has vanished, its file system is no longer mounted.
+    /// Creates the local directory that contains the backups. A process that has already seen it
+    /// must not call this: if the directory has vanished, its file system is no longer mounted.
     pub fn create_root(&self) -> Result<()> {
         self.objects.create_root()
     }
+}
+
+/// Returns the catalog's entry for a segment whose object was written at `modified_ms`. That time
+/// is recorded only if the times in the segment's name are uncertain.
+fn link_of(segment: SegmentName, modified_ms: i64) -> Link {
+    let has_uncertain_times = segment.first_ms == 0;
+    let link = Link::whole(segment);
+    if has_uncertain_times { Link { written_ms: modified_ms, ..link } } else { link }
 }

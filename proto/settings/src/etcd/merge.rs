@@ -20,9 +20,10 @@ use crate::variable::Variable;
 pub(crate) struct Merge<'m> {
     pub(crate) known: &'m mut EffectiveValues,
     pub(crate) findings: &'m mut Findings,
-    /// Variables of the table whose value cannot be read.
+    /// The names of the `METASTORE_` variables whose value cannot be read.
     pub(crate) refused: &'m mut Vec<&'static str>,
-    /// Set if the YAML file is empty, so that it may have lost its `data-dir`.
+    /// The finding to report if nothing else sets the data directory. It is set if the YAML file is
+    /// empty, because the file may have lost its `data-dir`.
     pub(crate) lacks_data_dir: &'m mut Option<Finding>,
     /// etcd's `--wal-dir`.
     pub(crate) wal_dir: &'m mut Option<PathBuf>,
@@ -37,24 +38,13 @@ impl Merge<'_> {
         variables: Vec<Entry>,
         read_file: impl Fn(&Path) -> io::Result<String>,
     ) -> ConfigStyle {
-        // A variable that metastore ignores must not select etcd's defaults, which would move the
-        // data directory and turn compaction off.
-        let has_supported_variable = variables.iter().any(|entry| entry.flag.variable().is_some());
-        // If METASTORE_DATA_DIR is set, `ETCD_` variables do not select etcd's defaults either, so
-        // that an installation from an older release keeps its defaults.
-        let config_style = if flags.is_some() {
-            ConfigStyle::Flags
-        } else if has_supported_variable && !self.known.contains_key(DATA_DIR) {
-            ConfigStyle::Variables
-        } else {
-            ConfigStyle::Own
-        };
+        let config_style = self.style_without_file(flags.as_deref(), &variables);
 
         let is_config_file = |entry: &Entry| entry.flag.name == "config-file";
         let (paths, entries): (Vec<_>, Vec<_>) =
             variables.into_iter().chain(flags.into_iter().flatten()).partition(is_config_file);
-        // The reversal adds `--config-file` before `ETCD_CONFIG_FILE`, so the flag wins. As in
-        // etcd, giving both is not an error.
+        // The reversal adds `--config-file` first, and `ETCD_CONFIG_FILE` does not replace an
+        // existing value. As in etcd, giving both is not an error.
         for entry in paths.into_iter().rev() {
             self.add(entry, config_style);
         }
@@ -65,14 +55,34 @@ impl Merge<'_> {
             return config_style;
         };
 
-        // Like the `ETCD_` variables, the file does not select etcd's defaults if
-        // METASTORE_DATA_DIR is set.
-        let keeps_own_defaults =
-            config_style == ConfigStyle::Own && self.known.contains_key(DATA_DIR);
-        let config_style = if keeps_own_defaults { ConfigStyle::Own } else { ConfigStyle::Yaml };
+        let config_style = self.style_with_file(config_style);
         let content = read_file(Path::new(config_file.text()));
         self.add_config_file(&config_file, content, entries, config_style);
         config_style
+    }
+
+    /// Decides whether etcd's defaults or metastore's own apply, if there is no YAML file.
+    fn style_without_file(&self, flags: Option<&[Entry]>, variables: &[Entry]) -> ConfigStyle {
+        // A variable that metastore ignores must not select etcd's defaults, which would move the
+        // data directory and turn compaction off.
+        let has_supported_variable = variables.iter().any(|entry| entry.flag.variable().is_some());
+        // If METASTORE_DATA_DIR is set, `ETCD_` variables do not select etcd's defaults either, so
+        // that an installation from an older release keeps its defaults.
+        if flags.is_some() {
+            ConfigStyle::Flags
+        } else if has_supported_variable && !self.known.contains_key(DATA_DIR) {
+            ConfigStyle::Variables
+        } else {
+            ConfigStyle::Own
+        }
+    }
+
+    /// Decides the same if there is a YAML file. Like the `ETCD_` variables, the file does not
+    /// select etcd's defaults if METASTORE_DATA_DIR is set.
+    fn style_with_file(&self, style_without_file: ConfigStyle) -> ConfigStyle {
+        let keeps_own_defaults =
+            style_without_file == ConfigStyle::Own && self.known.contains_key(DATA_DIR);
+        if keeps_own_defaults { ConfigStyle::Own } else { ConfigStyle::Yaml }
     }
 
     /// Adds the keys of the YAML file. `entries` contains the flags and the `ETCD_` variables.
@@ -86,7 +96,7 @@ impl Merge<'_> {
         // The file disables all other entries except the root password, which Bitnami's image also
         // reads when there is a file.
         let (kept, silenced): (Vec<_>, Vec<_>) =
-            entries.into_iter().partition(|entry| entry.flag.is_of_bitnami());
+            entries.into_iter().partition(|entry| entry.flag.is_bitnami_root_password());
         for entry in silenced {
             let reason = "it has no effect beside a configuration file, as in etcd";
             self.findings.warning(entry.written.finding(reason, "move it into the file"));
@@ -211,9 +221,9 @@ fn find_same_setting<'k>(
     row: &Variable,
 ) -> Option<&'k Effective> {
     known.values().find(|existing| {
-        if entry.flag.is_of_bitnami() {
+        if entry.flag.is_bitnami_root_password() {
             // The password and its file are one setting. Only a `METASTORE_` variable counts here.
-            existing.variable.name.contains("ROOT_PASSWORD") && existing.written.is_none()
+            existing.variable.name.contains("ROOT_PASSWORD") && is_from_metastore_variable(existing)
         } else {
             existing.variable == row
         }
@@ -226,12 +236,16 @@ fn override_warning(existing: &Effective, entry: &Entry, row: &Variable) -> Opti
         return None;
     }
     let remedy = "remove one of the two";
-    let is_metastore_variable = existing.written.is_none();
     if entry.source != ValueSource::Flag {
         Some(entry.written.finding(format!("{} overrides it", existing.name()), remedy))
-    } else if is_metastore_variable {
+    } else if is_from_metastore_variable(existing) {
         Some(Finding::of_name(row.name, format!("{} overrides it", entry.written), remedy))
     } else {
         None
     }
+}
+
+/// Only a value from one of etcd's sources records how its setting was `written`.
+fn is_from_metastore_variable(value: &Effective) -> bool {
+    value.written.is_none()
 }

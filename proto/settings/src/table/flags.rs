@@ -1,6 +1,6 @@
 //! Lists the flags of etcd 3.4 to 3.7, and maps them to metastore's variables by name: `--data-dir`
-//! sets `METASTORE_DATA_DIR`. `etcd.rs` says how the flags without such a variable are treated.
-//! This file also lists the keys of etcd's YAML file that differ from their flags.
+//! sets `METASTORE_DATA_DIR`. `table/etcd.rs` says how the flags without such a variable are
+//! treated. This file also lists the keys of etcd's YAML file that differ from their flags.
 
 use super::variables::PREFIX;
 use crate::variable::Variable;
@@ -68,7 +68,7 @@ impl Flag {
         flags(WITH_VALUE, false).chain(flags(SWITCHES, true))
     }
 
-    /// The flag of this name, or the successor of an experimental one.
+    /// The flag of this name. The prefix `experimental-` is ignored.
     pub(crate) fn find(name: &str) -> Option<Self> {
         let name = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
         Self::all().find(|flag| flag.name == name)
@@ -92,6 +92,7 @@ impl Flag {
         let typed = name.to_ascii_lowercase().replace('_', "-");
         let typed = typed.strip_prefix(EXPERIMENTAL).unwrap_or(&typed);
         let distance_max = (typed.len() / 3).max(1);
+        // The flags `v` and `vv` are too short to be suggested.
         let similar = Self::all()
             .filter(|it| it.name.len() > 2 && it.name.len().abs_diff(typed.len()) <= distance_max);
         let distances = similar.map(|it| (strsim::osa_distance(typed, it.name), it));
@@ -109,7 +110,7 @@ impl Flag {
         Variable::find(&self.with_prefix(PREFIX))
     }
 
-    pub(crate) fn is_of_bitnami(self) -> bool {
+    pub(crate) fn is_bitnami_root_password(self) -> bool {
         BITNAMI_SETTINGS.contains(&self.name)
     }
 }

@@ -35,6 +35,7 @@ async fn read_tables(
 /// the client log in again.
 pub async fn status(call: Call, _request: pb::AuthStatusRequest) -> Answer {
     call.linearize().await?;
+    // The token may have been created by an entry that this member has applied only now.
     call.identify_again()?;
     if let Err(error @ (AuthError::InvalidToken | AuthError::OldRevision)) =
         call.check(&Need::User)?
@@ -42,11 +43,11 @@ pub async fn status(call: Call, _request: pb::AuthStatusRequest) -> Answer {
         return Err(call.refuse(error));
     }
     let context = &call.worker.context;
-    let switch = context.replica.status.auth().switch();
+    let auth_state = context.replica.status.auth().switch();
     Ok(EncodedResponse::of(&pb::AuthStatusResponse {
         header: Some(header::now(context)),
-        enabled: switch.is_enabled,
-        auth_revision: switch.revision,
+        enabled: auth_state.is_enabled,
+        auth_revision: auth_state.revision,
     }))
 }
 

@@ -73,7 +73,7 @@ async fn wait_for_dismissal(context: Arc<Context>, needs_leader: bool) -> Status
 pub fn expects_to_renew(context: &Context) -> bool {
     forward::renews_at_source(context)
         || leases::renewing_leader(context).is_some()
-        || context.readiness.had_renewer(context.leaderless_timeout())
+        || context.readiness.were_keep_alives_served(context.leaderless_timeout())
 }
 
 /// Renews a lease. If the caller is refused while this member cannot catch up with the leader, the

@@ -8,7 +8,7 @@ use metastore_domain::watch::Pending;
 
 use super::chunk::Chunk;
 use super::encode;
-use super::owner::Moment;
+use super::owner::ResponseInputs;
 use crate::api::limits::Share;
 use crate::api::worker::context::Context;
 use crate::replica::read::watch_hub::Delivery;
@@ -76,7 +76,7 @@ impl<'e> Offer<'e> {
 
     /// Returns the first `count` events in encoded form. An earlier encoding is reused if it is
     /// long enough.
-    pub(super) fn encode_first(&self, now: Moment<'_>, count: usize) -> Chunk {
+    pub(super) fn encode_first(&self, now: ResponseInputs<'_>, count: usize) -> Chunk {
         let mut encoded = self.encoded.borrow_mut();
         if encoded.as_ref().is_some_and(|chunk| chunk.count() < count) {
             *encoded = None;

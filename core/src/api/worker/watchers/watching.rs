@@ -2,8 +2,11 @@
 //!
 //! The *hub* is the index that finds the watchers for an event. Each watcher also has an [`Owner`],
 //! which forms its responses, and each stream has an [`Outbox`], in which responses wait to be
-//! sent. A *live* watcher gets its events from memory. A *lagging* watcher reads them from the
-//! store (`catch_up.rs`).
+//! sent.
+//!
+//! A *live* watcher gets its events from memory. A *lagging* watcher reads them from the store, in
+//! short steps called *passes* (`catch_up.rs`). A *long revision* has too many events to be kept in
+//! memory, and is sent in its own way (`long.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -20,7 +23,7 @@ use tonic::Status;
 
 use super::long::Measuring;
 use super::outbox::Outbox;
-use super::owner::{Moment, Owner, StreamClient};
+use super::owner::{Owner, ResponseInputs, StreamClient};
 use super::pacing::Pacing;
 use super::round::{Origin, Round, Stream};
 use super::waiting_events::WaitingEvents;
@@ -39,7 +42,7 @@ use crate::replica::read::watch_hub::{Delivery, PASS, WatchHub};
 pub struct Watching {
     pub(super) inner: Mutex<Inner>,
     pub(super) context: Arc<Context>,
-    /// Wakes the task that delivers waiting events.
+    /// Wakes the task that delivers the events in [`Inner::waiting`].
     pub(super) has_waiting: Notify,
     /// Wakes the task that catches up lagging watchers.
     pub lagging: Notify,
@@ -49,23 +52,26 @@ pub struct Watching {
 #[derive(Debug)]
 pub(super) struct Inner {
     pub(super) context: Arc<Context>,
-    /// An empty share of the memory for events, from which chunks and outboxes reserve theirs.
+    /// A handle to the memory budget for events. It holds no bytes itself: outboxes and encoded
+    /// events derive their own shares of the budget from it.
     pub(super) memory: Share,
-    /// Like `memory`, but it may also use the memory that is reserved for small messages.
-    reserve: Share,
+    /// Like `memory`, but it may also use the part of the budget that is kept for small messages.
+    small_message_memory: Share,
     pub(super) hub: WatchHub,
+    /// New events that wait until the previous values of their keys are in the page cache.
     pub(super) waiting: WaitingEvents,
     pub(super) owners: BTreeMap<WatcherId, Owner>,
     pub(super) streams: BTreeMap<StreamId, Stream>,
+    /// Delays the watchers that start at an old revision, so that they share a scan of the store.
     pub(super) pacing: Pacing,
     /// All open streams, also those without watchers. They are ended when the member stops.
     outboxes: Vec<Weak<Outbox>>,
     /// The id of the newest stream. Streams are served in the order of their ids. The ids follow
     /// the order of creation, so that the streams' memory is read almost sequentially.
     last_stream: StreamId,
-    /// Revisions with too many events for memory, whose lengths are being added up.
+    /// The long revisions whose messages are being measured, because gRPC sends the length first.
     pub(super) measuring: VecDeque<Measuring>,
-    /// The watchers that are receiving a revision with too many events for memory, in fragments.
+    /// The watchers that are receiving a long revision in fragments.
     pub(super) in_fragments: BTreeMap<WatcherId, InFragments>,
     pub(super) progress_requests: Vec<ProgressRequest>,
     /// Watchers whose periodic progress notification is due.
@@ -74,7 +80,8 @@ pub(super) struct Inner {
     pub(super) gathering: BTreeSet<WatcherId>,
     /// When all watchers in `gathering` were last checked for events that are due.
     pub(super) gathering_checked: Instant,
-    pending_events: Arc<AtomicI64>,
+    /// The metric that counts the events in this worker's outboxes.
+    queued_events_gauge: Arc<AtomicI64>,
 }
 
 /// A long revision that a stream is sending to a watcher in fragments.
@@ -113,7 +120,8 @@ impl Watching {
     pub(in crate::api::worker) fn new(context: &Arc<Context>, mailbox: Arc<Mailbox>) -> Self {
         let memory = context.admission.memory.common_share(Held::Events);
         let inner = Inner {
-            reserve: memory.for_message(0),
+            // A message of 0 bytes counts as small.
+            small_message_memory: memory.for_message(0),
             memory,
             context: Arc::clone(context),
             hub: WatchHub::new(Arc::clone(&context.replica.status), PASS),
@@ -129,7 +137,7 @@ impl Watching {
             notifications: Vec::new(),
             gathering: BTreeSet::new(),
             gathering_checked: Instant::now(),
-            pending_events: context.telemetry.metrics.store.pending_events.for_worker(),
+            queued_events_gauge: context.telemetry.metrics.store.pending_events.for_worker(),
         };
         Self {
             inner: Mutex::new(inner),
@@ -146,10 +154,11 @@ impl Watching {
 
     /// Registers a new stream, and returns its outbox.
     pub(crate) fn open(&self) -> Arc<Outbox> {
-        let Inner { outboxes, last_stream, pending_events, memory, .. } = &mut *self.inner.lock();
+        let Inner { outboxes, last_stream, queued_events_gauge, memory, .. } =
+            &mut *self.inner.lock();
         last_stream.0 += 1;
         let outbox =
-            Arc::new(Outbox::new(*last_stream, Arc::clone(pending_events), memory.another()));
+            Arc::new(Outbox::new(*last_stream, Arc::clone(queued_events_gauge), memory.another()));
         // Ended streams are removed only when the list would have to grow.
         if outboxes.len() == outboxes.capacity() {
             outboxes.retain(|outbox| outbox.strong_count() > 0);
@@ -173,8 +182,9 @@ impl Watching {
     }
 
     /// Waits until the stream's watchers that lag only because the outbox was full have caught up.
-    /// If a newer header were sent first, they could no longer get each revision in its own
-    /// response.
+    ///
+    /// The revision in the headers of a stream never decreases. After a response with a newer
+    /// header, these watchers could no longer get each revision in a response with its own header.
     pub(crate) async fn wait_for_overflowed(&self, outbox: &Outbox) {
         let has_overflowed = || {
             let Inner { hub, streams, .. } = &*self.inner.lock();
@@ -202,7 +212,8 @@ impl Watching {
         };
         let stream = streams.entry(outbox.id()).or_insert_with(new_stream);
         stream.watchers += 1;
-        if request.start <= hub.revision() {
+        let starts_at_old_revision = request.start <= hub.revision();
+        if starts_at_old_revision {
             pacing.note_resumed(outbox.id(), hub.is_scanning());
         }
         let owner = Owner {
@@ -219,9 +230,7 @@ impl Watching {
         inner.owners.insert(id, owner);
         // The mailbox may have events that no earlier watcher wanted.
         self.mailbox.wake_for_events();
-        if inner.hub.take_needs_pass() {
-            self.lagging.notify_one();
-        }
+        self.wake_catch_up_if_needed(&mut inner.hub);
         id
     }
 
@@ -268,12 +277,17 @@ impl Watching {
         batches.iter().any(|batch| inner.hub.may_want(batch))
     }
 
-    /// Sends new events to the watchers that want them, or lets them wait for a preload.
+    /// Sends new events to the watchers that want them.
+    ///
+    /// A watcher may also want the previous value of a key, which may have to be read from the
+    /// store. If that read could block the worker on the disk, the events are queued until a pool
+    /// thread has read the values (`preload.rs`). Later events queue behind them to keep the order.
     pub fn deliver(&self, batch: &Arc<EventBatch>) {
         let mut inner = self.inner.lock();
-        let may_miss =
-            self.read_pools().misses.are_recent() && !inner.hub.missing_values(batch).is_empty();
-        if inner.waiting.is_empty() && !may_miss {
+        let has_recent_cache_misses = self.read_pools().misses.are_recent();
+        let may_block_on_disk =
+            has_recent_cache_misses && !inner.hub.missing_values(batch).is_empty();
+        if inner.waiting.is_empty() && !may_block_on_disk {
             self.deliver_now(&mut inner, batch);
             return;
         }
@@ -281,7 +295,7 @@ impl Watching {
         if fits_in_queue {
             self.has_waiting.notify_one();
         } else {
-            // This drops all waiting events, and takes the lock again.
+            // `note_gap` takes the lock again, and drops all waiting events.
             drop(inner);
             self.note_gap(batch.revision);
         }
@@ -291,7 +305,12 @@ impl Watching {
         let deliveries = inner.hub.live_deliveries(batch);
         inner.deliver(Origin::Live, deliveries.into_iter());
         inner.answer_progress();
-        if inner.hub.take_needs_pass() {
+        self.wake_catch_up_if_needed(&mut inner.hub);
+    }
+
+    /// Wakes the task that catches up lagging watchers, if the hub has new work for it.
+    fn wake_catch_up_if_needed(&self, hub: &mut WatchHub) {
+        if hub.take_needs_pass() {
             self.lagging.notify_one();
         }
     }
@@ -313,7 +332,7 @@ impl Watching {
                 outbox.end(Some(Status::unavailable(status::auth(error).text)));
                 continue;
             }
-            outbox.push(revoked_notice(inner.now(), &outbox, watch_id, error));
+            outbox.push(revoked_notice(inner.response_inputs(), &outbox, watch_id, error));
             if !inner.streams.contains_key(&outbox.id()) {
                 outbox.end(Some(status::auth(error).into()));
             }
@@ -324,8 +343,8 @@ impl Watching {
     /// events from the store.
     pub fn note_gap(&self, revision: i64) {
         let mut inner = self.inner.lock();
-        // The waiting events are dropped too. Before that, the live watchers take over the hold of
-        // the oldest batch, which protects the events in the store from compaction.
+        // The waiting events are dropped too. Each batch has a `hold`, a guard that protects its
+        // events in the store from compaction. The live watchers first take over the oldest one.
         let dropped = std::mem::take(&mut inner.waiting);
         if let Some(oldest) = dropped.batches().next() {
             inner.hub.hold_live(&oldest.hold);
@@ -337,13 +356,16 @@ impl Watching {
 }
 
 impl Inner {
-    fn now(&self) -> Moment<'_> {
-        Moment { context: &self.context, memory: &self.memory, newest: self.hub.revision() }
+    fn response_inputs(&self) -> ResponseInputs<'_> {
+        ResponseInputs { context: &self.context, memory: &self.memory, newest: self.hub.revision() }
     }
 
-    pub(super) fn owner(&mut self, id: WatcherId) -> Option<(&mut Owner, Moment<'_>)> {
-        let now =
-            Moment { context: &self.context, memory: &self.memory, newest: self.hub.revision() };
+    pub(super) fn owner(&mut self, id: WatcherId) -> Option<(&mut Owner, ResponseInputs<'_>)> {
+        let now = ResponseInputs {
+            context: &self.context,
+            memory: &self.memory,
+            newest: self.hub.revision(),
+        };
         Some((self.owners.get_mut(&id)?, now))
     }
 
@@ -370,14 +392,16 @@ impl Inner {
         origin: Origin,
         deliveries: impl Iterator<Item = Delivery<'e>>,
     ) {
-        let Self { context, hub, owners, streams, gathering, memory, reserve, .. } = self;
-        let now = Moment { context, memory, newest: hub.revision() };
-        Round { now, hub, owners, streams, gathering, origin, reserve }.send(deliveries);
+        let Self { context, hub, owners, streams, gathering, memory, small_message_memory, .. } =
+            self;
+        let now = ResponseInputs { context, memory, newest: hub.revision() };
+        Round { now, hub, owners, streams, gathering, origin, reserve: small_message_memory }
+            .send(deliveries);
     }
 }
 
 fn revoked_notice(
-    now: Moment<'_>,
+    now: ResponseInputs<'_>,
     outbox: &Outbox,
     watch_id: i64,
     error: AuthError,

@@ -108,14 +108,14 @@ impl<'r> OldRows<'r> {
     /// Returns the bytes that deleting all keys would take.
     fn convert_latest(&self, output: &mut Output<'_>) -> Result<i64, Fault> {
         let mut keys = 0;
-        let mut bytes_to_end = 0;
+        let mut total_end_bytes = 0;
         self.visit_column(Column::Latest, &mut |key, row| {
             let old_version = decode_version(Bytes::copy_from_slice(row))
                 .filter(|version| version.modified.main <= self.state.revision)
                 .ok_or_else(|| damaged_row(Column::Latest, key))?;
             let version = output.split_off_value(&old_version);
             keys += 1;
-            bytes_to_end += end_bytes(key, &version.fields).cast_signed();
+            total_end_bytes += end_bytes(key, &version.fields).cast_signed();
             output.batch.add(&Mutation::SetLive { key: Bytes::copy_from_slice(key), version });
             output.end_row()
         })?;
@@ -123,7 +123,7 @@ impl<'r> OldRows<'r> {
         if keys != counted {
             return Err(damaged(format!("the column latest has {keys} keys, and not {counted}")));
         }
-        Ok(bytes_to_end)
+        Ok(total_end_bytes)
     }
 
     /// Converts the events, and verifies that they form a sequence without gaps up to the store's
@@ -174,7 +174,8 @@ impl<'r> OldRows<'r> {
         }
     }
 
-    /// Visits the rows of a column that no compaction has made unreadable.
+    /// Visits the rows of a column. In `events` and `births`, which are sorted by revision, it
+    /// skips the rows before the compacted revision.
     fn visit_column(&self, column: Column, visit: Visit<'_>) -> Result<(), Fault> {
         let compacted = encode_position(Revision::start_of(self.state.compacted.max(0)));
         let is_by_position = matches!(column, Column::Events | Column::Births);
@@ -198,8 +199,8 @@ struct Output<'o> {
 }
 
 impl Output<'_> {
-    /// Returns the version in the form in which its new row stores it. A large value is removed
-    /// from the version, and added to the batch as a row of `values`.
+    /// Returns the version in the form in which its new row stores it. A large value, as defined
+    /// by `APART_BYTES`, is removed from the version, and added to the batch as a row of `values`.
     fn split_off_value(&mut self, version: &Version) -> Version {
         let (stored, value) = version.stored(APART_BYTES);
         if let Some(value) = value {
@@ -248,6 +249,7 @@ fn decode_event(position: &[u8], row: &[u8]) -> Option<(LoggedEvent, bool)> {
     Some((event, flags == CREATED_FLAG))
 }
 
+/// Decodes `meta/state`: a layout byte, followed by the ten numbers that are named below.
 fn decode_state(row: &[u8]) -> Option<StateRow> {
     let [applied_index, applied_term, signed @ ..] =
         decode_numbers::<10>(row.strip_prefix(&[STATE_LAYOUT])?)?;

@@ -2,6 +2,9 @@
 //!
 //! The bytes are those of `proto/metastore/raft/v1/command.proto`. Old logs are replayed, so the
 //! meaning of a field never changes.
+//!
+//! These bytes are the *payload*. An *entry* ([`EntryData`]) is usually just the payload. If its
+//! command changes the voters or the learners, the payload is wrapped for the raft library.
 
 use bytes::Bytes;
 use metastore_backups::Reading;
@@ -22,7 +25,38 @@ const FORMAT: u32 = 1;
 /// The largest size of an appended protobuf field: a tag of 1 byte, and a varint of up to 10 bytes.
 const NUMBER_FIELD_BYTES_MAX: usize = 11;
 
-/// The bytes of a log entry.
+/// Identifies a proposal. When the entry is committed, the proposing member uses this id to find
+/// the waiting client. Other members, and the same member after a restart, have no client to
+/// answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct ProposalId {
+    pub member: u64,
+    /// A random number for each start of the member.
+    pub boot: u64,
+    pub counter: u64,
+}
+
+/// Identifies the trace of a request, so that every member can add its spans. It contains the trace
+/// id, the span id and the flags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TraceContext(pub [u8; 25]);
+
+/// A command, together with every input that is decided only once, so that all members apply it
+/// identically.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proposal {
+    pub id: ProposalId,
+    /// The time at which the leader appended the proposal, in milliseconds since the epoch. It
+    /// comes from the store's own clock ("steady time"), which is independent of the wall clock.
+    pub proposed_at: i64,
+    /// Set only if the request is traced. It never affects the result of the command.
+    pub trace: Option<TraceContext>,
+    /// The identity whose permissions are checked when the command is applied.
+    pub caller: Caller,
+    pub command: Command,
+}
+
+/// Encodes a proposal as the payload of a log entry.
 pub fn encode(proposal: &Proposal) -> Vec<u8> {
     let client = proposal.caller.as_client();
     let (user, auth_revision) = client.unwrap_or_default();
@@ -63,7 +97,7 @@ pub fn entry(proposal: &Proposal) -> EntryData {
 
 /// Sets `proposed_at` in an encoded proposal, without decoding it. The leader does this when it
 /// accepts the proposal, because only the leader's clock is used.
-pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
+pub fn with_proposed_at(payload: &Bytes, proposed_at: i64) -> Bytes {
     // The field number in `Envelope`.
     const PROPOSED_AT: u32 = 5;
     let mut stamped = Vec::with_capacity(payload.len() + NUMBER_FIELD_BYTES_MAX);
@@ -73,15 +107,18 @@ pub fn stamp(payload: &Bytes, proposed_at: i64) -> Bytes {
     stamped.into()
 }
 
-/// Builds the entry for a leader's own proposal, with the time of day. A membership change gets no
-/// time: the entry may later be forwarded to a new leader, whose [`check`] would refuse it.
-pub fn dated_entry(proposal: &Proposal, time: Option<Reading>) -> EntryData {
-    let is_change = matches!(proposal.command, Command::ChangeMember(_));
-    if is_change { entry(proposal) } else { with_time_of_day(entry(proposal), time) }
+/// Builds the entry for a proposal of this member, and adds the time of day if there is one.
+pub fn entry_with_time(proposal: &Proposal, time: Option<Reading>) -> EntryData {
+    // This includes an update of a member's URLs, for which `changes_members` is false. The entry
+    // may be forwarded to a new leader, and `validate` refuses such a command with added fields.
+    if matches!(proposal.command, Command::ChangeMember(_)) {
+        return entry(proposal);
+    }
+    with_time_of_day(entry(proposal), time)
 }
 
 /// Adds the leader's time of day to an entry, for point-in-time recovery. An entry that changes
-/// members is returned unchanged.
+/// the voters or the learners is returned unchanged, because its payload is wrapped.
 pub fn with_time_of_day(entry: EntryData, time: Option<Reading>) -> EntryData {
     // The field numbers in `Envelope`.
     const UNIX_MS: u32 = 10;
@@ -101,6 +138,7 @@ pub fn with_time_of_day(entry: EntryData, time: Option<Reading>) -> EntryData {
 
 /// Returns the time that [`with_time_of_day`] has added, if any, without decoding the command.
 pub fn time_of_day(payload: &[u8]) -> Option<i64> {
+    // This is `Envelope`, reduced to one field.
     #[derive(Message)]
     struct Dated {
         #[prost(int64, tag = "10")]
@@ -113,7 +151,7 @@ pub fn time_of_day(payload: &[u8]) -> Option<i64> {
 /// has expired.
 pub fn no_op_for(data: &EntryData) -> EntryData {
     // Decoding does not fail, because the proposal was validated when it arrived.
-    let id = read(data).map(|proposal| proposal.id).unwrap_or_default();
+    let id = decode_entry(data).map(|proposal| proposal.id).unwrap_or_default();
     let caller = Caller::Member;
     let command = Command::NO_OP;
     entry(&Proposal { id, proposed_at: 0, trace: None, caller, command })
@@ -122,6 +160,7 @@ pub fn no_op_for(data: &EntryData) -> EntryData {
 /// Returns the id of the lease that an entry revokes, or `None` for any other command. Other
 /// commands are not decoded.
 pub fn revoked_lease(entry: &EntryData) -> Option<i64> {
+    // This is `Envelope`, reduced to one of its commands.
     #[derive(Message)]
     struct Revoking {
         #[prost(message, optional, tag = "21")]
@@ -133,8 +172,9 @@ pub fn revoked_lease(entry: &EntryData) -> Option<i64> {
     Some(Revoking::decode(&entry.payload[..]).ok()?.revocation?.id)
 }
 
-/// Decodes a log entry. An entry that does not decode stops the member: if it skipped the entry,
-/// its data would differ from that of the other members.
+/// Decodes a payload. A log entry that does not decode stops the member: if it skipped the entry,
+/// its data would differ from that of the other members. An unknown format or command is reported
+/// as the work of a newer release.
 pub fn decode(payload: Bytes) -> Result<Proposal, Fault> {
     let envelope = wire::Envelope::decode(payload)
         .map_err(|error| damaged(format!("an entry of the raft log does not decode: {error}")))?;
@@ -160,7 +200,7 @@ pub fn decode(payload: Bytes) -> Result<Proposal, Fault> {
 /// Decodes the proposal in an entry that is not in the log yet, such as one from another member. An
 /// entry that does not decode must never enter the log, because applying it would stop the member,
 /// again after each restart.
-pub fn read(data: &EntryData) -> Result<Proposal, Fault> {
+pub fn decode_entry(data: &EntryData) -> Result<Proposal, Fault> {
     if !data.changes_members {
         return decode(data.payload.clone());
     }
@@ -170,44 +210,13 @@ pub fn read(data: &EntryData) -> Result<Proposal, Fault> {
 
 /// Refuses a proposal that no member could apply: one that does not decode, or a membership change
 /// whose entry differs from the entry that its command produces.
-pub fn check(data: &EntryData) -> Result<(), Fault> {
-    let proposal = read(data)?;
+pub fn validate(data: &EntryData) -> Result<(), Fault> {
+    let proposal = decode_entry(data)?;
     let is_change = data.changes_members || matches!(proposal.command, Command::ChangeMember(_));
     if is_change && entry(&proposal) != *data {
         return Err(damaged("a change of the members contradicts itself"));
     }
     Ok(())
-}
-
-/// Identifies a proposal. When the entry is committed, the proposing member uses this id to find
-/// the waiting client. Other members, and the same member after a restart, have no client to
-/// answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct ProposalId {
-    pub member: u64,
-    /// A random number for each start of the member.
-    pub boot: u64,
-    pub counter: u64,
-}
-
-/// Identifies the trace of a request, so that every member can add its spans. It contains the trace
-/// id, the span id and the flags.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TraceContext(pub [u8; 25]);
-
-/// A command, together with every input that is decided only once, so that all members apply it
-/// identically.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proposal {
-    pub id: ProposalId,
-    /// The time at which the leader appended the proposal, in milliseconds since the epoch. It
-    /// comes from the store's own clock ("steady time"), which is independent of the wall clock.
-    pub proposed_at: i64,
-    /// Set only if the request is traced. It never affects the result of the command.
-    pub trace: Option<TraceContext>,
-    /// The identity whose permissions are checked when the command is applied.
-    pub caller: Caller,
-    pub command: Command,
 }
 
 #[cfg(test)]

@@ -242,7 +242,7 @@ proptest! {
         let id = ProposalId { member, boot, counter };
         let proposal = Proposal { id, proposed_at, trace, caller, command };
         prop_assert_eq!(decode(encode(&proposal).into()).unwrap(), proposal.clone());
-        let stamped = stamp(&encode(&proposal).into(), counter as i64);
+        let stamped = with_proposed_at(&encode(&proposal).into(), counter as i64);
         let proposal = Proposal { proposed_at: counter as i64, ..proposal };
         prop_assert_eq!(decode(stamped).unwrap(), proposal);
     }
@@ -280,7 +280,7 @@ fn what_would_stop_every_member_is_refused() {
     };
     let put = entry(&proposal(Command::Compact { revision: 3 }));
     let change = entry(&proposal(Command::ChangeMember(MemberChange::Remove { id: 7 })));
-    assert!(check(&put).is_ok() && check(&change).is_ok());
+    assert!(validate(&put).is_ok() && validate(&change).is_ok());
     let bare = encode(&proposal(Command::ChangeMember(MemberChange::Remove { id: 7 }))).into();
     for wrong in [
         EntryData { changes_members: false, payload: Bytes::new() },
@@ -288,7 +288,7 @@ fn what_would_stop_every_member_is_refused() {
         EntryData { changes_members: false, ..change },
         EntryData { changes_members: false, payload: bare },
     ] {
-        assert!(check(&wrong).is_err(), "{wrong:?}");
+        assert!(validate(&wrong).is_err(), "{wrong:?}");
     }
 }
 
@@ -300,9 +300,9 @@ proptest! {
             let time = (!matches!(command, Command::ChangeMember(_))).then_some(7);
             let id = ProposalId { member: 1, boot: 2, counter: 3 };
             let proposal = Proposal { id, proposed_at: 4, trace: None, caller: Caller::Member, command };
-            let dated = dated_entry(&proposal, Some(Reading::of(7, Some(90_000))));
-            prop_assert!(check(&dated).is_ok());
-            prop_assert_eq!(encode(&read(&dated).unwrap()), encode(&proposal));
+            let dated = entry_with_time(&proposal, Some(Reading::of(7, Some(90_000))));
+            prop_assert!(validate(&dated).is_ok());
+            prop_assert_eq!(encode(&decode_entry(&dated).unwrap()), encode(&proposal));
             prop_assert_eq!(time_of_day(&dated.payload), time);
         }
     }

@@ -13,15 +13,16 @@ use super::error::SourceError;
 #[derive(Debug, Default)]
 pub struct Link {
     /// The connection for all requests except lease renewals.
-    requests: watch::Sender<Connected>,
-    /// The connection for lease renewals. It is usually the same as `requests`. But renewals keep
-    /// using a connection even if its reads fail, or if this standby cannot continue its history.
-    renewals: watch::Sender<Connected>,
+    requests: watch::Sender<LinkState>,
+    /// The connection for lease renewals. It is usually the same as `requests`. But leases expire
+    /// without renewals, so renewals also use a member of the source whose reads fail, or whose
+    /// history has not been verified to match this standby's.
+    renewals: watch::Sender<LinkState>,
     /// A worker notifies this after a request has failed, to have the connection checked.
     pub suspected: Notify,
     /// The number of reads of the source's revision that have begun.
     reads_begun: AtomicU64,
-    /// The last successful read. It is locked during a read.
+    /// The last successful read of the source's revision. It is locked during a read.
     last_read: Mutex<RevisionRead>,
 }
 
@@ -32,12 +33,13 @@ struct RevisionRead {
     revision: i64,
 }
 
+/// The state of one of the two connections of a [`Link`].
 #[derive(Debug, Default, Clone)]
-pub enum Connected {
+pub enum LinkState {
     /// There is no connection yet, but some member of the source remains to be tried.
     #[default]
-    Soon,
-    To(Arc<SourceClient>),
+    Connecting,
+    Connected(Arc<SourceClient>),
     /// All members of the source have failed.
     Failed,
 }
@@ -49,45 +51,46 @@ pub enum Traffic {
     OtherRequests,
 }
 
-impl Connected {
+impl LinkState {
     pub fn is_to(&self, source: &Arc<SourceClient>) -> bool {
-        matches!(self, Self::To(current) if Arc::ptr_eq(current, source))
+        matches!(self, Self::Connected(current) if Arc::ptr_eq(current, source))
     }
 }
 
 impl Link {
     /// Sets the connection for both renewals and other requests.
-    pub fn set(&self, connected: Connected) {
-        self.renewals.send_replace(connected.clone());
-        self.requests.send_replace(connected);
+    pub fn set(&self, state: LinkState) {
+        self.renewals.send_replace(state.clone());
+        self.requests.send_replace(state);
     }
 
     /// Like [`Self::set`], but renewals keep their connection if they have one.
-    pub fn suspend(&self, connected: Connected) {
-        match self.for_renewals() {
-            Some(_kept) => drop(self.requests.send_replace(connected)),
-            None => self.set(connected),
+    pub fn set_keeping_renewals(&self, state: LinkState) {
+        match self.renewal_connection() {
+            Some(_kept) => drop(self.requests.send_replace(state)),
+            None => self.set(state),
         }
     }
 
     /// Sets the connection for renewals alone. With `None`, they use the same connection as all
     /// other requests.
-    pub fn set_for_renewals(&self, source: Option<Arc<SourceClient>>) {
+    pub fn set_renewal_connection(&self, source: Option<Arc<SourceClient>>) {
         let renewing = match source {
-            Some(source) => Connected::To(source),
+            Some(source) => LinkState::Connected(source),
             None => self.requests.borrow().clone(),
         };
         self.renewals.send_replace(renewing);
     }
 
-    pub fn for_renewals(&self) -> Option<Arc<SourceClient>> {
+    /// Returns the connection that renewals use, if they have one.
+    pub fn renewal_connection(&self) -> Option<Arc<SourceClient>> {
         match &*self.renewals.borrow() {
-            Connected::To(source) => Some(Arc::clone(source)),
-            Connected::Soon | Connected::Failed => None,
+            LinkState::Connected(source) => Some(Arc::clone(source)),
+            LinkState::Connecting | LinkState::Failed => None,
         }
     }
 
-    pub fn renews_at(&self, source: &Arc<SourceClient>) -> bool {
+    pub fn is_renewal_connection(&self, source: &Arc<SourceClient>) -> bool {
         self.renewals.borrow().is_to(source)
     }
 
@@ -96,20 +99,15 @@ impl Link {
         drop(self.subscribe(traffic).wait_for(|now| !now.is_to(source)).await);
     }
 
-    /// Returns when renewals no longer use this connection.
-    pub async fn until_renewals_leave(&self, source: &Arc<SourceClient>) {
-        self.until_given_up(source, Traffic::Renewals).await;
-    }
-
     pub fn is_connected(&self) -> bool {
-        matches!(*self.requests.borrow(), Connected::To(_))
+        matches!(*self.requests.borrow(), LinkState::Connected(_))
     }
 
     pub fn has_failed(&self) -> bool {
-        matches!(*self.requests.borrow(), Connected::Failed)
+        matches!(*self.requests.borrow(), LinkState::Failed)
     }
 
-    pub fn subscribe(&self, traffic: Traffic) -> watch::Receiver<Connected> {
+    pub fn subscribe(&self, traffic: Traffic) -> watch::Receiver<LinkState> {
         match traffic {
             Traffic::Renewals => self.renewals.subscribe(),
             Traffic::OtherRequests => self.requests.subscribe(),
@@ -119,9 +117,9 @@ impl Link {
     /// Renews a lease, and returns its time to live, or `None` if it has ended. The caller sets the
     /// timeout.
     ///
-    /// `None` is held back until `source` is also the connection for other requests, which means
-    /// that its history is verified. Otherwise a member that has started without its volume could
-    /// report a live lease as ended.
+    /// Before it reports a lease as ended, this waits until `source` is also the connection for
+    /// other requests, which means that its history is verified. Otherwise a member that has
+    /// started without its volume could report a live lease as ended.
     pub async fn renew(
         &self,
         source: Arc<SourceClient>,

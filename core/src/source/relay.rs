@@ -15,8 +15,9 @@ use crate::rpc::{PREFIX_LEN, status};
 /// The protobuf tag of the field `header` (number 1, length-delimited), with which every response
 /// of etcd begins.
 const HEADER_TAG: u8 = (1 << 3) | 2;
-/// The protobuf tag of field number 2 as a varint.
-const SECOND_TAG: u8 = 2 << 3;
+/// The protobuf tag of the varint field number 2, which is `succeeded` in the response to a
+/// transaction, and `deleted` in the response to a delete.
+const SECOND_FIELD_TAG: u8 = 2 << 3;
 /// The longest encoding of the header.
 const HEADER_BYTES_MAX: usize = 64;
 /// A delete of millions of keys takes a minute. The client's own deadline usually comes first.
@@ -55,14 +56,15 @@ impl SourceClient {
             let body = raw::send(channel, path, metadata, framed).await?;
             Incoming::open(body).await.map(Response::new)
         };
-        // This error comes from the login after a refused token, so the write was not executed.
+        // `try_call` itself fails only in the login after a refused token, so the write was not
+        // executed.
         let Ok(outcome) = self.try_call(WRITE_TIMEOUT, framed, send).await else {
             return Err(Unanswered::NotExecuted);
         };
-        outcome.map_err(|status| {
+        outcome.map_err(|error| {
             use Refusal::{Fenced, NoUser, Permission, Token, UnknownUser};
-            let for_client = Status::new(status.code(), status.message());
-            match CallFailure::of(&status) {
+            let for_client = Status::new(error.code(), error.message());
+            match CallFailure::of(&error) {
                 CallFailure::NotSent
                 | CallFailure::Refused(Token | NoUser | UnknownUser | Permission) => {
                     Unanswered::NotExecuted
@@ -83,7 +85,7 @@ impl Incoming {
         while arrived.len() < PREFIX_LEN + HEADER_BYTES_MAX {
             match raw::next(&mut body).await {
                 Ok(Some(part)) => arrived.extend_from_slice(&part),
-                Err(status) if arrived.is_empty() => return Err(status),
+                Err(error) if arrived.is_empty() => return Err(error),
                 // Once a response has begun, the write was executed. A later error is therefore not
                 // returned, because it could be mistaken for a refusal.
                 Ok(None) | Err(_) => break,
@@ -94,10 +96,19 @@ impl Incoming {
         Ok(Self { revision, left, arrived, body })
     }
 
-    /// Whether the field after the header is set. That field is `succeeded` for a transaction, and
-    /// `deleted` for a delete. Call this before [`Self::next`].
-    pub fn has_second_field(&self) -> bool {
-        self.arrived.first() == Some(&SECOND_TAG)
+    /// Whether the compares of a transaction have succeeded. Call this before [`Self::next`].
+    pub fn has_txn_succeeded(&self) -> bool {
+        self.has_second_field()
+    }
+
+    /// Whether a delete has found any keys. Call this before [`Self::next`].
+    pub fn has_deleted_keys(&self) -> bool {
+        self.has_second_field()
+    }
+
+    /// Whether field number 2 follows the header. Protobuf omits a field that is 0 or false.
+    fn has_second_field(&self) -> bool {
+        self.arrived.first() == Some(&SECOND_FIELD_TAG)
     }
 
     /// Returns the next part of the response, or `None` at its end. After an error, the client

@@ -21,8 +21,8 @@ pub struct Store {
     counts: Arc<Counts>,
     /// The readers that a compaction waits for before it removes rows.
     pub(super) readers: Arc<Readers>,
-    /// The total bytes of compacted history when [`Self::reclaim`] last completed a scan for
-    /// unreadable values; 0 after a start. The growth since then decides when to scan again.
+    /// [`Self::reclaim`] scans for unreadable values whenever enough history has been compacted.
+    /// This is the total of compacted bytes at its last complete scan, or 0 after a start.
     pub(super) compacted_bytes_at_last_scan: Arc<AtomicI64>,
 }
 
@@ -58,13 +58,14 @@ impl Store {
 
     /// Whether the newest version of `key`, with its value, can be read without reading a file.
     pub fn is_cached(&self, key: &[u8]) -> bool {
-        let Ok(row) = self.engine.cached(Column::Latest, key) else { return false };
+        let Ok(row) = self.engine.get_cached(Column::Latest, key) else { return false };
         let version = row.as_ref().and_then(|row| codec::decode_row(key, (**row).as_ref()));
         // If the key does not exist or its row does not decode, there is no value to read.
         let Some(version) = version else { return true };
         // A large value is stored in a separate row, which must be cached too.
         let position = codec::encode_position(version.modified);
-        version.is_whole() || matches!(self.engine.cached(Column::Values, &position), Ok(Some(_)))
+        version.is_whole()
+            || matches!(self.engine.get_cached(Column::Values, &position), Ok(Some(_)))
     }
 
     /// Reads the live versions of many keys at once. The result is valid until the next write, so a
@@ -79,6 +80,7 @@ impl Store {
     /// the snapshot, including rows that are deleted in the meantime.
     pub fn at_one_moment<T>(&self, read: impl FnOnce(&Rows<'_>) -> T) -> T {
         let snapshot = self.engine.snapshot();
+        // The rows come from the snapshot. The newest rows are passed only for use with `counts`.
         read(&Rows::counted(snapshot.as_ref(), &self.counts, self.engine.newest()))
     }
 }

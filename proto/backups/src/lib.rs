@@ -30,6 +30,6 @@ pub use store::archive::{Archive, Newest};
 pub use store::location::{Location, Service};
 pub use store::prune::Pruned;
 pub use store::repository::Repository;
-pub use store::repository::Retry;
 pub use store::restore::{Outcome, Restore, Target};
+pub use store::retry::Retry;
 pub use store::upload::Upload;

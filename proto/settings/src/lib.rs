@@ -8,10 +8,10 @@
 //! `read.rs` drives these steps:
 //!
 //! * It collects the variables that `table/` defines from the process environment and the settings
-//!   file (`file/`).
+//!   file (`given.rs`, `file/`).
 //! * It adds etcd's flags, variables and YAML file (`etcd/`).
 //! * It parses the values (`value/`) into the structs of `settings/`.
-//! * It applies the rules of `check/`.
+//! * It applies the rules of `check/`, and collects the signs of a wrong start (`start_risks.rs`).
 //!
 //! `change.rs` decides which new values a reload applies.
 //!
@@ -28,12 +28,14 @@ pub mod environment;
 mod etcd;
 mod file;
 mod finding;
+mod given;
 mod help;
 pub mod listen;
 mod password;
 mod read;
 mod settings;
 mod shown;
+mod start_risks;
 mod table;
 mod value;
 mod variable;

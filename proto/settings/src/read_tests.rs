@@ -2,6 +2,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use super::*;
+use crate::table::ENV_FILE;
 use crate::{Kind, LogLevel, MemberSettings, MetricsDetail, SidecarSettings};
 
 type Outcome = Result<(Settings, Vec<Warning>), Vec<ConfigError>>;

@@ -24,7 +24,7 @@ pub fn warnings(settings: &Settings) -> Vec<Finding> {
         return Vec::new();
     };
     let mut warnings = Vec::new();
-    if let Err(error) = repository.within(DEADLINE, Repository::archives) {
+    if let Err(error) = repository.run_with_timeout(DEADLINE, Repository::archives) {
         let remedy =
             "check the endpoint, the bucket and the credentials; no backup is made meanwhile";
         warnings.push(settings.finding(URL, error.message, remedy));

@@ -272,8 +272,8 @@ impl Engine for FragileEngine {
         self.power.pass(Point::Flushed)
     }
 
-    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.engine.durable(column, key)
+    fn get_durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.engine.get_durable(column, key)
     }
 
     fn newest(&self) -> &dyn Reads {

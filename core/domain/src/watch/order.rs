@@ -1,7 +1,8 @@
 //! The order in which the watchers of one stream get their events.
 //!
-//! The header of a response contains the revision of its events, and the headers of a stream never
-//! decrease. Both hold only if all watchers get one revision before any of them gets the next.
+//! The header of a response contains the revision of its events, and the revisions in the headers
+//! of a stream must never decrease. So all watchers of the stream get one revision before any of
+//! them gets the next.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -16,8 +16,9 @@ use crate::failure::{OnPath, Result, fail};
 use crate::host::Service;
 use crate::rules::{Member, Refusal, View};
 
-const VARIABLES: &str = "If this member requires other credentials, export ETCDCTL_ENDPOINTS, \
-    ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_USER and ETCDCTL_PASSWORD as for etcdctl";
+const CREDENTIALS_HINT: &str = "If this member requires other credentials, export \
+    ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_USER and \
+    ETCDCTL_PASSWORD as for etcdctl";
 
 pub(crate) struct Client {
     client: SourceClient,
@@ -27,7 +28,9 @@ pub(crate) struct Client {
 impl From<SourceError> for Refusal {
     fn from(error: SourceError) -> Self {
         match error {
-            SourceError::Refused(_) => Self::new(format!("{}\n{VARIABLES}", error_text(&error))),
+            SourceError::Refused(_) => {
+                Self::new(format!("{}\n{CREDENTIALS_HINT}", error_text(&error)))
+            }
             _ => Self::new(error_text(&error)),
         }
     }
@@ -60,18 +63,19 @@ impl Client {
             }
             causes.extend(first_cause);
         }
-        fail!("cannot connect to the member {name}:\n  {}\n{VARIABLES}", causes.join("\n  "))
+        fail!("cannot connect to the member {name}:\n  {}\n{CREDENTIALS_HINT}", causes.join("\n  "))
     }
 
     /// The URLs to try, in order and without duplicates: etcdctl's endpoints, the listen URLs, and
     /// the advertised URLs.
     fn urls(service: &Service) -> Vec<String> {
-        let has_tls = etcdctl_variable("CACERT").or(etcdctl_variable("CERT")).is_some();
+        let has_tls =
+            etcdctl_variable("ETCDCTL_CACERT").or(etcdctl_variable("ETCDCTL_CERT")).is_some();
         let scheme = if has_tls { "https" } else { "http" };
         let with_scheme = |url: &str| {
             if url.contains("://") { url.to_owned() } else { format!("{scheme}://{url}") }
         };
-        let given = etcdctl_variable("ENDPOINTS").unwrap_or_default();
+        let given = etcdctl_variable("ETCDCTL_ENDPOINTS").unwrap_or_default();
         let mut urls: Vec<_> = given.split_terminator(',').map(with_scheme).collect();
         urls.extend(Self::own_urls(service));
         urls.extend(service.settings.member.advertise_client_urls.iter().cloned());
@@ -86,7 +90,7 @@ impl Client {
 
     /// The TCP URLs at which the member listens for clients.
     pub(crate) fn own_urls(service: &Service) -> Vec<String> {
-        let dialled = |url: &ListenUrl| match url.host {
+        let url_to_connect = |url: &ListenUrl| match url.host {
             ListenHost::Unix => None,
             ListenHost::Ip(address) if address.is_unspecified() => {
                 let scheme = if url.has_tls() { "https" } else { "http" };
@@ -94,7 +98,7 @@ impl Client {
             }
             _ => Some(url.text.clone()),
         };
-        service.settings.listen.client_urls.iter().filter_map(dialled).collect()
+        service.settings.listen.client_urls.iter().filter_map(url_to_connect).collect()
     }
 
     /// The member list as this member knows it. The call does not require a quorum.
@@ -114,7 +118,7 @@ impl Client {
     }
 
     /// Makes a linearizable read, and then returns the member list, which is therefore up to date.
-    pub(crate) fn view(&self) -> Result<View> {
+    pub(crate) fn linearizable_members(&self) -> Result<View> {
         // Try three times: stopping a leader causes an election, during which a read may fail.
         let read = || self.runtime.block_on(self.client.revision());
         read().or_else(|_error| read()).or_else(|_error| read())?;
@@ -153,12 +157,12 @@ async fn connect_to(name: &str, url: &str, access: &Access) -> Result<SourceClie
 }
 
 fn etcdctl_variable(name: &str) -> Option<String> {
-    std::env::var(format!("ETCDCTL_{name}")).ok().filter(|value| !value.is_empty())
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn login() -> Result<Option<Login>> {
-    let Some(given) = etcdctl_variable("USER") else { return Ok(None) };
-    let (user, password) = match (etcdctl_variable("PASSWORD"), given.split_once(':')) {
+    let Some(given) = etcdctl_variable("ETCDCTL_USER") else { return Ok(None) };
+    let (user, password) = match (etcdctl_variable("ETCDCTL_PASSWORD"), given.split_once(':')) {
         (Some(password), _) => (given.as_str(), password),
         (None, Some((user, password))) => (user, password.to_owned()),
         (None, None) => fail!("ETCDCTL_USER has no password; export ETCDCTL_PASSWORD"),
@@ -186,7 +190,7 @@ fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
         return vec![PortTlsSettings::default()];
     }
     let skips_verification = service.settings.tls.client.auto_tls
-        || etcdctl_variable("INSECURE_SKIP_TLS_VERIFY")
+        || etcdctl_variable("ETCDCTL_INSECURE_SKIP_TLS_VERIFY")
             .is_some_and(|value| value == "true" || value == "1");
     let authorities = if skips_verification {
         vec![None]
@@ -214,7 +218,7 @@ fn tls_choices(service: &Service, url: &str) -> Vec<PortTlsSettings> {
 /// The files with which the member's certificate may be verified. That certificate is itself a
 /// candidate, because it may be self-signed.
 fn authorities(service: &Service) -> Vec<TlsFile> {
-    if let Some(given) = etcdctl_file("CACERT", "ETCDCTL_CACERT") {
+    if let Some(given) = etcdctl_file("ETCDCTL_CACERT") {
         return vec![given];
     }
     let port = &service.settings.tls.client;
@@ -224,8 +228,7 @@ fn authorities(service: &Service) -> Vec<TlsFile> {
 
 /// The client certificates to try. `None` stands for a connection without one.
 fn identities(service: &Service) -> Vec<Option<Identity>> {
-    let given =
-        Identity::of(etcdctl_file("CERT", "ETCDCTL_CERT"), etcdctl_file("KEY", "ETCDCTL_KEY"));
+    let given = Identity::of(etcdctl_file("ETCDCTL_CERT"), etcdctl_file("ETCDCTL_KEY"));
     if given.is_some() {
         return vec![given];
     }
@@ -242,7 +245,7 @@ fn identities(service: &Service) -> Vec<Option<Identity>> {
     vec![identity_of(&tls.client), identity_of(&tls.peer)]
 }
 
-/// The file that etcdctl's variable `name` names. `full_name` identifies it in error messages.
-fn etcdctl_file(name: &str, full_name: &'static str) -> Option<TlsFile> {
-    etcdctl_variable(name).map(|path| TlsFile { variable: full_name, path: path.into() })
+/// The file that etcdctl's variable `name` names.
+fn etcdctl_file(name: &'static str) -> Option<TlsFile> {
+    etcdctl_variable(name).map(|path| TlsFile { variable: name, path: path.into() })
 }

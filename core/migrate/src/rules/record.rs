@@ -1,5 +1,8 @@
 //! The record in which a host keeps the progress of its migration between commands. It is stored as
 //! JSON, so the names of fields and variants must not change.
+//!
+//! A *move in* replaces etcd by metastore, and the commands `undo stop` and `undo start` revert it.
+//! A *move out* replaces metastore by etcd, and `move-out cancel` reverts it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -67,15 +70,20 @@ pub(crate) enum Route {
 pub(crate) enum Stage {
     /// The migration was undone or cancelled, or its last rehearsal has failed.
     Idle,
+    /// `undo start` is starting etcd again.
     Undoing,
+    /// `move-out cancel` is starting metastore again.
     Cancelling,
+    /// The rehearsal has passed, and the old server still runs. The later stages follow in order.
     Prepared,
     /// On the member whose data will be converted, this stage is recorded only after a linearizable
     /// read has proved that the member has every committed entry.
     Stopping,
     Stopped,
+    /// The data is being converted (move in) or exported (move out). Only one host does that.
     Converting,
     Converted,
+    /// The host is being changed over to the new server.
     Switching,
     Started,
 }
@@ -104,7 +112,7 @@ pub(crate) struct Record {
     pub direction: Direction,
     pub route: Route,
     pub stage: Stage,
-    /// `undo stop` has run since the stage was recorded.
+    /// `undo stop` has stopped metastore since the stage was recorded.
     pub is_halted: bool,
     /// The name of this host's member in `sources`.
     pub name: String,
@@ -130,9 +138,11 @@ impl Record {
         self.is_halted = false;
     }
 
-    /// Whether `undo start` should follow. A move out that has begun is cancelled instead.
+    /// Whether `undo start` should follow.
     pub(crate) fn awaits_undo(&self) -> bool {
-        self.is_halted && (self.direction == Direction::In || !self.has_begun())
+        // A move out that has begun is reverted by `move-out cancel` instead.
+        let needs_cancel = self.direction == Direction::Out && self.has_begun();
+        self.is_halted && !needs_cancel
     }
 
     /// Whether the host is prepared, or has steps left.
@@ -171,5 +181,6 @@ pub(crate) struct Details {
     /// was set aside from older copies.
     pub identity_inode: Option<u64>,
     /// The text of metastore's drop-in or manifest, which `move-out cancel` puts back.
-    pub cores_configuration: Option<String>,
+    #[serde(rename = "cores_configuration")]
+    pub metastore_configuration: Option<String>,
 }

@@ -11,7 +11,7 @@ use crate::rules::{Member, Seen, Server};
 /// Fails unless this member serves linearizable reads, and every member votes and responds.
 pub(super) fn require_all_voters(host: &Host, server: Server) -> Result<()> {
     let service = host.service(server)?;
-    let view = Client::connect(service)?.view()?;
+    let view = Client::connect(service)?.linearizable_members()?;
     if let Some(name) = view.not_voting.first() {
         fail!("the member {name} does not vote");
     }

@@ -26,7 +26,7 @@ impl AdminService {
     }
 
     /// Returns the cluster id of the source. Fails if this cluster is not a standby.
-    fn require_source(&self) -> Result<u64, Status> {
+    fn source_cluster_id_of_standby(&self) -> Result<u64, Status> {
         let standby =
             self.status.standby().ok_or_else(|| Status::failed_precondition(NO_STANDBY))?;
         Ok(standby.source_cluster_id)
@@ -41,7 +41,8 @@ impl pb::take_over_server::TakeOver for AdminService {
     ) -> Result<Response<pb::TakeOverPlan>, Status> {
         let context = self.linearized_context().await?;
         let is_thorough = request.get_ref().is_thorough;
-        self.require_source()?;
+        // Only a standby can be checked.
+        self.source_cluster_id_of_standby()?;
         context
             .take_over
             .ask(take_over_calls::Request::Check { is_thorough })
@@ -56,17 +57,17 @@ impl pb::take_over_server::TakeOver for AdminService {
         request: Request<pb::BeginTakeOverRequest>,
     ) -> Result<Response<pb::TakeOverState>, Status> {
         let context = self.linearized_context().await?;
-        let source = self.require_source()?;
+        let source = self.source_cluster_id_of_standby()?;
         if request.get_ref().source_cluster_id != source {
             return Err(Status::invalid_argument(format!("the source is the cluster {source:x}")));
         }
         if !self.status.state().take_over_is(Phase::Fencing) {
             let attempt = TakeOver::next_attempt(self.status.state().take_over);
-            let asked = context.take_over.ask(take_over_calls::Request::Begin { attempt }).await;
+            let begun = context.take_over.ask(take_over_calls::Request::Begin { attempt }).await;
             // An error is ignored if the attempt has begun anyway, for example through a concurrent
             // command.
             if self.status.state().take_over.is_none_or(|it| it.attempt < attempt) {
-                asked?;
+                begun?;
             }
         }
         Ok(Response::new(context.take_over.state(&self.status)))

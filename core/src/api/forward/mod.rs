@@ -4,13 +4,16 @@
 //!
 //! `route.rs` decides where a request goes. `reads.rs` forwards the calls that may be repeated, and
 //! `writes.rs` the calls that must not be. `messages.rs` encodes a command for the source, and
-//! receives its response within the member's memory budget.
+//! receives its response within the member's memory budget. `recording.rs` records the forwarded
+//! writes.
 
 mod messages;
 mod reads;
+mod recording;
 mod route;
 mod writes;
 
 pub use reads::{ask, catch_up, linearize};
+pub use recording::key_hash;
 pub use route::{Kind, SourceConnection, forwards, is_read_only, renews_at_source};
-pub use writes::{Written, key_hash, write, write_as_member};
+pub use writes::{Written, write, write_as_member};

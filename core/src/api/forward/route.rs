@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::api::status;
 use crate::api::worker::context::Context;
 use crate::api::worker::state::Worker;
-use crate::source::{Connected, SourceClient, Traffic};
+use crate::source::{LinkState, SourceClient, Traffic};
 
 /// The pause before a request that has had no effect is sent again.
 pub(super) const RETRY: Duration = Duration::from_millis(20);
@@ -52,7 +52,7 @@ pub fn forwards(context: &Context) -> bool {
 /// Whether this member passes renewals to the source now. It needs neither its leader nor its disk
 /// for that.
 pub fn renews_at_source(context: &Context) -> bool {
-    forwards(context) && context.following.link.for_renewals().is_some()
+    forwards(context) && context.following.link.renewal_connection().is_some()
 }
 
 /// Waits for a connection to the source, and returns it. Returns `None` if this cluster has become
@@ -74,23 +74,23 @@ pub(super) async fn source(
         let is_fencing = state.take_over_is(Phase::Fencing);
         let connected = link.borrow_and_update().clone();
         let is_write = kind == Kind::Write;
-        let awaits_take_over = is_fencing && (is_write || matches!(connected, Connected::Failed));
+        let awaits_take_over = is_fencing && (is_write || matches!(connected, LinkState::Failed));
         // The empty arms wait below, until the connection or the take-over changes.
         match (connected, kind) {
             _ if awaits_take_over => {}
             // Without a leader, this member could not apply the write in order to respond, and its
             // copy of the permissions may be outdated.
-            (Connected::To(_), Kind::Write) if !worker.context.reaches_leader() => {
+            (LinkState::Connected(_), Kind::Write) if !worker.context.reaches_leader() => {
                 sleep(RETRY).await;
                 continue;
             }
-            (Connected::To(source), _) => return Ok(Some(source)),
-            (Connected::Failed, Kind::Read | Kind::Renewal) => {
+            (LinkState::Connected(source), _) => return Ok(Some(source)),
+            (LinkState::Failed, Kind::Read | Kind::Renewal) => {
                 return Err(status::unfit(UNREACHABLE));
             }
-            (Connected::Failed, Kind::Write) => return Err(status::unfit_to_write(UNREACHABLE)),
+            (LinkState::Failed, Kind::Write) => return Err(status::unfit_to_write(UNREACHABLE)),
             // Some members of the source remain to be tried.
-            (Connected::Soon, _) => {}
+            (LinkState::Connecting, _) => {}
         }
         tokio::select! {
             _changed = link.changed() => {}

@@ -1,13 +1,12 @@
 //! Executes writes in this cluster or, on a standby that forwards, at its source (the cluster that
 //! the standby copies). A write is sent again only if the source has certainly not executed it.
 //!
-//! The revisions that forwarded writes create at the source are recorded for `take-over --check`.
-//! In a take-over, the standby fences the source, so that it accepts no more writes, and becomes
-//! the primary.
+//! In a *take-over*, the standby *fences* the source, so that it accepts no more writes, and
+//! becomes the primary. A write that the fence refuses is executed here after the take-over.
 
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
-use metastore_domain::command::{Follow, Operation};
+use metastore_domain::command::Follow;
 use metastore_domain::effects::Response;
 use metastore_domain::role::Phase;
 use metastore_domain::{Command, Rejection};
@@ -16,10 +15,10 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
+use super::recording::relay_and_record;
 use super::route::{self, Kind, RETRY, UNREACHABLE};
 use super::{messages, reads};
 use crate::api::error::RequestError;
-use crate::api::standby::Following;
 use crate::api::status;
 use crate::api::telemetry::record::Stage;
 use crate::api::wire::response::EncodedResponse;
@@ -28,11 +27,11 @@ use crate::api::worker::context::Context;
 use crate::api::worker::proposals::{AS_MEMBER, ProposeOptions};
 use crate::api::worker::state::Worker;
 use crate::replica::Unavailable;
-use crate::source::{Incoming, SourceClient, Unanswered};
+use crate::source::{Incoming, Unanswered};
 
 const TAKE_OVER_UNFINISHED: &str = "the take-over from the source has not finished";
 
-/// A write that this member has applied, with the newest revision at that moment.
+/// A write that this member has applied. Each variant contains the response and its revision.
 #[derive(Debug)]
 pub enum Written {
     /// This cluster has executed the write.
@@ -141,28 +140,25 @@ async fn send(
     let context = &worker.context;
     let until = Instant::now() + context.request_timeout();
     let until = deadline.map_or(until, |deadline| deadline.min(until));
-    let mut has_met_foreign_fence = false;
+    let mut has_retried_foreign_fence = false;
     while Instant::now() < until
         && let Ok(source) = timeout_at(until, route::source(worker, Kind::Write)).await
     {
         let Some(source) = source? else { return Ok(None) };
-        let request = messages::encode(command).ok_or_else(status::unexpected)?;
+        let (path, framed) = messages::encode(command).ok_or_else(status::unexpected)?;
         context.telemetry.metrics.forwarded_writes.inc();
-        match relay_and_record(&context.following, &source, command, request).await {
+        match relay_and_record(&context.following, &source, command, path, framed).await {
             Ok(incoming) => return Ok(Some(incoming)),
-            // The source is fenced and has applied nothing. Retry if this cluster's own take-over
-            // explains the fence. Otherwise retry only once, because the fence may belong to a
-            // take-over that has just been undone.
+            // The source is fenced and has applied nothing.
             Err(Unanswered::Fenced(error)) => {
                 worker.linearize().await?;
-                let state = context.replica.status.state();
-                let is_own_take_over =
-                    state.take_over_is(Phase::Fencing) || state.standby.is_none();
-                if !is_own_take_over {
-                    if has_met_foreign_fence {
+                if !is_fence_of_own_take_over(context) {
+                    // Retry once, because the fence may belong to a take-over that has just been
+                    // undone.
+                    if has_retried_foreign_fence {
                         return Err(error.into());
                     }
-                    has_met_foreign_fence = true;
+                    has_retried_foreign_fence = true;
                 }
             }
             Err(Unanswered::NoSpace) => return Err(Rejection::NoSpace.into()),
@@ -179,6 +175,12 @@ async fn send(
         }
     }
     Err(unexecuted_error(context))
+}
+
+/// Whether this cluster is fencing its source, or has already taken over from it.
+fn is_fence_of_own_take_over(context: &Context) -> bool {
+    let state = context.replica.status.state();
+    state.take_over_is(Phase::Fencing) || state.standby.is_none()
 }
 
 /// The error for a write that the source has certainly not executed when its time runs out.
@@ -201,92 +203,5 @@ async fn compact_here(worker: &Worker, revision: i64) {
     // the ordinary command.
     if followed.is_err() && !worker.context.replica.status.is_standby() {
         let _tried = worker.propose(Command::Compact { revision }, AS_MEMBER).await;
-    }
-}
-
-/// A write that has been sent to the source. If this is dropped before the outcome is known, for
-/// example because the client cancels its call, the keys of the write are recorded as unanswered.
-struct InFlight<'w> {
-    following: &'w Following,
-    command: &'w Command,
-    is_outcome_known: bool,
-}
-
-impl Drop for InFlight<'_> {
-    fn drop(&mut self) {
-        if self.is_outcome_known {
-            return;
-        }
-        let note = |key: &[u8]| self.following.forwarded.lock().note_unanswered(key_hash(key));
-        match self.command {
-            Command::Put(put) => note(&put.key),
-            Command::DeleteRange(delete) => note(delete.range.start()),
-            Command::Txn(txn) => {
-                // The closure always returns `false`, so that `any` visits every operation.
-                txn.any(&|operation| {
-                    match operation {
-                        Operation::Put(put) => note(&put.key),
-                        Operation::DeleteRange(delete) => note(delete.range.start()),
-                        Operation::Range(_) | Operation::Txn(_) => {}
-                    }
-                    false
-                });
-            }
-            _ => {}
-        }
-    }
-}
-
-/// The hash by which the key of an unanswered write is recorded. It is part of the peer protocol
-/// and must not change.
-pub fn key_hash(key: &[u8]) -> u32 {
-    crc32c::crc32c(key)
-}
-
-/// Sends the encoded `command` once, and records the outcome.
-async fn relay_and_record(
-    following: &Following,
-    source: &SourceClient,
-    command: &Command,
-    (path, framed): (&'static str, bytes::Bytes),
-) -> Result<Incoming, Unanswered> {
-    let mut in_flight = InFlight { following, command, is_outcome_known: false };
-    let outcome = source.relay(path, framed).await;
-    let is_unknown = |code| matches!(code, Code::Unavailable | Code::DeadlineExceeded);
-    match &outcome {
-        // The source may have executed the write, so dropping `in_flight` records its keys.
-        Err(Unanswered::Failed(error)) if is_unknown(error.code()) => return outcome,
-        Ok(incoming) if may_have_written(command, incoming) => {
-            following.forwarded.lock().note_write(incoming.revision);
-        }
-        Ok(_) | Err(_) => {}
-    }
-    in_flight.is_outcome_known = true;
-    outcome
-}
-
-/// Whether the command may have created a revision at the source. If it has not, the revision in
-/// the response belongs to another write.
-///
-/// For a transaction, this checks only whether the chosen branch contains a put or a delete. So the
-/// result is also `true` if its deletes found no key, or if its writes are in a nested branch that
-/// was not chosen. The source's latest revision is then recorded as forwarded. If a client wrote
-/// that revision directly to the source, `take-over --check` does not count it in its warning.
-fn may_have_written(command: &Command, response: &Incoming) -> bool {
-    let is_put_or_delete =
-        |op: &Operation| matches!(op, Operation::Put(_) | Operation::DeleteRange(_));
-    let writes = |op: &Operation| {
-        is_put_or_delete(op) || matches!(op, Operation::Txn(txn) if txn.any(&is_put_or_delete))
-    };
-    // The second field of a response is `deleted` for a delete, and `succeeded` for a transaction.
-    // Protobuf omits a field that is 0 or false.
-    match command {
-        Command::Put(_) => true,
-        Command::DeleteRange(_) => response.has_second_field(),
-        Command::Txn(txn) if response.has_second_field() => txn.success.iter().any(writes),
-        Command::Txn(txn) => txn.failure.iter().any(writes),
-        // A revocation is not recorded: the deletion of its keys is treated like the expiry of the
-        // lease.
-        _ => false,
     }
 }

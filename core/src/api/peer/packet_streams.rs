@@ -129,7 +129,7 @@ impl PacketStreams {
     ) -> Result<(), Status> {
         let from = id.from;
         let version = &Arc::new(sanitized_version(&hello.version));
-        let received_bytes = context.telemetry.metrics.peers.received(from);
+        let received_bytes = context.telemetry.metrics.peers.received_bytes_counter(from);
         loop {
             // The version is recorded before any packet arrives, because followers rarely send each
             // other packets.

@@ -58,35 +58,36 @@ impl Drop for SnapshotSend {
 
 impl PeerMetrics {
     pub fn new(register: &Register, own: &str) -> Registered<Self> {
-        let counters = |name, help, labels: &[&str]| register.counters(name, help, labels);
-        let to = |name, help| register.counters(name, help, &["To"]);
-        let ends = ["Local", "Remote"];
+        let both_ends = ["Local", "Remote"];
+        let round_trips = HistogramOpts::new(
+            "etcd_network_peer_round_trip_time_seconds",
+            "Round trips to other members.",
+        )
         // From 0.1 ms to 3.3 s, each twice the one before.
-        let buckets = prometheus::exponential_buckets(0.0001, 2.0, 16)?;
-        let name = "etcd_network_peer_round_trip_time_seconds";
-        let round_trips =
-            HistogramOpts::new(name, "Round trips to other members.").buckets(buckets);
-        let name = "etcd_network_snapshot_send_total_duration_seconds";
-        let snapshots = HistogramOpts::new(name, "Duration of snapshots sent to other members.")
-            .buckets(prometheus::exponential_buckets(0.1, 2.0, 10)?);
+        .buckets(prometheus::exponential_buckets(0.0001, 2.0, 16)?);
+        let snapshot_durations = HistogramOpts::new(
+            "etcd_network_snapshot_send_total_duration_seconds",
+            "Duration of snapshots sent to other members.",
+        )
+        .buckets(prometheus::exponential_buckets(0.1, 2.0, 10)?);
         Ok(Self {
             own: own.to_owned(),
-            sent_bytes: counters(
+            sent_bytes: register.counters(
                 "etcd_network_peer_sent_bytes_total",
                 "Bytes of messages to other members.",
                 &["To"],
             )?,
-            received_bytes: counters(
+            received_bytes: register.counters(
                 "etcd_network_peer_received_bytes_total",
                 "Bytes of messages from other members.",
                 &["From"],
             )?,
-            sent_failures: counters(
+            sent_failures: register.counters(
                 "etcd_network_peer_sent_failures_total",
                 "Connections to other members that failed or ended.",
                 &["To"],
             )?,
-            received_failures: counters(
+            received_failures: register.counters(
                 "etcd_network_peer_received_failures_total",
                 "Connections of other members that ended with an error.",
                 &["From"],
@@ -95,27 +96,35 @@ impl PeerMetrics {
             active: register.gauges(
                 "etcd_network_active_peers",
                 "Whether there is a connection to another member.",
-                &ends,
+                &both_ends,
             )?,
-            disconnected: counters(
+            disconnected: register.counters(
                 "etcd_network_disconnected_peers_total",
                 "Connections to other members that have ended.",
-                &ends,
+                &both_ends,
             )?,
             snapshots_in_flight: register.gauges(
                 "etcd_network_snapshot_send_inflights_total",
                 "Snapshots that are being sent to other members.",
                 &["To"],
             )?,
-            snapshot_successes: to("etcd_network_snapshot_send_success", "Snapshots sent.")?,
-            snapshot_failures: to("etcd_network_snapshot_send_failures", "Snapshots aborted.")?,
-            snapshot_durations: register.add(HistogramVec::new(snapshots, &["To"]))?,
+            snapshot_successes: register.counters(
+                "etcd_network_snapshot_send_success",
+                "Snapshots sent.",
+                &["To"],
+            )?,
+            snapshot_failures: register.counters(
+                "etcd_network_snapshot_send_failures",
+                "Snapshots aborted.",
+                &["To"],
+            )?,
+            snapshot_durations: register.add(HistogramVec::new(snapshot_durations, &["To"]))?,
         })
     }
 
     /// Records that a snapshot transfer to member `to` begins.
     pub(crate) fn snapshot_send(&self, to: u64) -> SnapshotSend {
-        let to = name(to);
+        let to = id_label(to);
         let in_flight = self.snapshots_in_flight.with_label_values(&[&to]);
         in_flight.inc();
         SnapshotSend {
@@ -128,31 +137,31 @@ impl PeerMetrics {
     }
 
     /// Returns the counter of the bytes that are sent to member `to`.
-    pub(crate) fn sent(&self, to: u64) -> IntCounter {
-        self.sent_bytes.with_label_values(&[&name(to)])
+    pub(crate) fn sent_bytes_counter(&self, to: u64) -> IntCounter {
+        self.sent_bytes.with_label_values(&[&id_label(to)])
     }
 
     /// Returns the counter of the bytes that are received from member `from`.
-    pub(crate) fn received(&self, from: u64) -> IntCounter {
-        self.received_bytes.with_label_values(&[&name(from)])
+    pub(crate) fn received_bytes_counter(&self, from: u64) -> IntCounter {
+        self.received_bytes.with_label_values(&[&id_label(from)])
     }
 
     pub(crate) fn receive_failed(&self, from: u64) {
-        self.received_failures.with_label_values(&[&name(from)]).inc();
+        self.received_failures.with_label_values(&[&id_label(from)]).inc();
     }
 
     pub(crate) fn round_trip(&self, to: u64, took: Duration) {
-        self.round_trips.with_label_values(&[&name(to)]).observe(took.as_secs_f64());
+        self.round_trips.with_label_values(&[&id_label(to)]).observe(took.as_secs_f64());
     }
 
     pub(crate) fn connected(&self, to: u64) {
-        self.active.with_label_values(&[&self.own, &name(to)]).set(1);
+        self.active.with_label_values(&[&self.own, &id_label(to)]).set(1);
     }
 
     /// Counts a failed or ended connection. It counts as a disconnection only if it was active.
     pub(crate) fn disconnected(&self, to: u64) {
         let own = &self.own;
-        let to = name(to);
+        let to = id_label(to);
         self.sent_failures.with_label_values(&[&to]).inc();
         let active = self.active.with_label_values(&[own, &to]);
         if active.get() > 0 {
@@ -163,7 +172,7 @@ impl PeerMetrics {
 
     /// Removes the metrics of a member that has left the cluster.
     pub(crate) fn forget(&self, member: u64) {
-        let member = name(member);
+        let member = id_label(member);
         for counters in [
             &self.sent_bytes,
             &self.received_bytes,
@@ -182,6 +191,6 @@ impl PeerMetrics {
     }
 }
 
-fn name(id: u64) -> String {
+fn id_label(id: u64) -> String {
     format!("{id:x}")
 }

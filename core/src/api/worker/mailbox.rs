@@ -45,7 +45,7 @@ pub(super) struct Mail {
     pub(super) batches: Vec<Arc<EventBatch>>,
     event_bytes: usize,
     /// The events up to this revision were dropped. It is 0 if no events were dropped.
-    pub(super) gap: i64,
+    pub(super) dropped_until: i64,
 }
 
 /// New events for all workers.
@@ -65,6 +65,7 @@ pub(super) fn memory_of(batch: &EventBatch) -> usize {
     batch.entry_bytes + batch.events.iter().map(Event::weight).sum::<usize>()
 }
 
+/// Returns [`EVENT_BYTES_MAX`], unless a test has lowered the limit.
 pub(super) fn event_bytes_max() -> usize {
     Limit::MailboxBytes.or(EVENT_BYTES_MAX)
 }
@@ -79,8 +80,8 @@ impl Mailbox {
         events: NewEvents<'_>,
     ) -> bool {
         let Inner { mail, newest_revision, awaited_revision } = &mut *self.inner.lock();
-        // This uses the revision before the new events, so that the events which reach the awaited
-        // revision still wake the worker.
+        // Compare before `newest_revision` advances. Otherwise the events that reach the awaited
+        // revision would not wake the worker.
         let is_awaited = *newest_revision < *awaited_revision;
         if let Some(newest) = events.batches.last() {
             *newest_revision = newest.revision;
@@ -93,12 +94,12 @@ impl Mailbox {
         mail.event_bytes += events.bytes;
         let bytes_max = event_bytes_max();
         if mail.event_bytes > bytes_max {
-            mail.gap = *newest_revision;
+            mail.dropped_until = *newest_revision;
             mail.batches.clear();
             mail.event_bytes = 0;
         }
         let has_results = !mail.outcomes.is_empty() || !mail.rounds.is_empty();
-        let has_dropped_events = mail.gap > 0;
+        let has_dropped_events = mail.dropped_until > 0;
         let holds_much_memory = mail.event_bytes > bytes_max / WAKING_DIVISOR;
         is_awaited || has_results || has_dropped_events || holds_much_memory
     }

@@ -35,13 +35,15 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(directory: &Path) -> Result<Self, Fault> {
-        // A directory that cannot be used is refused before the long comparison.
+        // Create the file now, so that an unusable directory is refused before the long search for
+        // the keys that have changed.
         let mut sorter = Sorter::default();
         sorter.create_file(directory).map_err(|error| scratch_fault(directory, &error))?;
         Ok(Self { directory: directory.to_owned(), sorter, ..Self::default() })
     }
 
-    /// Adds a write. Writes are taken in ascending `order`, which is negative for deletes.
+    /// Adds a write. Writes are taken in ascending `order`, which is the key's create revision,
+    /// negated for a delete.
     pub(super) fn add(&mut self, order: i64, write: Write) -> Result<(), Fault> {
         let Write { key, value, modified } = write;
         let record = UndoWrite { key, value, mod_revision: modified }.encode_to_vec();

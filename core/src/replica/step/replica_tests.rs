@@ -54,8 +54,8 @@ impl Engine for Disk {
         self.engine.flush()
     }
 
-    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.engine.durable(column, key)
+    fn get_durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.engine.get_durable(column, key)
     }
 
     fn newest(&self) -> &dyn Reads {

@@ -14,7 +14,8 @@ use crate::raft::{Driver, EntryData, NotAppended, Proposal, RaftStatus, Role, pa
 use crate::replica::deadline::{CallTimes, Timeout};
 use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::outputs::{Outcome, Outputs, ProposalOutcome, Unavailable};
-use crate::replica::write::proposals::{Arrival, entry_of};
+use crate::replica::write::forwarded_proposals::entry_of;
+use crate::replica::write::proposals::Arrival;
 use crate::replica::write::proposer::Proposer;
 
 /// The part of a proposal's timeout that does not depend on the election timeout.
@@ -38,7 +39,7 @@ impl Stamp {
         if entry.changes_members {
             return entry.clone();
         }
-        let payload = payload::stamp(&entry.payload, self.proposed_at);
+        let payload = payload::with_proposed_at(&entry.payload, self.proposed_at);
         payload::with_time_of_day(EntryData { payload, ..*entry }, self.time_of_day)
     }
 }
@@ -254,7 +255,7 @@ impl Replica {
         // `stamped_in` is `None` unless this member leads and has applied the earlier terms.
         let arrival = Arrival { call, stamped_in: self.leads_in() };
         let time_of_day = if arrival.stamped_in.is_some() { self.time_of_day } else { None };
-        let entry = payload::dated_entry(&proposal, time_of_day);
+        let entry = payload::entry_with_time(&proposal, time_of_day);
         self.own.add(proposal.id.counter, entry, arrival);
     }
 }

@@ -1,6 +1,7 @@
 use metastore_domain::Command;
 
 use super::*;
+use crate::replica::write::forwarded_proposals::{ForwardedProposals, entry_of};
 use crate::replica::write::proposer::{Proposer, THREADS_MAX, counter};
 
 const NO_OP: i64 = 0;
@@ -32,10 +33,11 @@ fn forward_again(own: &mut OwnProposals, term: u64) -> Vec<Forwarded> {
 
 /// What a leader appends for these proposals when its clock shows `now_ms`.
 fn appended_at(sent: &[Forwarded], now_ms: i64) -> Vec<i64> {
-    let number = |proposal| match payload::read(&entry_of(proposal, now_ms)).unwrap().command {
-        Command::Compact { revision } => revision,
-        other => other.is_no_op().then_some(NO_OP).unwrap(),
-    };
+    let number =
+        |proposal| match payload::decode_entry(&entry_of(proposal, now_ms)).unwrap().command {
+            Command::Compact { revision } => revision,
+            other => other.is_no_op().then_some(NO_OP).unwrap(),
+        };
     sent.iter().map(number).collect()
 }
 
@@ -88,7 +90,7 @@ fn a_proposal_expires_on_the_clock_of_the_leader_and_is_repeated_if_its_call_sti
     add(own, 1, 10);
     let sent = own.forward(5, Some(LeaderClock::heard(5, 70_000, 0)), at(10));
     assert_eq!([70_109, 70_110].map(|now_ms| appended_at(&sent, now_ms)), [[1], [NO_OP]]);
-    let no_op = payload::read(&entry_of(&sent[0], 70_110)).unwrap();
+    let no_op = payload::decode_entry(&entry_of(&sent[0], 70_110)).unwrap();
     assert!(!own.handle_no_op(no_op.id.counter, Timeout { progress_ms: Some(100), ..at(120) }));
     assert_eq!(numbers(&forward(own, 5)), [1]);
 }

@@ -65,7 +65,7 @@ pub fn verify(
     }
     repository.check_root().map_err(source::fault)?;
     retrying(&repository, progress, |retry| {
-        let archives = retry.run(|| repository.used_archives()).map_err(source::fault)?;
+        let archives = retry.run(|| repository.archives_with_backups()).map_err(source::fault)?;
         let temporary = Temporary::new(scratch, "metastore-verify-")?;
         verify_all(&archives, &identities, retry, &temporary)
     })

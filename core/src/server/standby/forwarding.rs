@@ -108,7 +108,7 @@ async fn try_each_url(worker: &Worker, urls: &[String]) {
         match link.renewal_connection() {
             // The pause ends early if renewals lose their connection: leases could expire in it.
             Some(source) => {
-                drop(timeout(pause, link.until_given_up(&source, Traffic::Renewals)).await)
+                drop(timeout(pause, link.until_given_up(&source, Traffic::Renewals)).await);
             }
             None => sleep(pause).await,
         }

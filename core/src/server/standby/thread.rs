@@ -22,7 +22,7 @@ use crate::api::standby::{self, Task};
 use crate::api::{Context, Worker};
 use crate::replica::{MemberState, Phase, Role};
 use crate::server::threads;
-use crate::source::Connected;
+use crate::source::LinkState;
 
 /// How often each member asks for the source's revision.
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ async fn while_standby(worker: &Worker, leases: &Mutex<Leases>) {
 /// Forgets the connection on which requests are forwarded. If the cluster becomes a standby again,
 /// requests then wait for a new connection.
 fn reset_source_connection(context: &Context) {
-    context.following.link.set(Connected::Soon);
+    context.following.link.set(LinkState::Connecting);
 }
 
 /// Polls the source's revision. Every member does so, which also reveals wrong credentials before

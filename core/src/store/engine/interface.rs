@@ -25,14 +25,14 @@ pub trait Engine: Send + Sync {
     fn flush(&self) -> Result<(), Fault>;
 
     /// Reads a row as a crash at this moment would leave it.
-    fn durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault>;
+    fn get_durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
     /// Returns a reader of the newest rows. Two of its reads may see different moments.
     fn newest(&self) -> &dyn Reads;
 
     /// Reads the newest value of a row from the engine's own memory. Returns [`NotCached`] if that
     /// would require a file read, even one that the kernel's page cache could serve.
-    fn cached(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, NotCached> {
+    fn get_cached(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, NotCached> {
         self.newest().get_pinned(column, key).map_err(|_fault| NotCached)
     }
 
@@ -110,6 +110,7 @@ pub trait Engine: Send + Sync {
         0
     }
 
+    /// Reports whether writes are held up, and how often background work has failed.
     fn stall(&self) -> Stall {
         Stall { is_stopped: false, failures: 0 }
     }
@@ -149,6 +150,7 @@ pub enum Purpose {
     /// A watcher. Its reads have priority, because a watcher that reads more slowly than clients
     /// write never catches up.
     Events,
+    /// A Range request.
     List,
 }
 
@@ -204,11 +206,6 @@ pub trait Reads {
         self.cursor(column, from, to)
     }
 
-    /// The directory of the rows, if they are in files. A long read may put a scratch file there.
-    fn directory(&self) -> Option<&Path> {
-        None
-    }
-
     /// Like [`Self::cursor`], in the given order. It starts on the first key in that order.
     fn cursor_in<'r>(
         &'r self,
@@ -217,6 +214,11 @@ pub trait Reads {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault>;
+
+    /// The directory of the rows, if they are in files. A long read may put a scratch file there.
+    fn directory(&self) -> Option<&Path> {
+        None
+    }
 }
 
 /// A position in a column. "Next" and "after" are meant in the order of the cursor.

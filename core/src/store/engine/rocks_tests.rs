@@ -52,10 +52,10 @@ fn what_is_flushed_is_of_one_moment_and_comes_back() {
         engine.write(&batch).unwrap();
     };
     write(b"1");
-    assert_eq!(engine.durable(Column::Meta, b"state").unwrap(), None);
+    assert_eq!(engine.get_durable(Column::Meta, b"state").unwrap(), None);
     engine.flush().unwrap();
     write(b"2");
-    assert_eq!(engine.durable(Column::Meta, b"state").unwrap().as_deref(), Some(&b"1"[..]));
+    assert_eq!(engine.get_durable(Column::Meta, b"state").unwrap().as_deref(), Some(&b"1"[..]));
     assert_eq!(engine.get(Column::Meta, b"state").unwrap().as_deref(), Some(&b"2"[..]));
 }
 
@@ -87,7 +87,7 @@ fn a_flush_during_another_one_makes_the_newest_rows_durable() {
     for round in 0..10 {
         write_during_a_flush(&engine, &[round]);
         engine.flush().unwrap();
-        let durable = engine.durable(Column::Meta, b"key").unwrap().unwrap();
+        let durable = engine.get_durable(Column::Meta, b"key").unwrap().unwrap();
         assert!(durable == [round][..], "round {round}: an older row is durable");
     }
 }

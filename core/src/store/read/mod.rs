@@ -4,6 +4,7 @@
 pub(super) mod births;
 mod checksum_runs;
 mod chunks;
+mod column_gaps;
 pub mod counts;
 pub mod deleted;
 mod fetch;

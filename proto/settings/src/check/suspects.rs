@@ -28,6 +28,7 @@ pub(crate) fn of_unread(name: &str, has_data_dir: bool) -> Option<Finding> {
 /// capitals with underscores, such as `metastore-data-dir`.
 pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
     let ours = Variable::find(&name.to_ascii_uppercase().replace(['-', '.'], "_"))?;
+    // A name with the right prefix is either read, or reported as an unknown variable.
     if name.starts_with(PREFIX) {
         return None;
     }
@@ -36,7 +37,8 @@ pub(crate) fn of_spelling(name: &str) -> Option<Finding> {
 }
 
 /// Checks the values that identify the store: the data directory and the names of the members.
-/// Almost any text is valid in them, so no parser would catch a mistake.
+/// Almost any text is valid in them, so no parser would catch a mistake. Names are
+/// reported here only for invisible characters; [`of_name`] reports other suspicious names.
 pub(crate) fn of_values(settings: &Settings) -> Vec<Finding> {
     let member = &settings.member;
     let mut found = Vec::new();

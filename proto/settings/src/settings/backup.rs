@@ -30,8 +30,8 @@ pub struct BackupSettings {
 impl BackupSettings {
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         let at_least_a_second = parse::duration_at_least(Duration::from_secs(1));
-        let periods = || parse::count(0..=10_000);
-        let identity_file = fields.backup_identity_file.take_optional(errors, identity_file);
+        let period_count = || parse::count(0..=10_000);
+        let identity_file = fields.backup_identity_file.take_optional(errors, identity_path);
         let url = fields.backup_url.take_optional(errors, location);
         let interval = fields.backup_interval.take(errors, at_least_a_second);
         Self {
@@ -39,9 +39,9 @@ impl BackupSettings {
             interval,
             log_interval: fields.backup_log_interval.take(errors, log_interval),
             keep: Retention {
-                hourly: fields.backup_keep_hourly.take(errors, periods()),
-                daily: fields.backup_keep_daily.take(errors, periods()),
-                weekly: fields.backup_keep_weekly.take(errors, periods()),
+                hourly: fields.backup_keep_hourly.take(errors, period_count()),
+                daily: fields.backup_keep_daily.take(errors, period_count()),
+                weekly: fields.backup_keep_weekly.take(errors, period_count()),
                 log: fields.backup_keep_log.take(errors, parse::duration),
                 interval,
             },
@@ -78,7 +78,7 @@ fn recipients(text: &str) -> Parsed<Recipients> {
     Recipients::parse(text).map_err(|error| refusal(error.message, remedy))
 }
 
-fn identity_file(text: &str) -> Parsed<PathBuf> {
+fn identity_path(text: &str) -> Parsed<PathBuf> {
     if text.contains("AGE-SECRET-KEY-") {
         return Err(refusal("a key, not a path", "write the key to a file, and name that file"));
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::finding::{ConfigError, Finding};
-use crate::shown::{shortened, without_users};
+use crate::shown::{redact_value, shortened};
 use crate::value::parse::{Parsed, Refusal};
 use crate::variable::Variable;
 
@@ -15,7 +15,7 @@ pub(crate) struct Field {
 
 impl fmt::Debug for Field {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.text.as_deref().map(|text| without_users(&self.variable, text));
+        let text = self.text.as_deref().map(|text| redact_value(&self.variable, text));
         f.debug_struct("Field").field("variable", &self.variable).field("text", &text).finish()
     }
 }
@@ -69,7 +69,7 @@ impl Field {
 
     /// An error or a warning about this variable, with the effective value.
     pub(crate) fn finding(&self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
-        let value = shortened(&without_users(&self.variable, self.text()));
+        let value = shortened(&redact_value(&self.variable, self.text()));
         Finding {
             variable: self.variable.name.to_owned(),
             written_as: None,
@@ -103,6 +103,7 @@ macro_rules! variables {
         #[derive(Debug)]
         pub(crate) struct Fields { $( pub(crate) $field: Field, )+ }
 
+        // Each function builds the row of one variable, for both `TABLE` and `Fields::from`.
         impl Fields {
             $( const fn $field(name: &'static str) -> Variable {
                 Variable {

@@ -76,7 +76,7 @@ impl Reconciler {
         let mut changes = shared.known.subscribe();
         let mut stopping_since = None;
         let mut logged = Knowledge::default();
-        let revision = stateful_set::own_revision();
+        let pod_template_revision = stateful_set::own_revision();
         loop {
             let known = changes.borrow_and_update().clone();
             log_change(&logged, &known);
@@ -88,7 +88,11 @@ impl Reconciler {
                 replicas: known.current().map(|reading| reading.replicas),
                 unknown_because: why_replicas_are_unknown(&known),
                 may_stop: policy::may_stop(&known, self.pod.ordinal, &members, stopping_since),
-                is_outdated: policy::is_outdated(&known, revision.as_ref(), stopping_since),
+                is_outdated: policy::is_outdated(
+                    &known,
+                    pod_template_revision.as_ref(),
+                    stopping_since,
+                ),
             };
             let response = self.core.scale(request).await.ok();
             let is_stopping = response.as_ref().is_some_and(|it| it.is_stopping);
@@ -150,7 +154,8 @@ impl Reconciler {
     }
 }
 
-/// The reason for a request without a number of replicas. Other requests contain it too.
+/// Returns `ScaleRequest::unknown_because`. It is always sent, but has a meaning only if the
+/// request contains no number of replicas.
 fn why_replicas_are_unknown(known: &Knowledge) -> String {
     match &known.error {
         Some(error) => error.to_string(),

@@ -139,6 +139,6 @@ impl Cluster {
 
 /// `None` for a no-op.
 fn key_of(data: &EntryData) -> Option<Key> {
-    let proposal = payload::read(data).unwrap();
+    let proposal = payload::decode_entry(data).unwrap();
     (!proposal.command.is_no_op()).then_some((proposal.id.boot, proposal.id.counter))
 }

@@ -39,6 +39,13 @@ struct OpenFrame {
     left: u64,
 }
 
+/// The result of reading the header of a frame.
+enum Header {
+    Valid(OpenFrame),
+    Incomplete,
+    Invalid,
+}
+
 impl Frames {
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
@@ -49,16 +56,11 @@ impl Frames {
     pub fn take(&mut self) -> Option<Received> {
         loop {
             let Some(open) = &mut self.open else {
-                let mut cursor = Cursor::new(&*self.bytes);
-                let opened = match FrameHeader::parse(&mut cursor) {
-                    Ok(Some((header, len))) => OpenFrame::of(&header, len),
-                    // The header is incomplete.
-                    Ok(None) => return None,
-                    Err(_malformed) => None,
-                };
-                let Some(opened) = opened else { return Some(Received::Invalid) };
-                self.open = Some(opened);
-                self.bytes.advance(cursor.position() as usize);
+                match self.read_header() {
+                    Header::Valid(frame) => self.open = Some(frame),
+                    Header::Incomplete => return None,
+                    Header::Invalid => return Some(Received::Invalid),
+                }
                 continue;
             };
             let opcode = open.opcode;
@@ -81,6 +83,19 @@ impl Frames {
                 _ => {}
             }
         }
+    }
+
+    /// Parses the next frame's header, and removes its bytes if it is valid.
+    fn read_header(&mut self) -> Header {
+        let mut cursor = Cursor::new(&*self.bytes);
+        let (header, len) = match FrameHeader::parse(&mut cursor) {
+            Ok(Some(parsed)) => parsed,
+            Ok(None) => return Header::Incomplete,
+            Err(_malformed) => return Header::Invalid,
+        };
+        let Some(frame) = OpenFrame::of(&header, len) else { return Header::Invalid };
+        self.bytes.advance(cursor.position() as usize);
+        Header::Valid(frame)
     }
 }
 

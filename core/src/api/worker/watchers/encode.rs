@@ -36,6 +36,7 @@ pub(super) fn chunk(events: &[&Event], with_previous: bool, memory: Share) -> Ch
     builder.finish(memory)
 }
 
+/// Encodes one event at the end of a chunk that is being built.
 pub(super) fn push(builder: &mut ChunkBuilder, event: &Event, with_previous: bool) {
     builder.push(event.at.main, |out| put_event(out, event, with_previous));
 }
@@ -68,7 +69,7 @@ fn event_content_len(event: &Event, with_previous: bool) -> usize {
 fn event_kv_content_len(event: &Event) -> usize {
     match &event.version {
         Some(version) => kv_content_len(&event.key, version),
-        None => tombstone_content_len(event),
+        None => deleted_kv_content_len(event),
     }
 }
 
@@ -124,21 +125,21 @@ fn kv_content_len(key: &[u8], version: &Version) -> usize {
 }
 
 /// The length of the `KeyValue` of a delete event, which contains only the key and the revision.
-fn tombstone_content_len(event: &Event) -> usize {
+fn deleted_kv_content_len(event: &Event) -> usize {
     field_len(event.key.len()) + TAG_LEN + varint_len(event.at.main.cast_unsigned())
 }
 
-/// A response with encoded events. `is_part` says that the rest of their revision follows.
+/// A response with encoded events. `is_fragment` says that the rest of their revision follows.
 pub(crate) fn response(
     header: pb::ResponseHeader,
     watch_id: i64,
-    is_part: bool,
+    is_fragment: bool,
     events: Bytes,
 ) -> EncodedResponse {
     let rest = pb::WatchResponse {
         header: Some(header),
         watch_id,
-        fragment: is_part,
+        fragment: is_fragment,
         ..pb::WatchResponse::default()
     };
     EncodedResponse::new(rest.encode_to_vec().into(), events)

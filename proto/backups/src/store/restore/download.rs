@@ -16,7 +16,7 @@ use crate::format::segment::{self, Entry, Position};
 use crate::rules::links::{Link, Links};
 use crate::store::archive::Archive;
 use crate::store::objects::Pending;
-use crate::store::repository::Retry;
+use crate::store::retry::Retry;
 
 /// The number of concurrent downloads. An object normally has at most about 8 MiB.
 const DOWNLOADS_IN_FLIGHT: usize = 4;

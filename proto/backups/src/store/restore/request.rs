@@ -7,7 +7,7 @@ use crate::format::names::{BackupName, Id};
 use crate::format::segment::Entry;
 use crate::moment::Until;
 use crate::store::archive::Archive;
-use crate::store::repository::Retry;
+use crate::store::retry::Retry;
 
 /// Receives a backup and the log after it, and builds the restored store. If a method returns an
 /// error of the kind `Damaged`, the restore treats the stored object as damaged.

@@ -88,7 +88,8 @@ impl Remote {
     /// Of the cluster with the newest backup. Empty if it cannot be listed.
     pub async fn catalog(&self) -> Catalog {
         let repository = self.repository();
-        let read = tokio::task::spawn_blocking(move || repository.used_archives()?[0].catalog());
+        let read =
+            tokio::task::spawn_blocking(move || repository.archives_with_backups()?[0].catalog());
         read.await.unwrap().unwrap_or_default()
     }
 

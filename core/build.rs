@@ -28,6 +28,7 @@ fn main() -> Result<()> {
         choose_rocksdb(&root)?;
         println!("cargo::rerun-if-changed={}", directory.display());
     }
+    // With this variable, `librocksdb-sys` links the static archive of RocksDB by itself.
     if env::var_os("ROCKSDB_STATIC").is_some() {
         return link_libstdcxx_statically();
     }

@@ -7,8 +7,9 @@ use metastore_domain::role::Standby;
 use super::backup::{Command, Until};
 use crate::source::Access;
 
-/// The default bump, which is the amount that a restore adds to the revision, if no revision can be
-/// derived from the clock. It covers more than a week of 1,500 writes a second.
+/// A *bump* is the amount that a restore adds to the revision. By default, the new revision is
+/// derived from the clock (`renew.rs`), and this bump is used if the clock yields too low a
+/// revision. It covers more than a week of 1,500 writes a second.
 pub const BUMP_REVISION: i64 = 1_000_000_000;
 
 /// Where the data comes from.
@@ -33,7 +34,7 @@ pub struct RestoreSource {
 
 impl RestoreSource {
     /// Whether `location` consists of the client URLs of a running cluster.
-    pub fn is_running(location: &str) -> bool {
+    pub fn names_running_cluster(location: &str) -> bool {
         let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
         ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it))
     }
@@ -77,6 +78,7 @@ impl Restored {
     /// A warning if the bump has taken the revision beyond what some clients can represent.
     /// `setting` is the option or the variable that chooses the bump.
     pub fn revision_warning(&self, setting: &str) -> Option<String> {
+        // The limits of signed and unsigned 32-bit integers, and of exact integers in a double.
         let limits = [
             (i64::from(i32::MAX), "32 bits"),
             (i64::from(u32::MAX), "32 bits"),

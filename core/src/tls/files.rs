@@ -33,20 +33,20 @@ pub(super) struct Contents {
 impl Contents {
     pub(super) fn read(file: &TlsFile, bytes_max: u64) -> Result<Self, Box<Finding>> {
         let mut contents = Self { file: file.clone(), bytes: Vec::new() };
-        let bytes_read = contents.fill(bytes_max);
-        let (reason, remedy) = match bytes_read {
+        match contents.fill(bytes_max) {
             Err(error) => {
-                (format!("core cannot read it: {error}"), "check the path and its permissions")
+                let reason = format!("core cannot read it: {error}");
+                Err(contents.error(reason, "check the path and its permissions"))
             }
             Ok(size) if size > bytes_max => {
-                (format!("it has more than {} MiB", bytes_max >> 20), "check the path")
+                let reason = format!("it has more than {} MiB", bytes_max >> 20);
+                Err(contents.error(reason, "check the path"))
             }
             Ok(_) if contents.bytes.trim_ascii().is_empty() => {
-                ("it is empty".to_owned(), "write the file again")
+                Err(contents.error("it is empty", "write the file again"))
             }
-            Ok(_) => return Ok(contents),
-        };
-        Err(contents.error(reason, remedy))
+            Ok(_) => Ok(contents),
+        }
     }
 
     /// Reads the file into `self.bytes`, and returns the number of bytes read. It reads one byte
@@ -68,7 +68,7 @@ impl Contents {
     }
 
     fn missing_error(&self, what: &str) -> Box<Finding> {
-        self.error(format!("it has no {what} in PEM"), "check the path")
+        self.error(format!("it has no {what}"), "check the path")
     }
 
     /// Returns the decoded contents of the PEM blocks whose label `is_wanted` accepts. The PEM
@@ -105,7 +105,7 @@ impl Contents {
     /// The leaf, and the certificates after it.
     pub(super) fn chain(&self) -> Result<(Certificate, Vec<Certificate>), Box<Finding>> {
         let mut all = self.certificates()?.into_iter();
-        let leaf = all.next().ok_or_else(|| self.missing_error("certificate"))?;
+        let leaf = all.next().ok_or_else(|| self.missing_error("certificate in PEM"))?;
         Ok((leaf, all.collect()))
     }
 
@@ -116,7 +116,7 @@ impl Contents {
         let mut all = self.certificates()?;
         let others = self.blocks(|label| label != CERTIFICATE && label.ends_with(CERTIFICATE))?;
         all.extend(others.iter().filter_map(|der| Certificate::parse(der).ok()));
-        if all.is_empty() { Err(self.missing_error("certificate")) } else { Ok(all) }
+        if all.is_empty() { Err(self.missing_error("certificate in PEM")) } else { Ok(all) }
     }
 
     /// Returns the first private key. As in Go, its PEM label need not match its encoding.
@@ -126,7 +126,8 @@ impl Contents {
             return Err(self.error("the key is encrypted", "decrypt it with `openssl pkey`"));
         }
         let blocks = self.blocks(|label| label.ends_with(b"PRIVATE KEY"))?;
-        let der = blocks.first().ok_or_else(|| self.missing_error("private key"))?.as_slice();
+        let der =
+            blocks.first().ok_or_else(|| self.missing_error("private key in PEM"))?.as_slice();
         let forms = [
             PrivateKeyDer::Pkcs8(der.into()),
             PrivateKeyDer::Pkcs1(der.into()),
@@ -147,8 +148,7 @@ impl Contents {
         match self.blocks(|label| label == b"X509 CRL") {
             Ok(lists) if !lists.is_empty() => Ok(lists),
             _ if self.bytes.first() == Some(&DER_SEQUENCE_TAG) => Ok(vec![self.bytes.clone()]),
-            // `missing_error` appends "in PEM" to this text.
-            Ok(_) => Err(self.missing_error("revocation list in DER or")),
+            Ok(_) => Err(self.missing_error("revocation list in DER or in PEM")),
             Err(broken) => Err(broken),
         }
     }

@@ -20,12 +20,12 @@ impl UsageReport {
         self
     }
 
-    /// Keeps only the `most` largest prefixes, in their original order. A prefix is at least as
-    /// large as any prefix within it, so the result is still a tree.
-    pub fn heaviest(self, most: usize) -> Self {
+    /// Keeps only the `limit` prefixes with the most bytes, in their original order. A prefix is at
+    /// least as large as any prefix within it, so the result is still a tree.
+    pub fn heaviest(self, limit: usize) -> Self {
         let mut prefixes: Vec<_> = self.prefixes.into_iter().enumerate().collect();
         prefixes.sort_by_key(|(_, it)| Reverse(it.bytes()));
-        prefixes.truncate(most);
+        prefixes.truncate(limit);
         prefixes.sort_by_key(|(at, _)| *at);
         Self { prefixes: prefixes.into_iter().map(|(_, it)| it).collect(), ..self }
     }
@@ -61,9 +61,9 @@ impl UsageReport {
         }
     }
 
-    /// Tables of the prefixes and of up to `keys` keys. Names come last in a line, because they may
-    /// be long.
-    pub fn text(&self, keys: usize) -> String {
+    /// Tables of the prefixes and of up to `keys_max` of the largest keys. Names come last in a
+    /// line, because they may be long.
+    pub fn text(&self, keys_max: usize) -> String {
         let groups = || self.total.iter().chain(&self.prefixes);
         let mut text = self.table("PREFIX", groups()) + &self.accuracy(groups()) + "\n";
         let omitted: u64 = self.omitted.iter().sum();
@@ -74,7 +74,7 @@ impl UsageReport {
             );
         }
         if !self.largest_keys.is_empty() {
-            let largest = self.largest_keys.iter().take(keys);
+            let largest = self.largest_keys.iter().take(keys_max);
             text += &format!(
                 "\n{}{}\n",
                 self.table("LARGEST KEYS", largest.clone()),
@@ -112,7 +112,8 @@ impl UsageReport {
             ];
             let indent = "  ".repeat(group.level.saturating_sub(1) as usize);
             let name = if group.name.is_empty() { "(all keys)" } else { &group.name };
-            text += &line(cells.each_ref().map(String::as_str), &(indent + name));
+            let cells = cells.each_ref().map(String::as_str);
+            text += &line(cells, &format!("{indent}{name}"));
         }
         text
     }

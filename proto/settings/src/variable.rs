@@ -60,10 +60,10 @@ pub enum Kind {
     /// A number, or a comma-separated list of `name=number`.
     Priorities,
     /// A ratio, written as parts per million, as a percentage, or as a fraction.
-    Part,
+    Ratio,
     /// `64MiB`, `2GB`, or a plain number.
     Bytes,
-    /// Part of a volume: `10%`, or a size.
+    /// A share of a volume: `10%`, or a size.
     Share,
     /// `500ms`, `10s`, `1h30m`, `0.5h`.
     Duration,
@@ -94,7 +94,7 @@ impl Kind {
                 "users, certificates, IP addresses and networks, separated by commas".to_owned()
             }
             Self::Priorities => "number, or name=number pairs separated by commas".to_owned(),
-            Self::Part => "number in a million, percentage or fraction".to_owned(),
+            Self::Ratio => "number in a million, percentage or fraction".to_owned(),
             Self::Bytes => "size".to_owned(),
             Self::Share => "percentage or size".to_owned(),
             Self::Duration => "duration".to_owned(),

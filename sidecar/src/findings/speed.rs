@@ -1,4 +1,7 @@
 //! Findings about members that are slow. Core reports only figures that have lasted for 30 s.
+//!
+//! A member's `report` is what it says about itself, and `listed` is its entry in the member list
+//! of this sidecar's core.
 
 use metastore_messages::admin::Link;
 use metastore_messages::words::{microseconds, milliseconds};
@@ -18,20 +21,21 @@ const LAG_LONG_MS: u64 = 5000;
 /// A link with a longer round trip is slow. This is the threshold of etcd's alert, and 1.5 times
 /// the default heartbeat interval.
 const ROUND_TRIP_SLOW_US: u64 = 150_000;
-
-/// 1.5 heartbeat intervals, in microseconds for each millisecond of the interval.
+/// Multiplying a heartbeat interval in milliseconds by this gives 1.5 intervals in microseconds.
 const ROUND_TRIP_US_PER_HEARTBEAT_MS: u64 = 1500;
 
-const CPU: &str = "Its clients wait, and all clients do while it leads. Raise its CPU limit or \
-    remove it. As the leader, it steps aside only if another voter is far less throttled.";
-const DISK: &str = "Its clients wait, and all writes do if the quorum needs it. Find what else uses \
-    its volume, or move the member to a faster one.";
-const NETWORK: &str = "Calls that need these members wait for the network. Look for packet loss or \
-    a saturated link, and keep the leadership at a near member: METASTORE_LEADER_PRIORITY.";
-const BEHIND: &str = "Its linearizable reads wait, and its serializable reads return old data. \
-    Check its disk, its CPU and its network, or write less.";
-const TIMEOUTS: &str = "If no finding above gives the cause, read the recent slow calls on that \
-    member's page, and look for packet loss between it and the leader.";
+// The advice of each finding, which states its effect and what to do.
+const CPU_ADVICE: &str = "Its clients wait, and all clients do while it leads. Raise its CPU limit \
+    or remove it. As the leader, it steps aside only if another voter is far less throttled.";
+const DISK_ADVICE: &str = "Its clients wait, and all writes do if the quorum needs it. Find what \
+    else uses its volume, or move the member to a faster one.";
+const NETWORK_ADVICE: &str = "Calls that need these members wait for the network. Look for packet \
+    loss or a saturated link, and keep the leadership at a near member: \
+    METASTORE_LEADER_PRIORITY.";
+const BEHIND_ADVICE: &str = "Its linearizable reads wait, and its serializable reads return old \
+    data. Check its disk, its CPU and its network, or write less.";
+const TIMEOUTS_ADVICE: &str = "If no finding above gives the cause, read the recent slow calls on \
+    that member's page, and look for packet loss between it and the leader.";
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let members = facts.reporting();
@@ -50,7 +54,7 @@ fn cpu(member: &Reporting<'_>) -> Option<Finding> {
     }
     let percent = member.report.throttled_permille / 10;
     let evidence = format!("its CPU limit pauses it in {percent} % of the scheduler's periods");
-    Some(Finding::new(Kind::CpuThrottled, "CPU is throttled", evidence, CPU))
+    Some(Finding::new(Kind::CpuThrottled, "CPU is throttled", evidence, CPU_ADVICE))
 }
 
 fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
@@ -72,7 +76,7 @@ fn disk(facts: &Facts<'_>, member: &Reporting<'_>) -> Option<Finding> {
         microseconds(sync_us),
         comparison.unwrap_or_default()
     );
-    Some(Finding::new(Kind::SlowDisk, "Slow disk", evidence, DISK))
+    Some(Finding::new(Kind::SlowDisk, "Slow disk", evidence, DISK_ADVICE))
 }
 
 fn behind(member: &Reporting<'_>) -> Option<Finding> {
@@ -81,7 +85,7 @@ fn behind(member: &Reporting<'_>) -> Option<Finding> {
         return None;
     }
     let evidence = format!("it applies writes at least {} after the others", milliseconds(lag_ms));
-    Some(Finding::new(Kind::MemberBehind, "A member is behind", evidence, BEHIND))
+    Some(Finding::new(Kind::MemberBehind, "A member is behind", evidence, BEHIND_ADVICE))
 }
 
 fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
@@ -90,7 +94,7 @@ fn timeouts(member: &Reporting<'_>) -> Option<Finding> {
         return None;
     }
     let evidence = format!("{} % of its clients' calls time out", (permille / 10).min(100));
-    Some(Finding::new(Kind::CallsTimeOut, "Calls time out", evidence, TIMEOUTS))
+    Some(Finding::new(Kind::CallsTimeOut, "Calls time out", evidence, TIMEOUTS_ADVICE))
 }
 
 /// Reports slow links. The links of a throttled or stalled member are skipped: its pings are late
@@ -119,7 +123,8 @@ fn network(facts: &Facts<'_>, members: &[Reporting<'_>]) -> Vec<Finding> {
             group.others(),
             microseconds(least_us)
         );
-        Finding::new(Kind::SlowNetwork, "Slow network", evidence, NETWORK).about(&group.member)
+        Finding::new(Kind::SlowNetwork, "Slow network", evidence, NETWORK_ADVICE)
+            .about(&group.member)
     };
     pairs::by_member(facts, slow).into_iter().map(finding).collect()
 }

@@ -42,6 +42,7 @@ pub(crate) enum ApiError {
          networkPolicy.apiServer.ports"
     )]
     Unreachable(String),
+    /// Any other failure, such as a timeout, an unexpected status or an unreadable token.
     #[error("the Kubernetes API does not answer: {0}")]
     Failed(String),
     #[error("the Kubernetes API has no such object (404 Not Found)")]
@@ -58,9 +59,11 @@ pub(crate) const CORE_GROUP: &str = "api/v1";
 /// The API group of StatefulSets.
 pub(crate) const APPS_GROUP: &str = "apis/apps/v1";
 
+/// A client of the API server.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     url: String,
+    /// The directory with the token, the namespace and the CA.
     service_account: PathBuf,
 }
 
@@ -111,7 +114,7 @@ impl Api {
             .map_err(failed)?;
         let stream = connect(&server).await?;
         let response = timeout(TIMEOUT, self.send_on(stream, &server, request)).await;
-        let response = response.map_err(|_late| timed_out())??;
+        let response = response.unwrap_or_else(|_late| Err(timed_out()))?;
         match response.status() {
             status if status.is_success() => Ok(response.into_body()),
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {

@@ -134,7 +134,7 @@ impl Record {
 
     /// The covered revisions up to `last` that were not forwarded, oldest first. Only the newest
     /// `REVISIONS_MAX` revisions are considered.
-    pub fn others(&self, last: i64) -> impl Iterator<Item = i64> {
+    pub fn not_forwarded(&self, last: i64) -> impl Iterator<Item = i64> {
         let was_forwarded = |revision: i64| {
             self.words.get(&word_of(revision)).is_some_and(|bits| bits & bit_of(revision) != 0)
         };
@@ -154,20 +154,20 @@ mod tests {
     #[test]
     fn records_cover_the_last_minute_in_which_all_members_have_run() {
         let mut members = [Forwarded::default(), Forwarded::default()];
-        assert_eq!(members[0].record(0).others(9).count(), 0);
+        assert_eq!(members[0].record(0).not_forwarded(9).count(), 0);
         members[0].note_source_revision(0, 10);
         members[0].note_unanswered(7);
         members[1].note_source_revision(1000, 61);
         members[0].note_write(63);
         members[1].note_write(64);
         let both = members[0].record(1500).merge(members[1].record(1500)).merge(Record::default());
-        assert_eq!(Vec::from_iter(both.others(66)), [62, 65, 66]);
+        assert_eq!(Vec::from_iter(both.not_forwarded(66)), [62, 65, 66]);
         assert_eq!((both.age_ms, both.unanswered), (500, [7].into()));
 
         members[0].note_source_revision(2000, 65);
         members[0].note_source_revision(2000 + WINDOW_MS, 66);
         let later = members[0].record(2000 + WINDOW_MS);
-        assert_eq!(Vec::from_iter(later.others(66)), [66]);
+        assert_eq!(Vec::from_iter(later.not_forwarded(66)), [66]);
         assert_eq!((later.age_ms, later.unanswered), (WINDOW_MS, [].into()));
     }
 
@@ -186,6 +186,6 @@ mod tests {
         member.note_source_revision(0, 1);
         (2..=10 * REVISIONS_MAX).for_each(|revision| member.note_write(revision));
         assert_eq!(member.words.len(), WORDS_MAX);
-        assert_eq!(member.record(0).others(8 * REVISIONS_MAX).count(), 0);
+        assert_eq!(member.record(0).not_forwarded(8 * REVISIONS_MAX).count(), 0);
     }
 }

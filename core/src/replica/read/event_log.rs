@@ -17,9 +17,9 @@ const UNWANTED_WEIGHT: usize = 256;
 /// The limits of one *pass*, which is one read of the event log for the watchers that lag behind.
 #[derive(Debug, Clone, Copy)]
 pub struct Pass {
-    /// The approximate number of events: a revision is never divided.
+    /// A pass ends after this many events, as soon as it has completed the current revision.
     pub events: usize,
-    /// The approximate size of the events, in bytes.
+    /// A pass ends in the same way after this many bytes of events.
     pub bytes: usize,
     /// The size up to which `bytes` is raised if many streams lag. It also limits live watchers: if
     /// the previous values that a watcher needs for one revision exceed it, the watcher is made to
@@ -87,7 +87,8 @@ impl Logged {
         if version.is_none() && !is_delete {
             return Ok(None);
         }
-        // As in etcd: the revision before the compacted one cannot be read.
+        // As in etcd, an event at the compacted revision has no previous version, because earlier
+        // revisions can no longer be read.
         let mut previous = if at.main > compacted { ended } else { None };
         // If the same transaction has written the key before, that version was never visible. The
         // version from before the transaction is reported instead.

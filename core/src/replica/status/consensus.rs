@@ -13,7 +13,7 @@ use crate::raft::{Follower, RaftStatus, Role};
 use crate::replica::status::delays::Late;
 use crate::store::Applied;
 
-/// `MemberStatus` keeps the newest 32 periods in which the cluster waited for a slow member.
+/// `MemberStatus` keeps at most this many periods in which the cluster waited for a slow member.
 const LATE_MAX: usize = 32;
 
 impl MemberStatus {
@@ -44,7 +44,8 @@ impl MemberStatus {
     }
 
     /// The commit index that the current leader has reported. `None` without a leader, and until
-    /// this member's log has an entry of the current term.
+    /// this member's log has an entry of the current term, which shows that the leader of this term
+    /// has reached it.
     pub fn reported_commit(&self) -> Option<u64> {
         let (last_term, _) = self.log_end();
         let state = self.state();
@@ -72,7 +73,8 @@ impl MemberStatus {
         self.consensus.synced_term.load(Ordering::SeqCst)
     }
 
-    /// This must be called before the messages that waited for a sync are sent.
+    /// This must be called before the messages that waited for a sync are sent. Other members rely
+    /// on this member having acknowledged no entry of a later term than the published one.
     pub(in crate::replica) fn set_synced_term(&self, term: u64) {
         self.consensus.synced_term.store(term, Ordering::SeqCst);
     }
@@ -88,8 +90,8 @@ impl MemberStatus {
         *self.consensus.log_end.lock() = (term, index);
     }
 
-    /// The replication progress of the other members. Only a leader updates the list, and the list
-    /// is not cleared when this member loses the leadership.
+    /// The other members, as this member's raft has tracked them while it led. The list is not
+    /// cleared when this member loses the leadership.
     pub fn followers(&self) -> Vec<Follower> {
         self.contents.lists.lock().followers.clone()
     }
@@ -127,7 +129,8 @@ impl MemberStatus {
         self.contents.lists.lock().vacancy = vacancy;
     }
 
-    /// The replication progress of followers and learners, from the leader's last report.
+    /// The replication progress of followers and learners, from the leader's last report. Unlike
+    /// [`Self::followers`], it is also updated on a follower.
     pub fn progress(&self) -> Vec<Progress> {
         self.contents.lists.lock().progress.clone()
     }
@@ -180,8 +183,10 @@ impl MemberStatus {
     }
 
     /// Publishes the commit index, the applied index, and whether reads are linearizable without a
-    /// ReadIndex request. `is_caught_up` means that this member has applied all committed entries
-    /// at least once since it became the leader, and that no other member can have applied more.
+    /// ReadIndex request.
+    ///
+    /// `is_caught_up` means that this member has applied all committed entries at least once since
+    /// it became the leader, and that no other member can have applied more.
     pub(in crate::replica) fn set_indexes(
         &self,
         raft_status: &RaftStatus,

@@ -44,17 +44,18 @@ pub struct DiskCall {
 const STALLED_MS: i64 = 5000;
 
 impl MemberStatus {
-    /// When the consensus loop last ticked, on the monotonic clock.
+    /// When the consensus loop last ticked, in milliseconds of the monotonic clock.
     pub fn ticked_at(&self) -> i64 {
         self.liveness.ticked_at.load(Ordering::Relaxed)
     }
 
-    /// When the consensus loop last applied something, on the monotonic clock.
+    /// When the consensus loop last applied something, in milliseconds of the monotonic clock.
     pub fn applied_at(&self) -> i64 {
         self.liveness.applied_at.load(Ordering::Relaxed)
     }
 
-    /// The oldest disk call that is under way. A sync of the log in the background counts, too.
+    /// The oldest disk call that is under way. A sync of the log in the background counts, too. If
+    /// there is no such call, the operation of the result is [`Operation::None`].
     pub fn disk_call(&self) -> DiskCall {
         // A background sync is reported only if the consensus loop is ticking, or is appending to
         // the same log. If the loop is stalled anywhere else, the sync is not the cause, and must
@@ -71,6 +72,7 @@ impl MemberStatus {
         let apply = self.liveness.apply.get();
         let calls = [consensus, apply, syncing].into_iter();
         let under_way = calls.filter(|call| call.operation != Operation::None);
+        // If no call is under way, `consensus` has the operation `None` too.
         under_way.min_by_key(|call| call.since_us).unwrap_or(consensus)
     }
 
@@ -88,7 +90,7 @@ impl MemberStatus {
         self.liveness.local_read_ok.load(Ordering::Relaxed)
     }
 
-    /// When the newest test read was, on the monotonic clock.
+    /// When the newest test read was, in milliseconds of the monotonic clock.
     pub fn local_read_at(&self) -> i64 {
         self.liveness.local_read_at.load(Ordering::Relaxed)
     }
@@ -98,11 +100,11 @@ impl MemberStatus {
         self.liveness.local_read_at.store(now_ms, Ordering::Relaxed);
     }
 
-    pub(in crate::replica) fn set_tick(&self, now_ms: i64) {
+    pub(in crate::replica) fn set_ticked_at(&self, now_ms: i64) {
         self.liveness.ticked_at.store(now_ms, Ordering::Relaxed);
     }
 
-    pub(in crate::replica) fn set_apply(&self, now_ms: i64) {
+    pub(in crate::replica) fn set_applied_at(&self, now_ms: i64) {
         self.liveness.applied_at.store(now_ms, Ordering::Relaxed);
     }
 
@@ -116,12 +118,12 @@ impl MemberStatus {
     }
 
     /// Records that the consensus thread begins a disk call.
-    pub(in crate::replica) fn enter(&self, operation: Operation) {
+    pub(in crate::replica) fn enter_consensus(&self, operation: Operation) {
         self.liveness.consensus.enter(operation);
     }
 
     /// Records that the disk call of the consensus thread has returned.
-    pub(in crate::replica) fn leave(&self) {
+    pub(in crate::replica) fn leave_consensus(&self) {
         self.liveness.consensus.operation.store(Operation::None as u8, Ordering::Release);
     }
 

@@ -16,7 +16,8 @@ use crate::replica::config::ReplicaConfig;
 use crate::replica::lease::expiry::KeyCounts;
 use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::status::{MemberStatus, Operation};
-use crate::replica::write::groups::{Decisions, Decoded, decide, rows_of};
+use crate::replica::write::backlog::BacklogEntry;
+use crate::replica::write::groups::{Decisions, decide, plan_prefetch};
 use crate::replica::write::prefetch::NextGroup;
 use crate::replica::write::store_writer::StoreWriter;
 use crate::store::{Applied, Store};
@@ -67,7 +68,7 @@ impl Applier {
         self.status.set_auth(&self.machine.auth);
         self.writer.write(&self.machine, self.applied)?;
         Failpoint::AfterStoreWrite.reach();
-        self.status.set_apply(now_ms);
+        self.status.set_applied_at(now_ms);
         self.publish();
         Ok(())
     }
@@ -91,7 +92,7 @@ impl Applier {
 pub struct Job {
     pub(super) applier: Box<Applier>,
     /// The entries that are not decided. A large group leaves some for the next job.
-    pub(super) left: std::vec::IntoIter<Decoded>,
+    pub(super) left: std::vec::IntoIter<BacklogEntry>,
     /// Set if the group was formed ahead, so that another thread could read its rows.
     pub(super) prefetched: Option<NextGroup>,
     pub(super) decisions: Decisions,
@@ -139,7 +140,7 @@ impl Job {
         status.enter_apply(Operation::StoreRead);
         let rows = match self.prefetched.take() {
             Some(group) => group.into_rows(),
-            None => Arc::new(rows_of(self.left.as_slice())),
+            None => Arc::new(plan_prefetch(self.left.as_slice())),
         };
         self.decisions = decide(store, machine, writer, applied, &mut self.left, &rows)?;
         status.leave_apply();

@@ -35,9 +35,10 @@ use crate::replica::status::delays::Delays;
 use crate::replica::status::{MemberStatus, Operation, ReplayProgress};
 use crate::replica::timing::stages::{ReadyTimes, ReplicationTimes, WriteTimes};
 use crate::replica::timing::steady_time::SteadyTime;
-use crate::replica::write::groups::Backlog;
+use crate::replica::write::backlog::Backlog;
+use crate::replica::write::forwarded_proposals::ForwardedProposals;
 use crate::replica::write::prefetch::NextGroup;
-use crate::replica::write::proposals::{ForwardedProposals, OwnProposals};
+use crate::replica::write::proposals::OwnProposals;
 use crate::replica::write::proposer::InternalCounters;
 use crate::store::{Applied, Store};
 
@@ -271,12 +272,12 @@ impl Replica {
                 self.truncate_log()?;
             }
             Input::ReadLog(read) => {
-                self.status.enter(Operation::StoreRead);
+                self.status.enter_consensus(Operation::StoreRead);
                 let applied = self.applied.index;
                 let batch =
                     stored_log::read(&mut self.driver, read.from_index, applied, self.revision);
                 (read.respond)(batch);
-                self.status.leave();
+                self.status.leave_consensus();
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
             Input::Connected { peer } => {

@@ -37,7 +37,7 @@ enum Kind {
 
 /// Returns the path of a source on this machine, or `None` for a remote source.
 pub(in crate::restore) fn local(source: &RestoreSource) -> Result<Option<PathBuf>, Fault> {
-    if RestoreSource::is_running(&source.location) {
+    if RestoreSource::names_running_cluster(&source.location) {
         return Ok(None);
     }
     if source.location.contains("://") {
@@ -54,7 +54,7 @@ pub(in crate::restore) fn is_backups(
 }
 
 fn detect_kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
-    if RestoreSource::is_running(&source.location) {
+    if RestoreSource::names_running_cluster(&source.location) {
         return source_urls(&source.location).map(Kind::Running).map_err(Fault::setting);
     }
     let Some(path) = local(source)? else {

@@ -9,6 +9,8 @@ mod http1;
 mod http1_socket;
 mod http1_state;
 mod http2;
+mod http2_accounting;
+mod http2_response;
 mod linger;
 pub(super) mod listener;
 pub(super) mod mailboxes;

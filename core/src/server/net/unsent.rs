@@ -69,10 +69,8 @@ impl BoundedWrites {
         // An overdrawn budget skips the timeout, because thousands of sockets can fill up long
         // before it expires.
         let is_due = |stalled_for| stalled_for >= STALL_TIMEOUT || budget.is_overdrawn();
-        ready!(
-            stall.poll(cx, |stalled_for| is_due(stalled_for)
-                && remote.must_yield(budget, stalled_for))
-        );
+        ready!(stall.poll(cx, |stalled_for| is_due(stalled_for)
+            && remote.must_be_reset(budget, stalled_for)));
         context.telemetry.note_stall(remote.connection.address);
         stream.discard_unsent_on_close();
         Poll::Ready(Err(ErrorKind::TimedOut.into()))

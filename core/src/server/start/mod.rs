@@ -2,10 +2,12 @@
 //!
 //! `facts.rs` reads the disk and the settings, `domain/src/cluster/start/` chooses the next step
 //! from these facts, and `steps.rs` performs that step. `restores.rs` performs the steps that
-//! restore data. `explain.rs` and `waits.rs` tell the operator why a start is refused or waits.
+//! restore data, and `local_steps.rs` those that need only the disk.
+//! `explain.rs` and `waits.rs` tell the operator why a start is refused or waits.
 
 pub(super) mod explain;
 mod facts;
+mod local_steps;
 mod restores;
 pub(super) mod steps;
 mod waits;

@@ -5,7 +5,9 @@ pub(super) mod cut;
 mod labels;
 pub(super) mod links;
 pub(super) mod plan;
+mod plan_errors;
 pub(super) mod retention;
+mod timelines;
 pub(super) mod unusable;
 pub(super) mod writes;
 

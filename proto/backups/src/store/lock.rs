@@ -18,12 +18,14 @@ use super::directory::Listed;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names::{Id, LOCKS};
 
+/// A lock that is in use is written again after this long.
 const RENEW_AFTER: Duration = Duration::from_secs(5);
 /// The pause after a restore has failed to renew its lock.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// A holder that has not renewed its lock for this long gives up. Its last request thus ends well
 /// before other processes consider the lock expired, after [`EXPIRED_AFTER_MS`].
 const VALID_FOR: Duration = Duration::from_secs(150);
+/// Other processes ignore a lock that was not written for this long.
 const EXPIRED_AFTER_MS: u64 = 300_000;
 /// How long an upload or a restore waits for another process's retention run.
 const WAIT: Duration = Duration::from_secs(10);
@@ -31,12 +33,13 @@ const WAIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The suffix of a lock's name gives its kind: an upload, a restore, or a retention run.
 const UPLOAD: &str = ".upload";
-const READ: &str = ".read";
-const PRUNE: &str = ".prune";
+const RESTORE: &str = ".read";
+const RETENTION: &str = ".prune";
 /// If a lock can be neither deleted nor overwritten, an object with its name and this suffix marks
 /// it as released.
 const RELEASED: &str = ".released";
 
+/// A lock that this process holds. Dropping it releases the lock.
 pub(super) struct Lock {
     archive: Archive,
     holder: Id,
@@ -62,7 +65,7 @@ impl Lock {
     /// keeps as the start of the log.
     pub(super) fn for_prune(archive: &Archive, holder: Id) -> Result<Option<Self>> {
         archive.objects.create_directory()?;
-        Self::take(archive, holder, PRUNE, &[UPLOAD, READ, PRUNE])
+        Self::take(archive, holder, RETENTION, &[UPLOAD, RESTORE, RETENTION])
     }
 
     fn take_after_retention(
@@ -73,7 +76,7 @@ impl Lock {
         let clocks = archive.clocks();
         let started = clocks.monotonic();
         loop {
-            match Self::take(archive, holder, kind, &[PRUNE])? {
+            match Self::take(archive, holder, kind, &[RETENTION])? {
                 None if clocks.elapsed(started) < WAIT => clocks.sleep(POLL_INTERVAL),
                 lock => return Ok(lock),
             }
@@ -173,7 +176,7 @@ impl ReadLock {
         if !may_write {
             return Self::default();
         }
-        let state = match Lock::take_after_retention(archive, holder, READ) {
+        let state = match Lock::take_after_retention(archive, holder, RESTORE) {
             Ok(Some(lock)) => ReadLockState::Taken(lock),
             Ok(None) => ReadLockState::Postponed { archive: archive.clone(), holder },
             Err(_) => ReadLockState::Unlocked,
@@ -191,7 +194,7 @@ impl ReadLock {
         if let ReadLockState::Postponed { archive, holder } = &self.state
             && self.failed_at.is_none_or(|at| archive.clocks().elapsed(at) > RETRY_AFTER)
         {
-            match Lock::take(archive, *holder, READ, &[PRUNE]) {
+            match Lock::take(archive, *holder, RESTORE, &[RETENTION]) {
                 Ok(Some(lock)) => {
                     self.state = ReadLockState::Taken(lock);
                     self.failed_at = None;
@@ -219,7 +222,7 @@ fn new_name(archive: &Archive, holder: Id, kind: &str) -> String {
 /// Lists all lock objects, including expired locks and the markers of released ones.
 fn list_locks(archive: &Archive) -> Result<Vec<Listed>> {
     let start_after = None;
-    let keep_all = Some;
+    let keep_all = |object: Listed| Some(object);
     archive.objects.list(LOCKS, start_after, keep_all)
 }
 
@@ -245,6 +248,7 @@ fn held_by_others(locks: &[Listed], own: Id) -> impl Iterator<Item = &Listed> {
     let released: HashSet<_> =
         locks.iter().filter_map(|it| it.name.strip_suffix(RELEASED)).collect();
     let own = format!("{LOCKS}/{own}");
+    // An empty object is a lock that was released by overwriting it, or a marker.
     let is_held = move |it: &&Listed| it.bytes > 0 && !released.contains(it.name.as_str());
     locks.iter().filter(is_held).filter(move |it| !it.name.starts_with(&own))
 }
@@ -261,7 +265,7 @@ impl Archive {
     pub fn last_upload_activity(&self, own: Id) -> Result<Option<i64>> {
         let locks = list_locks(self)?;
         let uploads = held_by_others(&locks, own).filter(|it| it.name.ends_with(UPLOAD));
-        // The "other" clock is the object store's, which also dates the locks.
+        // `other_ms` is the time by the object store's clock, which also dates the locks.
         let store_now_ms = self.clocks().now().other_ms();
         let is_recent = |unix_ms: &i64| store_now_ms.abs_diff(*unix_ms) <= EXPIRED_AFTER_MS;
         Ok(uploads.map(|it| it.modified_ms).filter(is_recent).max())

@@ -39,14 +39,14 @@ impl LeaderSettings {
 impl Priority {
     fn parse(field: &Field, errors: &mut Vec<ConfigError>) -> Self {
         if !field.text().contains([',', '=']) {
-            return Self::Own(field.take(errors, number));
+            return Self::Own(field.take(errors, parse_priority));
         }
         let mut by_name = BTreeMap::new();
         list::each(field, errors, |item| {
             let pair = item.split_once('=').filter(|(name, _)| !name.trim().is_empty());
             let remedy = "write NAME=NUMBER for each member, such as metastore-0=10";
             let (name, text) = pair.ok_or_else(|| refusal("it names no member", remedy))?;
-            match by_name.insert(name.trim().to_owned(), number(text.trim())?) {
+            match by_name.insert(name.trim().to_owned(), parse_priority(text.trim())?) {
                 Some(_earlier) => Err(refusal("the name is repeated", "list each member once")),
                 None => Ok(()),
             }
@@ -71,12 +71,14 @@ impl Priority {
     }
 }
 
-fn number(text: &str) -> Parsed<i32> {
+/// Parses one priority, which may be negative.
+fn parse_priority(text: &str) -> Parsed<i32> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => (-1, digits),
         None => (1, text),
     };
-    parse::count(0..=PRIORITY_MAX)(digits).map(|amount| sign * amount).map_err(|_range| {
+    let parse_amount = parse::count(0..=PRIORITY_MAX);
+    parse_amount(digits).map(|amount| sign * amount).map_err(|_range| {
         let remedy = format!(
             "write a number from -{PRIORITY_MAX} to {PRIORITY_MAX}, or NAME=NUMBER for each member"
         );

@@ -493,7 +493,7 @@ variables! {
     distributed_tracing_instance_id "METASTORE_DISTRIBUTED_TRACING_INSTANCE_ID" Core Text = ""
     "The name of this member in traces. Default: `METASTORE_NAME`."
 
-    distributed_tracing_sampling_rate "METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE" Core Part = "0"
+    distributed_tracing_sampling_rate "METASTORE_DISTRIBUTED_TRACING_SAMPLING_RATE" Core Ratio = "0"
     "The share of calls that are traced if the client has made no sampling decision: a number per million, as in \
     etcd, or `1%`, or `0.01`."
 

@@ -66,9 +66,11 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
     }
 }
 
-/// Hashes a new password. An empty password gets a hash that matches nothing. Operators give an
-/// empty password to users who authenticate by certificate, and in etcd any client can then log in
-/// as such a user.
+/// Hashes a new password.
+///
+/// An empty password gets a hash that matches nothing, which differs from etcd. Operators give an
+/// empty password to users who authenticate by certificate, and etcd lets any client log in as such
+/// a user.
 async fn hash(call: &Call, password: String) -> Result<PasswordHash, Status> {
     if password.is_empty() {
         return Ok(PasswordHash(Bytes::new()));
@@ -90,6 +92,7 @@ pub async fn disable(call: Call, _request: pb::AuthDisableRequest) -> Answer {
 /// ignored.
 pub async fn add_user(call: Call, request: pb::AuthUserAddRequest) -> Answer {
     let pb::AuthUserAddRequest { name, password, options, hashed_password: _ } = request;
+    // A token is invalidated by assigning it to this name, so no real user may have the name.
     if name == ENDED_USER {
         return Err(Status::invalid_argument(
             "metastore: this user name is reserved; choose another",

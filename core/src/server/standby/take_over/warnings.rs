@@ -26,55 +26,61 @@ use crate::replica::Reader;
 use crate::server::standby::session::Session;
 use crate::source::SourceClient;
 
-/// The time for the source's responses to reach the members that have forwarded its last revisions.
-const RESPONSES_TIME: Duration = Duration::from_secs(1);
+/// A member learns which revision a forwarded write has caused only from the source's response. The
+/// inspection waits this long, so that the responses for the source's last revisions can arrive.
+const IN_FLIGHT_WAIT: Duration = Duration::from_secs(1);
 /// How long this member may take to copy those revisions.
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member's name, and its report or why there is none.
 type Inspected = (String, Result<Inspection, &'static str>);
 
+/// The result of the search for direct writes.
 enum DirectWrites {
     /// There was no direct write in the last `seconds`.
-    None {
-        seconds: u64,
-    },
+    Quiet { seconds: u64 },
+    /// There were direct writes, or the standby lags too far to tell.
     Warning(String),
 }
 
-/// Inspects the standby's members and the source, and adds the warnings to `plan`.
+/// Inspects the standby's members and the source, and adds the warnings to `plan.other_warnings`.
 pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     let Survey { session, source, .. } = survey;
-    // The members are told the source's voters only if the source is etcd.
+    let is_source_etcd = !plan.is_metastore;
+    // If the source is etcd, each member must be able to reach all of its voters. Otherwise the
+    // list stays empty, which means that reaching any member of the source suffices.
     let mut source_voters = Vec::new();
-    if !plan.is_metastore {
+    if is_source_etcd {
         let voters = source.members.iter().filter(|member| !member.is_learner);
         source_voters.extend(voters.map(|voter| voter.id));
     }
     let request = InspectRequest { source_voters };
-    sleep(RESPONSES_TIME).await;
+    sleep(IN_FLIGHT_WAIT).await;
     let inspected = inspect_members(session.context, &request).await;
     let reports: Vec<_> = inspected.iter().filter_map(|(_, report)| report.as_ref().ok()).collect();
-    let found = &mut plan.other_warnings;
+
+    let warnings = &mut plan.other_warnings;
     // Direct writes matter only if the take-over would cut their clients off. A metastore source
-    // without warnings will forward their requests to this cluster.
-    let strands_clients = !plan.is_metastore || !plan.warnings.is_empty();
+    // forwards their requests to this cluster afterwards, unless `plan.warnings` lists a reason why
+    // it would not.
+    let strands_clients = is_source_etcd || !plan.warnings.is_empty();
     // Without a member's report, the writes that it has forwarded would look like direct ones.
     let have_all_reported = reports.len() == inspected.len();
     if strands_clients && have_all_reported {
         match find_direct_writes(session, &reports, source.revision).await {
-            Some(DirectWrites::None { seconds }) => plan.quiet_seconds = Some(seconds),
-            Some(DirectWrites::Warning(warning)) => found.push(warning),
+            Some(DirectWrites::Quiet { seconds }) => plan.quiet_seconds = Some(seconds),
+            Some(DirectWrites::Warning(warning)) => warnings.push(warning),
             None => {}
         }
     }
-    found.extend(member_warnings(&inspected));
-    found.extend(limit_warnings(&session.source, &reports).await);
-    if !plan.is_metastore {
-        found.extend(etcd_warnings(&session.source).await);
+    warnings.extend(member_warnings(&inspected));
+    warnings.extend(limit_warnings(&session.source, &reports).await);
+    if is_source_etcd {
+        warnings.extend(etcd_warnings(&session.source).await);
     }
 }
 
+/// Asks all members of the standby, including this one, for their reports.
 async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Inspected> {
     const SILENT: &str = "it does not respond, so neither its settings nor the writes that reach \
                           the source directly were checked";
@@ -136,11 +142,13 @@ async fn find_direct_writes(
     let record_of = |report: &&Inspection| Record {
         after: report.forwarded_after,
         age_ms: report.forwarded_age_ms,
+        // A bitmap of the forwarded revisions, in words of 64 bits.
         words: report.forwarded.iter().map(|(word, bits)| (*word, *bits)).collect(),
         unanswered: report.unanswered_keys.iter().copied().collect(),
     };
     // The revisions that any member has forwarded.
     let record = reports.iter().map(record_of).reduce(Record::merge)?;
+    // The keys of the revisions are read from this member's store, so it must have copied them.
     if timeout(COPY_TIMEOUT, session.reach(last)).await.is_err() {
         let lags = "the standby lags behind the source, so the writes that reach the source \
                     directly were not checked; run the command again later";
@@ -158,7 +166,7 @@ async fn find_direct_writes(
 fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<DirectWrites, Fault> {
     let mut count = 0;
     let mut newest = None;
-    for revision in record.others(last) {
+    for revision in record.not_forwarded(last) {
         let key = reader.key_written_at(revision)?;
         if let Some(key) = key.filter(|key| !record.unanswered.contains(&key_hash(key))) {
             count += 1;
@@ -167,7 +175,7 @@ fn read_direct_writes(reader: &Reader, record: &Record, last: i64) -> Result<Dir
     }
     // How far back the record reaches.
     let seconds = u64::try_from(record.age_ms / 1000).unwrap_or(0);
-    let Some((revision, key)) = newest else { return Ok(DirectWrites::None { seconds }) };
+    let Some((revision, key)) = newest else { return Ok(DirectWrites::Quiet { seconds }) };
     Ok(DirectWrites::Warning(format!(
         "clients still write to the source directly: in the last {} it has had {} that this cluster \
          did not forward, most recently to the key \"{:.200}\" at revision {revision}; the \
@@ -184,12 +192,13 @@ async fn limit_warnings(source: &SourceClient, reports: &[&Inspection]) -> Vec<S
         reports.iter().map(|report| limit(report)).min().unwrap_or(u64::MAX)
     };
     let own_quota = lowest(|report| u64::try_from(report.quota_bytes).unwrap_or(u64::MAX));
-    let bytes = usize::try_from(lowest(|report| report.max_request_bytes)).unwrap_or(usize::MAX);
-    let operations = usize::try_from(lowest(|report| report.max_txn_ops)).unwrap_or(usize::MAX);
+    let own_request_bytes =
+        usize::try_from(lowest(|report| report.max_request_bytes)).unwrap_or(usize::MAX);
+    let own_txn_ops = usize::try_from(lowest(|report| report.max_txn_ops)).unwrap_or(usize::MAX);
     let (space, accepts_more_bytes, accepts_more_operations) = tokio::join!(
         source.space(),
-        source.accepts_more_bytes(bytes.saturating_add(MESSAGE_OVERHEAD)),
-        source.accepts_more_operations(operations)
+        source.accepts_more_bytes(own_request_bytes.saturating_add(MESSAGE_OVERHEAD)),
+        source.accepts_more_operations(own_txn_ops)
     );
 
     let mut findings = Vec::new();
@@ -214,19 +223,20 @@ async fn limit_warnings(source: &SourceClient, reports: &[&Inspection]) -> Vec<S
     }
     if accepts_more_bytes {
         findings.push(format!(
-            "the source accepts larger requests than this cluster's {bytes} bytes; set \
-             METASTORE_MAX_REQUEST_BYTES to the source's --max-request-bytes"
+            "the source accepts larger requests than this cluster's {own_request_bytes} bytes; \
+             set METASTORE_MAX_REQUEST_BYTES to the source's --max-request-bytes"
         ));
     }
     if accepts_more_operations {
         findings.push(format!(
-            "the source accepts transactions with more than this cluster's {operations} \
+            "the source accepts transactions with more than this cluster's {own_txn_ops} \
              operations; set METASTORE_MAX_TXN_OPS to the source's --max-txn-ops"
         ));
     }
     findings
 }
 
+/// Builds the warnings that apply only if the source is etcd.
 async fn etcd_warnings(source: &SourceClient) -> Vec<String> {
     let mut findings = Vec::new();
     if source.may_have_v2_keys().await {

@@ -20,6 +20,7 @@ const ROW_OVERHEAD_BYTES: u64 = 64;
 /// A put or a delete.
 #[derive(Debug)]
 pub(super) struct Change {
+    /// The number of the bbolt page that contains the row, for error messages.
     pub page: u64,
     /// The size of the bbolt page, which the key and the value keep in memory.
     pub page_bytes: usize,
@@ -95,11 +96,15 @@ fn follows_directly(at: Revision, previous: Revision, compacted: i64) -> bool {
 /// the main revision (8 bytes), a separator, the sub revision (8 bytes), and a mark for a delete.
 pub(super) fn decode_position(key: &[u8]) -> Option<(Revision, bool)> {
     let (main, [REVISION_SEPARATOR, rest @ ..]) = key.split_at_checked(8)? else { return None };
-    let (sub, mark @ ([] | [TOMBSTONE])) = rest.split_at_checked(8)? else { return None };
+    let (sub, is_delete) = match rest.split_at_checked(8)? {
+        (sub, []) => (sub, false),
+        (sub, [TOMBSTONE]) => (sub, true),
+        _ => return None,
+    };
     let main = decode_number(main)?;
     let sub = decode_number(sub)?;
     let is_possible = [main, sub].iter().all(|it| (0..=REVISION_MAX).contains(it));
-    is_possible.then_some((Revision::new(main, sub), !mark.is_empty()))
+    is_possible.then_some((Revision::new(main, sub), is_delete))
 }
 
 /// Decodes the value of the row at `at`. Returns `None` if etcd cannot have written it.
@@ -111,6 +116,8 @@ fn decode_version(row: Bytes, at: Revision, is_delete: bool) -> Option<KeyValue>
         && (1..=REVISION_MAX).contains(&kv.version);
     // A different length reveals an unknown field. The import would lose that field, and it is most
     // likely a known field with a flipped bit.
-    let is_complete = kv.encoded_len() == len && !kv.key.is_empty();
-    (is_complete && at.main > Revision::FIRST && (is_delete || is_valid_put)).then_some(kv)
+    let has_only_known_fields = kv.encoded_len() == len;
+    let is_valid_change =
+        !kv.key.is_empty() && at.main > Revision::FIRST && (is_delete || is_valid_put);
+    (has_only_known_fields && is_valid_change).then_some(kv)
 }

@@ -20,7 +20,7 @@ use crate::store::etcd::layout::{
 const MINOR_MAX: u64 = 7;
 /// Progress is reported after about this many bytes.
 const REPORT_BYTES: u64 = 1 << 20;
-/// The approximate size of a row of this store's history without the user's key.
+/// The approximate bytes that a row of this store's history needs in addition to the user's key.
 const HISTORY_ROW_OVERHEAD_BYTES: u64 = 40;
 
 #[derive(Debug, Default)]
@@ -129,5 +129,6 @@ fn add_lease(leases: &mut Leases, row: &Row) -> Option<()> {
     }
     // The time to live is at least 1, because in this store 0 marks a lease that is being revoked.
     leases.grant(id, ttl.max(1)).ok()?;
-    leases.checkpoint(id, remaining_ttl).map(drop)
+    leases.checkpoint(id, remaining_ttl)?;
+    Some(())
 }

@@ -14,11 +14,18 @@ use crate::Rejection;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standby {
     pub source_cluster_id: u64,
-    /// The revision to which a restore by `etcdutl` has raised the source. It is part of HashKV.
+    /// The revision to which the source has jumped, if it was restored with etcdutl's
+    /// `--bump-revision`. It is an input of HashKV, the checksum that is compared with the source.
     pub source_bump: Option<i64>,
     /// Why the standby has stopped following. It cannot resume, and must be copied again.
     pub stopped: Option<Stop>,
     pub comparison: Option<Comparison>,
+}
+
+impl Standby {
+    pub const fn of(source_cluster_id: u64) -> Self {
+        Self { source_cluster_id, source_bump: None, stopped: None, comparison: None }
+    }
 }
 
 /// Why the source's next revision can never be applied. The numbers are stored.
@@ -30,23 +37,17 @@ pub enum Stop {
     Diverged = 2,
 }
 
+impl Stop {
+    pub fn from_number(number: u32) -> Option<Self> {
+        [Self::Compacted, Self::Diverged].into_iter().find(|stop| *stop as u32 == number)
+    }
+}
+
 /// The last comparison of HashKV with the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Comparison {
     pub revision: i64,
     pub is_equal: bool,
-}
-
-impl Standby {
-    pub const fn of(source_cluster_id: u64) -> Self {
-        Self { source_cluster_id, source_bump: None, stopped: None, comparison: None }
-    }
-}
-
-impl Stop {
-    pub fn from_number(number: u32) -> Option<Self> {
-        [Self::Compacted, Self::Diverged].into_iter().find(|stop| *stop as u32 == number)
-    }
 }
 
 /// The newest attempt to take over. The record is kept after the attempt has ended.
@@ -87,8 +88,8 @@ pub enum Phase {
 /// Why an attempt is undone. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// The alarm CORRUPT, which stops etcd's writes, was cleared, or the attempt was interrupted
-    /// before the alarm was raised.
+    /// The source lacks the alarm CORRUPT, with which the standby stops etcd's writes. Either
+    /// someone has cleared it, or the attempt was interrupted before it was raised.
     NoAlarm = 1,
     /// The source has an alarm CORRUPT that this cluster has not raised.
     OtherAlarm = 2,
@@ -99,9 +100,27 @@ pub enum Cause {
     /// The source has refused the first change of its members.
     Refused = 5,
     TimedOut = 6,
+    /// The source is metastore, and has not handed over: it refused, did not do so in time, or was
+    /// never asked.
     NotHandedOver = 7,
     /// The source has handed over, and its next revision can never be applied.
     Stranded = 8,
+}
+
+impl Cause {
+    pub fn from_number(number: u32) -> Option<Self> {
+        let all = [
+            Self::NoAlarm,
+            Self::OtherAlarm,
+            Self::OtherTakeOver,
+            Self::Stopped,
+            Self::Refused,
+            Self::TimedOut,
+            Self::NotHandedOver,
+            Self::Stranded,
+        ];
+        all.into_iter().find(|cause| *cause as u32 == number)
+    }
 }
 
 /// A transition between the phases of an attempt.
@@ -121,30 +140,14 @@ pub enum Change {
     },
 }
 
-impl Cause {
-    pub fn from_number(number: u32) -> Option<Self> {
-        let all = [
-            Self::NoAlarm,
-            Self::OtherAlarm,
-            Self::OtherTakeOver,
-            Self::Stopped,
-            Self::Refused,
-            Self::TimedOut,
-            Self::NotHandedOver,
-            Self::Stranded,
-        ];
-        all.into_iter().find(|cause| *cause as u32 == number)
-    }
-}
-
 impl TakeOver {
-    /// The record after `change` is applied to the attempt with the number `attempt`. `before` is
-    /// the previous record, and `revision` is the cluster's revision. A change that does not fit
-    /// the current attempt and phase is rejected.
-    pub(crate) fn after(
+    /// Returns the record that results if `change` is applied to the attempt number `attempt`.
+    /// `before`, `standby` and `own_revision` are this cluster's current state. A change that does
+    /// not fit the current attempt and phase is rejected.
+    pub(crate) fn after_change(
         before: Option<Self>,
         standby: Option<Standby>,
-        revision: i64,
+        own_revision: i64,
         attempt: u64,
         change: &Change,
     ) -> Result<Self, Rejection> {
@@ -175,11 +178,11 @@ impl TakeOver {
                 Ok(Self { phase: Phase::Undone(cause), ..record })
             }
             Change::Serve { revision: source_revision } => {
-                if following.is_none() || source_revision != revision {
+                if following.is_none() || source_revision != own_revision {
                     return Err(Rejection::OutOfOrder);
                 }
                 let record = this_attempt_in(Phase::Fencing)?;
-                Ok(Self { phase: Phase::Settling, revision, ..record })
+                Ok(Self { phase: Phase::Settling, revision: own_revision, ..record })
             }
             Change::Finish { .. } => {
                 let record = this_attempt_in(Phase::Settling)?;
@@ -197,7 +200,7 @@ impl TakeOver {
     }
 
     /// Whether the attempt has made the cluster a primary. It may have handed over since.
-    pub const fn serves(&self) -> bool {
+    pub const fn has_succeeded(&self) -> bool {
         matches!(self.phase, Phase::Settling | Phase::Finished)
     }
 }
@@ -210,31 +213,26 @@ pub struct HandOver {
     pub successor: Successor,
 }
 
+impl HandOver {
+    pub fn count_of(newest: Option<Self>) -> u64 {
+        newest.map_or(0, |hand_over| hand_over.count)
+    }
+
+    /// Returns the record that a source stores when it grants `claim`. Returns `None` if the claim
+    /// is outdated, because it states another number of hand-overs than the source has made.
+    pub(crate) fn after_claim(before: Option<Self>, claim: &Claim) -> Option<Self> {
+        let count = Self::count_of(before);
+        let after = Self { count: count.saturating_add(1), successor: claim.successor };
+        (claim.source_hand_overs == count).then_some(after)
+    }
+}
+
 /// Identifies the standby to which a source hands over. The identity expires when that cluster
 /// itself hands over, because its count `hand_overs` then rises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Successor {
     pub cluster_id: u64,
     pub hand_overs: u64,
-}
-
-/// A standby's request for a hand-over. It states what the standby has copied so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Claim {
-    pub successor: Successor,
-    /// How often the source has handed over, so that a late copy of the request has no effect.
-    pub source_hand_overs: u64,
-    pub revision: i64,
-    pub users: AuthVersion,
-}
-
-/// Identifies a state of the users and roles. If a standby cluster and the cluster that it copies
-/// have equal versions, they have the same users.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct AuthVersion {
-    pub is_enabled: bool,
-    /// etcd's auth revision, which AuthEnable does not increment.
-    pub revision: u64,
 }
 
 /// The role of a source, as seen by a standby that wants to take over from it.
@@ -248,9 +246,10 @@ pub enum Standing {
 }
 
 impl Successor {
-    /// The cluster `cluster_id`, whose newest hand-over is `own`.
-    pub fn of(cluster_id: u64, own: Option<HandOver>) -> Self {
-        Self { cluster_id, hand_overs: HandOver::count_of(own) }
+    /// The current identity of the standby `cluster_id`. `own_hand_over` is the newest hand-over
+    /// that this standby has itself made, when it was a primary.
+    pub fn of(cluster_id: u64, own_hand_over: Option<HandOver>) -> Self {
+        Self { cluster_id, hand_overs: HandOver::count_of(own_hand_over) }
     }
 
     /// The standing of a source toward this successor. `standby_of` is the id of the cluster that
@@ -264,17 +263,16 @@ impl Successor {
     }
 }
 
-impl HandOver {
-    pub fn count_of(newest: Option<Self>) -> u64 {
-        newest.map_or(0, |hand_over| hand_over.count)
-    }
-
-    /// The record of a primary after `claim`; `None` if the claim is outdated.
-    pub(crate) fn after(before: Option<Self>, claim: &Claim) -> Option<Self> {
-        let count = Self::count_of(before);
-        let after = Self { count: count.saturating_add(1), successor: claim.successor };
-        (claim.source_hand_overs == count).then_some(after)
-    }
+/// A standby's request for a hand-over. It states what the standby has copied so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Claim {
+    pub successor: Successor,
+    /// How often the source has handed over, so that a late copy of the request has no effect.
+    pub source_hand_overs: u64,
+    /// The last revision that the standby has applied.
+    pub revision: i64,
+    /// The version of the standby's copy of the users and roles.
+    pub users: AuthVersion,
 }
 
 impl Claim {
@@ -283,4 +281,13 @@ impl Claim {
     pub(crate) fn can_catch_up(&self, compacted: i64, revision: i64, users: AuthVersion) -> bool {
         (compacted..=revision).contains(&self.revision) && self.users == users
     }
+}
+
+/// Identifies a state of the users and roles. If a standby cluster and the cluster that it copies
+/// have equal versions, they have the same users.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct AuthVersion {
+    pub is_enabled: bool,
+    /// etcd's auth revision, which AuthEnable does not increment.
+    pub revision: u64,
 }

@@ -24,7 +24,7 @@ use super::status;
 use super::wire::response::EncodedResponse;
 use super::worker::call::Call;
 use super::worker::state::Worker;
-use crate::source::{Named, identify, standing};
+use crate::source::{FollowTarget, identify, standing};
 
 /// Reports this cluster's role. Unless `check_for` is 0, it is the cluster id of a successor, and
 /// the response also says what would prevent a hand-over, and what would go wrong afterwards.
@@ -175,13 +175,13 @@ async fn reason_not_to_follow(
     let context = &worker.context;
     // `identify` asks which cluster is at the URLs of this member's METASTORE_FOLLOW.
     match identify(settings, context.identity.cluster_id).await {
-        Named::Standby(id) if id == successor => {
+        FollowTarget::Standby(id) if id == successor => {
             let is_full = context.replica.status.has_alarm(AlarmKind::NoSpace);
             is_full.then(|| "it has the alarm NOSPACE".to_owned())
         }
-        Named::Standby(id) | Named::Primary(id) => {
+        FollowTarget::Standby(id) | FollowTarget::Primary(id) => {
             Some(format!("METASTORE_FOLLOW names the cluster {id:x}"))
         }
-        Named::Nothing(why) => Some(why),
+        FollowTarget::Neither(why) => Some(why),
     }
 }

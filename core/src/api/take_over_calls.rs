@@ -89,8 +89,10 @@ impl TakeOverCalls {
     /// Returns the state of the newest take-over, with its progress messages.
     pub(crate) fn state(&self, status: &MemberStatus) -> pb::TakeOverState {
         // A successful take-over is not reported if this cluster has since become a standby again.
-        let newest =
-            status.state().take_over.filter(|newest| !newest.serves() || !status.is_standby());
+        let newest = status
+            .state()
+            .take_over
+            .filter(|newest| !newest.has_succeeded() || !status.is_standby());
         let Some(take_over) = newest else { return pb::TakeOverState::default() };
         let (phase, cause) = match take_over.phase {
             Phase::Fencing => (WirePhase::Fencing, ""),

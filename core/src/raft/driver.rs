@@ -102,7 +102,7 @@ pub struct Driver {
     /// it arrived. It is deferred until this member has applied all committed entries. A member
     /// must not campaign with an unapplied membership change, and the library's own check for that
     /// examines only the first unapplied entries.
-    pub(super) timeout_now: Option<(Message, usize)>,
+    pub(super) deferred_campaign: Option<(Message, usize)>,
     /// How many more times a leadership transfer is restarted after a timeout ([`Self::transfer`]).
     pub(super) transfer_repeats: u32,
     /// For how many ticks this member's vote has waited for its sync.
@@ -154,7 +154,7 @@ impl Driver {
             election_ticks: config.election_ticks,
             ticks: 0,
             responded_at: BTreeMap::new(),
-            timeout_now: None,
+            deferred_campaign: None,
             transfer_repeats: 0,
             vote_ticks: 0,
             voting_at: None,

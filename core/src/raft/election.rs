@@ -1,7 +1,7 @@
 //! When this member campaigns, and how it transfers the leadership.
 //!
-//! An election needs two syncs in a row, the candidate's and the voter's. The time in which a vote
-//! is being synced counts towards no election timeout, so elections also complete on slow disks.
+//! An election needs two syncs in a row, the candidate's and the voter's. The election timeout does
+//! not run while a vote is being synced, so elections also complete on slow disks.
 
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
@@ -15,24 +15,29 @@ pub(crate) const HANG_TIMEOUTS: u8 = 5;
 
 impl Driver {
     /// Advances the clock by one tick. An election timeout lasts
-    /// [`DriverConfig::election_ticks`](super::DriverConfig) ticks. If this tick ends a leadership
-    /// transfer that has no repeats left, returns the target of that transfer.
+    /// [`DriverConfig::election_ticks`](super::DriverConfig) ticks.
+    ///
+    /// If a leadership transfer fails for good in this tick, returns the id of its target.
     pub fn tick(&mut self) -> Option<u64> {
         self.ticks += 1;
         let one_timeout_ago = self.ticks.saturating_sub(self.election_ticks);
         self.responded_at.retain(|_, tick| *tick >= one_timeout_ago);
-        // A deferred request to campaign expires after an election timeout. By then the leader has
+        // In a transfer, the leader asks its successor to campaign, and the successor may defer
+        // that. The request expires after an election timeout, because by then the leader has
         // aborted the transfer, and accepts writes again.
-        self.timeout_now.take_if(|(_, tick)| *tick < one_timeout_ago);
+        self.deferred_campaign.take_if(|(_, tick)| *tick < one_timeout_ago);
         self.tick_unsynced_vote();
         let transfer_target = self.node.raft.lead_transferee;
         self.tick_library();
-        if self.is_transferring() {
-            return None;
+        match transfer_target {
+            // The library has aborted the transfer in this tick.
+            Some(target) if !self.is_transferring() => self.repeat_or_fail_transfer(target),
+            Some(_) | None => None,
         }
-        // If a transfer was under way before this tick, the library has just aborted it. It is
-        // restarted while repeats are left.
-        let target = transfer_target?;
+    }
+
+    /// Restarts the aborted transfer to `target`. If no repeats are left, returns `target` instead.
+    fn repeat_or_fail_transfer(&mut self, target: u64) -> Option<u64> {
         if self.transfer_repeats == 0 {
             return Some(target);
         }
@@ -42,10 +47,13 @@ impl Driver {
 
     /// Sets the election timeout, and passes the tick to the raft library.
     ///
-    /// This member must not campaign before it has applied all committed entries and synced its
-    /// log: the library would read all entries to look for a change of members, and a sole voter
-    /// wins at once, also with a log that is not durable. Until then the tick that would start a
-    /// campaign is skipped. The member can still vote.
+    /// The tick that would start a campaign is skipped until two conditions hold. The member can
+    /// still vote in the meantime.
+    ///
+    /// * All committed entries are applied. Otherwise the library would have to read the unapplied
+    ///   entries, to check that none of them changes the members.
+    /// * The log is synced. Otherwise a sole voter, which wins at once, would lead with a log that
+    ///   is not durable.
     fn tick_library(&mut self) {
         let may_campaign = self.is_settled();
         // The library accepts only timeouts below twice `election_ticks`.
@@ -61,9 +69,9 @@ impl Driver {
     }
 
     /// While this member syncs its vote and knows no leader, restarts its election timeout and asks
-    /// the candidate to wait. The request is a heartbeat response, because that message promises
-    /// nothing, and candidates of earlier releases ignore it. The requests stop when the sync
-    /// counts as hung.
+    /// the candidate to wait. The request is a heartbeat response, because that message
+    /// acknowledges neither a vote nor an entry, and candidates of earlier releases ignore it. The
+    /// requests stop when the sync counts as hung.
     fn tick_unsynced_vote(&mut self) {
         let raft = &mut self.node.raft;
         if !self.unsynced.has_unsynced_vote() || raft.leader_id != 0 {
@@ -147,7 +155,7 @@ impl Driver {
     pub(super) fn campaign_if_requested(&mut self) {
         // A member that has become the sole voter wins at once, so its log must be durable first.
         if self.is_settled()
-            && let Some((message, _)) = self.timeout_now.take()
+            && let Some((message, _)) = self.deferred_campaign.take()
         {
             drop(self.node.step(message));
         }

@@ -37,7 +37,7 @@ impl Driver {
             message.entries.clear();
         }
         if kind == MessageType::MsgTimeoutNow && !self.has_applied_all() {
-            self.timeout_now = Some((message, self.ticks));
+            self.deferred_campaign = Some((message, self.ticks));
         } else if !self.is_stale_rejection(from, &message) {
             // The library counts a follower's response towards the quorum here. An error means that
             // the sender is no member any more.

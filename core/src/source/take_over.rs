@@ -8,20 +8,16 @@
 
 use std::time::Duration;
 
-use futures_util::future::select_ok;
 use metastore_domain::role::{Claim, Standing, Successor};
 use metastore_domain::standby::{SourceMember, SourceState};
 use metastore_messages::{etcdserverpb as pb, source as wire};
-use metastore_settings::Settings;
 use pb::alarm_request::AlarmAction;
 use pb::cluster_client::ClusterClient;
 use pb::maintenance_client::MaintenanceClient;
-use tokio::time::timeout;
 use tonic::{Code, Request, Response};
 use wire::source_client::SourceClient as Client;
 
 use super::client::{RESPONSE_BYTES_MAX, SourceClient, TIMEOUT};
-use super::connect::Access;
 use super::error::{FailedChange, SourceError};
 use super::failure;
 
@@ -40,63 +36,33 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Described {
     Etcd,
     /// A release of metastore that cannot hand over.
-    Older,
+    OlderMetastore,
     Metastore(wire::Description),
 }
 
 /// Derives from the source's description how it relates to the standby `successor`: for example,
 /// whether it is still the primary, or has already handed over to that standby.
 pub fn standing(description: &wire::Description, successor: Successor) -> Standing {
-    let recorded =
+    let from_wire =
         |wire::Successor { cluster_id, hand_overs }| Successor { cluster_id, hand_overs };
     // On the wire, 0 means that the source is not a standby.
     let standby_of = Some(description.standby_of).filter(|id| *id != 0);
-    successor.standing(standby_of, description.successor.map(recorded))
+    successor.standing(standby_of, description.successor.map(from_wire))
 }
 
-/// What a cluster that is not a standby finds at the URLs in its `METASTORE_FOLLOW`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Named {
-    /// A standby of the asking cluster, with the standby's cluster id.
-    Standby(u64),
-    /// Another cluster that accepts writes, with its id.
-    Primary(u64),
-    /// Neither was found, for this reason.
-    Nothing(String),
+/// A source that was found to accept writes.
+#[derive(Debug)]
+pub struct PrimarySource {
+    /// The revision to which the data has jumped, if the source is metastore and its data comes
+    /// from an etcd restored with `--bump-revision`. That revision is an input of HashKV, but
+    /// metastore's snapshots do not contain it.
+    pub bumped_revision: Option<i64>,
 }
 
-/// Asks all URLs of `METASTORE_FOLLOW` at once, and returns the first standby or primary that is
-/// found.
-pub async fn identify(settings: &Settings, own_cluster_id: u64) -> Named {
-    const FIND_TIMEOUT: Duration = Duration::from_secs(3);
-    let urls = &settings.follow.urls;
-    let access = Access::of(settings);
-    if urls.is_empty() {
-        return Named::Nothing("METASTORE_FOLLOW is not set".to_owned());
-    }
-    let ask = async |url: &String| {
-        let client = SourceClient::connect(url, &access).await.map_err(|why| why.to_string())?;
-        match client.describe().await.map_err(|why| why.to_string())? {
-            Described::Metastore(description) if description.standby_of == own_cluster_id => {
-                Ok(Named::Standby(client.cluster_id))
-            }
-            _ if client.cluster_id != own_cluster_id && client.check_primary().await.is_ok() => {
-                Ok(Named::Primary(client.cluster_id))
-            }
-            _ => Err(format!("{url} in METASTORE_FOLLOW is not its standby")),
-        }
-    };
-    match timeout(FIND_TIMEOUT, select_ok(urls.iter().map(|url| Box::pin(ask(url))))).await {
-        Ok(Ok((named, _others))) => named,
-        Ok(Err(why)) => Named::Nothing(why),
-        Err(_elapsed) => Named::Nothing("no URL in METASTORE_FOLLOW responds".to_owned()),
-    }
-}
-
-/// The state of the source as one of its members reports it. `responds` is false for every member
-/// in `source`, because the others have not been contacted.
+/// The state of the source as one of its members reports it.
 #[derive(Debug)]
 pub struct Report {
+    /// [`SourceMember::responds`] is false for all members, because a report does not probe them.
     pub source: SourceState,
     pub term: u64,
     pub members: Vec<pb::Member>,
@@ -121,7 +87,8 @@ impl SourceClient {
             Ok(response) => Ok(response.map(Described::Metastore)),
             Err(status) if status.code() == Code::Unimplemented => {
                 let is_older = failure::lacks_only_method(&status);
-                Ok(Response::new(if is_older { Described::Older } else { Described::Etcd }))
+                let kind = if is_older { Described::OlderMetastore } else { Described::Etcd };
+                Ok(Response::new(kind))
             }
             Err(other) => Err(other),
         };
@@ -163,7 +130,7 @@ impl SourceClient {
         let request = pb::MemberListRequest { linearizable: false };
         let members = self.call(TIMEOUT, request, send).await?.members;
         let status = self.status().await?;
-        let member = |member: &pb::Member| SourceMember {
+        let to_source_member = |member: &pb::Member| SourceMember {
             id: member.id,
             is_learner: member.is_learner,
             responds: false,
@@ -173,7 +140,7 @@ impl SourceClient {
         let source = SourceState {
             reporter: header.member_id,
             leader: status.leader,
-            members: members.iter().map(member).collect(),
+            members: members.iter().map(to_source_member).collect(),
             alarms: status.errors.iter().filter_map(|error| corrupt_member(error)).collect(),
             revision: header.revision,
             is_applied: status.raft_applied_index >= status.raft_index,
@@ -182,11 +149,7 @@ impl SourceClient {
     }
 
     /// Fails unless the source accepts writes.
-    ///
-    /// If the source is metastore and its data comes from an etcd restored with `--bump-revision`,
-    /// this returns the bumped revision. That revision is part of HashKV, but metastore's snapshots
-    /// do not contain it.
-    pub async fn check_primary(&self) -> Result<Option<i64>, SourceError> {
+    pub async fn check_primary(&self) -> Result<PrimarySource, SourceError> {
         let url = &self.url;
         let Report { source, .. } = self.report().await?;
         if let Some(id) = source.members.iter().find_map(|member| member.added_by) {
@@ -205,16 +168,16 @@ impl SourceClient {
             Described::Metastore(description) if description.standby_of != 0 => {
                 return Err(SourceError::Refused(format!(
                     "{url} is a standby itself; use the URLs of its source, the cluster {:x}, or \
-                 promote it if that is lost",
+                     promote it if that is lost",
                     description.standby_of
                 )));
             }
             Described::Metastore(primary) => Some(primary.source_bump).filter(|bump| *bump > 0),
-            Described::Etcd | Described::Older => None,
+            Described::Etcd | Described::OlderMetastore => None,
         };
         // A linearizable read succeeds only if the source has a quorum.
         self.revision().await?;
-        Ok(bumped_revision)
+        Ok(PrimarySource { bumped_revision })
     }
 
     /// Raises or clears the alarm CORRUPT. etcd accepts any member id for an alarm, so the

@@ -28,8 +28,8 @@ impl Settings {
     /// If no setting gives this member's peer URLs, uses the URLs that the data directory has
     /// `recorded` at the previous start. Unset advertised client URLs are then derived from them.
     ///
-    /// As with etcd, a member that has data thus needs no METASTORE_INITIAL_CLUSTER, and ignores a
-    /// list that does not include it.
+    /// As with etcd, a member that has data thus needs no METASTORE_INITIAL_CLUSTER, and ignores
+    /// that setting if the member is not listed in it.
     pub fn keep_peer_urls(&mut self, recorded: &[String]) {
         if recorded.is_empty() || self.sets_peer_urls() {
             return;
@@ -55,6 +55,7 @@ impl Settings {
             .any(|it| it.variable.name == ADVERTISE_PEER_URLS && it.source == ValueSource::Data)
     }
 
+    /// Whether this member's peer URLs are set, directly or through METASTORE_INITIAL_CLUSTER.
     fn sets_peer_urls(&self) -> bool {
         let is_set =
             |it: &Effective| it.variable.name == ADVERTISE_PEER_URLS && !it.text.is_empty();
@@ -124,6 +125,7 @@ fn warn_if_lost((old, new): (&Effective, &Effective)) -> Option<Warning> {
     let is_lost = matches!(old.source, ValueSource::EnvFile | ValueSource::ConfigFile)
         && !new.source.is_given()
         && old.text != new.text;
+    // The loss of a secret, or of a setting for a one-time recovery, counts as intended.
     let is_meant_to_be_removed = new.variable.is_secret()
         || ["METASTORE_RECOVER_FROM", FORCE_NEW_CLUSTER].contains(&new.variable.name);
     if !is_lost || is_meant_to_be_removed {

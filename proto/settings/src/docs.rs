@@ -291,7 +291,7 @@ fn unsupported_row((fate, names): &(Fate, &str)) -> String {
                 "**error** if the member has no data and no setting lists the members: {reason}"
             )
         }
-        Fate::Missing(reason, remedy) => format!("**error**: {reason}; {remedy}"),
+        Fate::Refused(reason, remedy) => format!("**error**: {reason}; {remedy}"),
     };
     format!("| `{}` | {reason} |\n", names.replace(' ', "`, `"))
 }

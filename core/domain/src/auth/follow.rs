@@ -1,5 +1,8 @@
 //! Copies users and roles to a standby, which is a live copy of another cluster, its source. Only
 //! differences are written, so that unchanged users keep their tokens.
+//!
+//! The [`Switch`] is the row that says whether auth is on, and counts all changes of the tables. A
+//! difference records that count as `after_changes`, and applies only while the count is the same.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

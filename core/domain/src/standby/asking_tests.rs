@@ -53,7 +53,7 @@ impl World {
             users: AuthVersion { is_enabled: false, revision: 1 },
         };
         self.with(at, |site| {
-            let after = HandOver::after(site.hand_over, &claim);
+            let after = HandOver::after_claim(site.hand_over, &claim);
             if site.standby_of.is_none() && after.is_some() {
                 site.standby_of = Some(cluster_id);
                 site.hand_over = after;

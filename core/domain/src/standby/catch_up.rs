@@ -30,10 +30,10 @@ pub struct Segment {
 /// `revision_bytes` is the estimated size of one revision, which limits the number of watches.
 pub fn segments(next: i64, newest: i64, revision_bytes: usize) -> Vec<Segment> {
     let segment_bytes = revision_bytes.max(1).saturating_mul(SEGMENT_REVISIONS as usize);
-    let most = (BUFFER_BYTES / segment_bytes).clamp(SEGMENTS_MIN, SEGMENTS_MAX);
+    let count_max = (BUFFER_BYTES / segment_bytes).clamp(SEGMENTS_MIN, SEGMENTS_MAX);
     let mut planned = Vec::new();
     let mut first = next;
-    while planned.len() < most {
+    while planned.len() < count_max {
         let last = first.saturating_add(SEGMENT_REVISIONS - 1);
         if last >= newest {
             planned.push(Segment { first, last: None });
@@ -59,6 +59,7 @@ pub struct Part {
     pub is_last: bool,
 }
 
+/// The source's watch has skipped a revision, or has gone back to an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("its watch has sent revision {found} instead of {expected}")]
 pub struct Gap {
@@ -98,7 +99,8 @@ impl Assembler {
     }
 
     /// Completes the current revision, and returns its last part. It may be called at the end of a
-    /// watch response, because a revision spans responses only if they are fragments.
+    /// watch response, unless that response is marked as a fragment. etcd splits a revision across
+    /// responses only in that case.
     pub fn end(&mut self) -> Option<Part> {
         if self.changes.is_empty() {
             return None;

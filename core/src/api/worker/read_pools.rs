@@ -20,8 +20,9 @@ use crate::replica::Unreadable;
 /// At least this many reads of a kind run at the same time.
 const PERMITS_MIN: usize = 4;
 const HASH_PERMITS: usize = 1;
-/// The most short reads that run at the same time for connections that miss the page cache. Three
-/// such reads saturate a typical cloud volume, and each read delays the syncs of the log.
+/// The most short reads that run at the same time for connections that miss the page cache. The
+/// limit is low, because a few such reads already saturate a typical cloud volume, and each of them
+/// delays the syncs of the log.
 const AFTER_MISS_PERMITS: usize = 8;
 /// The threads for a worker's preloads (`watchers/preload.rs`): one for live watchers, and one for
 /// lagging watchers.
@@ -99,6 +100,7 @@ impl ReadPools {
             connection.as_ref().is_some_and(|connection| connection.misses.are_recent());
         let pool = if has_missed { &self.short_after_miss } else { &self.short };
         let misses = Arc::clone(&self.misses);
+        // A miss is recorded both for the member and for the connection.
         let read = move || {
             let own_misses = connection.as_ref().map(|connection| &connection.misses);
             misses.track_for_both(own_misses, read)
@@ -116,8 +118,8 @@ impl ReadPools {
         self.read_short(call, move || Ok(StoredRows::few_if(are_few()?))).await
     }
 
-    /// Runs `read` on a thread where it delays no other client, which depends on the number of
-    /// `rows`. A read of many rows runs in the pool `long_pool`.
+    /// Runs `read` where it delays no other client. `rows` says how many stored rows it covers,
+    /// which decides the thread. A read of many rows runs in `long_pool`.
     pub async fn read_rows<T: Send + 'static>(
         &self,
         rows: StoredRows,

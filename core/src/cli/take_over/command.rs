@@ -23,8 +23,8 @@ use tonic::{Response, Status};
 
 use super::{save, text};
 use crate::cli::admin_call;
+use crate::cli::execution::{print_error, replace_data_dir_variable, run_command};
 use crate::cli::output::print_line;
-use crate::cli::restore::{print_error, replace_data_dir_variable, run_command};
 
 const NAME: &str = "take-over";
 /// The timeout is long because a check reads all data of both the standby and the source.
@@ -67,8 +67,7 @@ fn check(settings: &Settings) -> Result<(), Fault> {
     match state.phase() {
         Phase::Finished => print_line(&text::finished(&state)),
         Phase::Fencing | Phase::Settling => {
-            // Only the newest note is current.
-            print_notes(&state, state.notes.len().saturating_sub(1));
+            print_notes(&state, count_outdated_notes(&state));
             return Err(Fault::unavailable(
                 "a take-over is under way; to wait for it, omit --check",
             ));
@@ -86,20 +85,23 @@ fn check(settings: &Settings) -> Result<(), Fault> {
 }
 
 fn take_over(settings: &Settings, id: &str, directory: Option<&Path>) -> Result<(), Fault> {
-    let mut state = fetch_state(settings)?;
-    // If an attempt is already under way, only its newest note is current, so the others are
-    // skipped.
-    let mut notes_to_skip = state.notes.len().saturating_sub(1);
-    if matches!(state.phase(), Phase::Unspecified | Phase::Undone) {
-        print_last_attempt(&state);
-        state = match begin(settings, id, directory) {
-            Ok(begun) => begun,
-            Err(fault) => join_concurrent_attempt(settings, &state, fault)?,
-        };
-        notes_to_skip = 0;
-    }
+    let before = fetch_state(settings)?;
+    let needs_new_attempt = matches!(before.phase(), Phase::Unspecified | Phase::Undone);
+    let notes_to_skip = if needs_new_attempt { 0 } else { count_outdated_notes(&before) };
+    let state = if needs_new_attempt {
+        print_last_attempt(&before);
+        begin(settings, id, directory)
+            .or_else(|fault| join_concurrent_attempt(settings, &before, fault))?
+    } else {
+        before
+    };
     check_cluster_id(id, state.source_cluster_id)?;
     wait(settings, state, notes_to_skip)
+}
+
+/// Only the newest note describes what an attempt is doing now. Returns the number of the others.
+fn count_outdated_notes(state: &TakeOverState) -> usize {
+    state.notes.len().saturating_sub(1)
 }
 
 /// Handles a `fault` of [`begin`], each step of which can fail because another command has begun an
@@ -164,6 +166,7 @@ fn wait(
         notes_to_skip = state.notes.len();
         match state.phase() {
             Phase::Finished => break,
+            // Core stops reporting a successful attempt when the cluster becomes a standby again.
             Phase::Unspecified => {
                 return Err(Fault::unavailable("this cluster has handed over again"));
             }
@@ -236,9 +239,9 @@ fn fetch_plan(
 
 fn call<T>(
     settings: &Settings,
-    call: impl AsyncFnOnce(TakeOverClient<Channel>) -> Result<Response<T>, Status>,
+    send: impl AsyncFnOnce(TakeOverClient<Channel>) -> Result<Response<T>, Status>,
 ) -> Result<T, Fault> {
     let socket = &settings.admin.socket;
-    let called = admin_call::call_service(socket, CALL_TIMEOUT, |it| call(TakeOverClient::new(it)));
+    let called = admin_call::call_service(socket, CALL_TIMEOUT, |it| send(TakeOverClient::new(it)));
     called.map_err(|error| Fault::unavailable(error.into_message(socket)))
 }

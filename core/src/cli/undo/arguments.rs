@@ -14,7 +14,7 @@ use metastore_domain::undo::{Scope, Selection};
 use metastore_domain::usage::names::escaped;
 use metastore_settings::{environment, unescaped_key};
 
-use crate::cli::restore::{option, time};
+use crate::cli::source_arguments::{option_words, parse_time_option};
 
 pub(super) const NAME: &str = "undo";
 
@@ -32,14 +32,14 @@ pub(crate) struct Undo {
     pub(super) list: bool,
     /// With --list, read the backups' log from the last backup before this time [default: from the
     /// oldest backup]
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_option)]
     pub(super) since: Option<i64>,
     /// Go back to this revision of the store's history, or of --from; with --list, end there
     #[arg(long, value_name = "REVISION", group = "state")]
     #[arg(value_parser = clap::value_parser!(i64).range(1..))]
     pub(super) to_revision: Option<i64>,
     /// Go back to this time of the backups, such as 2026-03-01T12:00:00Z; with --list, end there
-    #[arg(long, value_name = "TIME", value_parser = time, group = "state")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_option, group = "state")]
     #[arg(conflicts_with = "to_revision")]
     pub(super) to_time: Option<i64>,
     /// Backups, a snapshot, or another source of `inspect` [default with a time:
@@ -95,7 +95,7 @@ pub(super) struct CommandWords {
 
 impl Undo {
     /// Validates the arguments, and returns the keys that they select.
-    pub(super) fn scope(&self) -> Result<Scope, Fault> {
+    pub(super) fn validated_scope(&self) -> Result<Scope, Fault> {
         let segment = self.segment.as_deref().unwrap_or_default();
         let prefix = unescaped_key(self.prefix.as_bytes());
         let segment = unescaped_key(segment.as_bytes());
@@ -129,39 +129,41 @@ impl Undo {
         Selection { overwrite, delete, include_leased }
     }
 
-    /// This command as a line for a shell, with another source and revision.
-    pub(super) fn line(&self, source: Option<&str>, revision: Option<i64>) -> String {
+    /// Returns this command as a line for a shell, with `source` as `--from` and `revision` as
+    /// `--to-revision`.
+    pub(super) fn suggested_command(&self, source: Option<&str>, revision: Option<i64>) -> String {
         let CommandWords { before: mut words, after } = self.words();
         if let Some(source) = source {
-            words.extend(option("--from", source));
+            words.extend(option_words("--from", source));
         }
         if let Some(revision) = revision {
-            words.extend(option("--to-revision", revision));
+            words.extend(option_words("--to-revision", revision));
         }
         if let Some(path) = &self.identity {
-            words.extend(option("--identity", path.display()));
+            words.extend(option_words("--identity", path.display()));
         }
         command_line(words.iter().chain(&after))
     }
 
-    /// Rebuilds the words of this command, without the options that select the source.
+    /// Rebuilds the words of this command, without the options that say where the earlier state
+    /// comes from. The caller inserts those.
     pub(super) fn words(&self) -> CommandWords {
         // A leading hyphen is escaped, so that the word is not taken for an option.
-        let word = |typed: &[u8]| {
+        let escape_key = |typed: &[u8]| {
             let text = escaped(&unescaped_key(typed));
             match text.strip_prefix('-') {
                 Some(rest) => format!(r"\x2d{rest}"),
                 None => text,
             }
         };
-        let before = vec![NAME.to_owned(), word(self.prefix.as_bytes())];
+        let before = vec![NAME.to_owned(), escape_key(self.prefix.as_bytes())];
 
         let mut after = Vec::new();
         if let Some(segment) = &self.segment {
-            after.extend(option("--segment", word(segment.as_bytes())));
+            after.extend(option_words("--segment", escape_key(segment.as_bytes())));
         }
         if let Some(scratch) = &self.scratch {
-            after.extend(option("--scratch", scratch.display()));
+            after.extend(option_words("--scratch", scratch.display()));
         }
         // etcd's flags are repeated, because the suggested command needs the same settings.
         let flags = environment::flags().into_iter().map(|it| it.to_string_lossy().into_owned());

@@ -25,9 +25,9 @@ use super::running::{PageRead, Running, State};
 use super::source::{own_backups, with_chart_advice};
 use super::write::{Puts, write};
 use crate::cli::admin_call;
+use crate::cli::execution::{run_command, warn};
 use crate::cli::output::print_result;
 use crate::cli::progress::with_progress;
-use crate::cli::restore::{run_command, warn};
 
 const UNCONFIRMED: &str = "the running core is of an earlier release, and cannot check that the keys \
     stay; run the command again without --apply to see whether they were deleted again";
@@ -35,7 +35,7 @@ const UNCONFIRMED: &str = "the running core is of an earlier release, and cannot
 impl Undo {
     pub(crate) fn execute(self) -> ExitCode {
         run_command(NAME, || {
-            let scope = &self.scope()?;
+            let scope = &self.validated_scope()?;
             if self.list {
                 let listing = with_progress(|progress| self.list(scope, progress))?;
                 return print_result(&listing, self.json, Listing::text);
@@ -231,7 +231,10 @@ impl Undo {
         with_chart_advice(Fault::setting(format!(
             "revision {revision} is compacted, and the history begins at {}; use the backups: `{}`",
             state.compacted,
-            self.line(Some(backups.as_deref().unwrap_or("BACKUP_URL")), Some(revision)),
+            self.suggested_command(
+                Some(backups.as_deref().unwrap_or("BACKUP_URL")),
+                Some(revision)
+            ),
         )))
     }
 }

@@ -13,7 +13,7 @@ use super::listing::{Clock, Listing};
 use super::running::Running;
 use super::source::own_backups;
 use crate::cli::admin_call;
-use crate::cli::restore::warn;
+use crate::cli::execution::warn;
 
 impl Undo {
     pub(super) fn list(
@@ -32,7 +32,8 @@ impl Undo {
             return self.list_copy(scope, backups, progress);
         }
         let mut listing = self.list_history(&core, progress)?;
-        listing.backups_command = backups.map(|backups| self.line(Some(&backups), None));
+        listing.backups_command =
+            backups.map(|backups| self.suggested_command(Some(&backups), None));
         Ok(listing)
     }
 
@@ -103,7 +104,7 @@ impl Undo {
 
     /// The command line of a dry run that goes back to `revision`.
     fn undo_line(&self, source: Option<&str>, revision: i64) -> String {
-        Self { list: false, json: false, ..self.clone() }.line(source, Some(revision))
+        Self { list: false, json: false, ..self.clone() }.suggested_command(source, Some(revision))
     }
 }
 

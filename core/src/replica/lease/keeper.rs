@@ -221,7 +221,7 @@ impl LeaseKeeper {
                 self.deadlines.lock().stop(*id);
                 self.revocations.fetch_add(1, Ordering::Relaxed);
             }
-            Mutation::SetTakeOver(Some(take_over)) if take_over.serves() => {
+            Mutation::SetTakeOver(Some(take_over)) if take_over.has_succeeded() => {
                 // This standby has become the primary, and does not know when its source last
                 // renewed each lease.
                 let lease_clock_ms = self.lease_clock_at(now_ms);

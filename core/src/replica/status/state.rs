@@ -13,16 +13,23 @@ use tokio::sync::Notify;
 use super::waiting::Waiting;
 use crate::raft::Role;
 
+/// What the process is doing, from its start to its stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Phase {
     #[default]
     Starting,
+    /// The store and the log are being opened.
     Opening,
+    /// The log entries that the store lacks are being applied.
     Replaying,
     Serving,
+    /// The member is about to stop, and lets the requests under way finish.
     Draining,
+    /// An error has stopped the member; see [`MemberState::fault`].
     Faulted,
+    /// During the start, data of an older storage format is being converted.
     Migrating,
+    /// During the start, the data is being restored from a backup or from another cluster.
     Restoring,
 }
 
@@ -31,6 +38,7 @@ pub enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct MemberState {
+    // These fields describe the process.
     pub phase: Phase,
     /// Why the process stops. It is empty while the process goes on.
     pub fault: String,
@@ -39,6 +47,7 @@ pub struct MemberState {
     /// The bytes of memory that the process may have, or 0 if there is no limit.
     pub memory_limit: u64,
 
+    // These fields describe the disk.
     /// Whether the process may write to the data directory.
     pub is_writable: bool,
     /// The size of the ballast files, which reserve disk space for an emergency.
@@ -50,14 +59,15 @@ pub struct MemberState {
     /// Since when the space of compacted history is being reclaimed, on the monotonic clock.
     pub reclaiming_since: Option<i64>,
 
+    // These fields describe this member's place in raft.
     pub role: Role,
     pub term: u64,
-    /// It is 0 if no leader is known.
+    /// The leader's id, or 0 if no leader is known.
     pub leader: u64,
     pub leader_changes: u64,
-    /// When an election began that replaces the known leader, as in a leadership transfer, on the
-    /// monotonic clock. It is `None` while there is a leader, and if this member has lost its
-    /// leader through a timeout.
+    /// When a new term deposed the known leader, as in a leadership transfer, on the monotonic
+    /// clock. It is reset when a leader is known again. Losing the leader through a timeout does
+    /// not set it.
     pub voting_since: Option<i64>,
     /// This member leads, and has applied all changes of members that its log contains.
     pub has_current_members: bool,
@@ -69,6 +79,7 @@ pub struct MemberState {
     /// Another member has reported that this one was removed from the cluster.
     pub is_removed: bool,
 
+    // These fields describe the replicated state of the cluster.
     pub members: Arc<Vec<Member>>,
     /// The ids of members that were removed.
     pub removed: Arc<BTreeSet<u64>>,
@@ -81,23 +92,26 @@ pub struct MemberState {
     /// This cluster's part, as the source, in the take-over by a standby.
     pub hand_over: Option<HandOver>,
 
-    /// The cluster can do without this member (`replica/cluster/spares.rs`).
+    // These fields describe whether this member should serve clients.
+    /// The cluster can keep serving without this member (`replica/cluster/spares.rs`).
     pub is_spare: bool,
     /// This member refuses clients, because its disk is full.
     pub refuses_for_space: bool,
     /// A majority with working disks has a leader, so a member whose disk hangs may send its
     /// clients away (`Voters::can_serve` in `domain/src/cluster/disks.rs`).
     pub can_others_serve: bool,
-    /// This process has applied all that a leader had committed at some time after its start.
+    /// This member has applied every write that was acknowledged before this process started.
     pub has_caught_up: bool,
     /// This member has not caught up, and has been without a leader for at least a request timeout.
     pub finds_no_leader: bool,
-    /// At the start, the log contained a change of users that was not known to be committed.
-    pub has_users_in_log: bool,
-    /// The cluster is configured as a standby, but is empty and is not a copy of its source
-    /// (`server/standby/unwritten.rs`).
+    /// At the start, the log contained a change of users that was not known to be committed. Until
+    /// this member has caught up, the rights that it knows may therefore be outdated.
+    pub had_uncommitted_auth_change: bool,
+    /// This member refuses clients, because the cluster is configured as a standby, but is empty
+    /// and is not a copy of its source (`server/standby/unwritten.rs`).
     pub refuses_as_empty_copy: bool,
 
+    // These fields describe damage and its repair.
     /// Which file is damaged, and how (`server/cluster/block_check.rs`).
     pub damage: Option<String>,
     /// A check of all blocks was requested, and has not ended yet.
@@ -105,14 +119,15 @@ pub struct MemberState {
     /// The log must not be truncated, because the snapshot that is on its way needs the entries
     /// that were applied since it was made.
     pub holds_log: bool,
-    /// The id of the member whose snapshot this member has installed. It is 0 if there is none, and
-    /// once a consistency check has confirmed the data (`replica/cluster/checksums.rs`).
+    /// The id of the member from which this member's data was copied by a snapshot. A consistency
+    /// check counts the two as one vote (`replica/cluster/checksums.rs`). It is 0 if the data is
+    /// not such a copy, or once a check has confirmed it.
     pub origin: u64,
     /// The data of this member differs from the data of the majority.
     pub is_different: bool,
     /// A majority has another history, so the log of this member is as wrong as its data.
     pub has_diverged: bool,
-    /// This member has installed a snapshot, because its data differed from the majority's.
+    /// The data of this member differed from the majority's, and was replaced by a snapshot.
     pub was_different: bool,
 }
 

@@ -17,7 +17,8 @@ use crate::raft::{ProposalId, TraceContext};
 use crate::replica::config::ReplicaConfig;
 use crate::replica::outputs::{EventBatch, Hold, Outcome, Outputs, ProposalOutcome, Unavailable};
 use crate::replica::timing::stages::WriteTimes;
-use crate::replica::write::groups::{Decided, Decisions, GROUP_MAX};
+use crate::replica::write::backlog::GROUP_MAX;
+use crate::replica::write::groups::{Decisions, EntryOutcome};
 use crate::replica::write::prefetch::{NextGroup, Prefetch};
 
 impl Replica {
@@ -191,7 +192,7 @@ impl Replica {
             self.follow_mutation(mutation, outputs);
         }
 
-        for Decided { id, trace, result, revision, .. } in entries {
+        for EntryOutcome { id, trace, result, revision, .. } in entries {
             if let Some(trace) = trace {
                 self.record_trace(trace, times, outputs);
             }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use metastore_domain::Fault;
 
-use super::groups::{Backlog, GROUP_MAX, rows_of};
+use super::backlog::{Backlog, GROUP_MAX};
+use super::groups::plan_prefetch;
 use crate::replica::outputs::EventBatch;
 use crate::store::{Prefetched, Store};
 
@@ -43,7 +44,7 @@ impl NextGroup {
     pub(crate) fn peek(backlog: &mut Backlog) -> Result<Self, Fault> {
         let group = backlog.next_group(GROUP_MAX)?;
         let entries = group.len();
-        let rows = Arc::new(rows_of(&group));
+        let rows = Arc::new(plan_prefetch(&group));
         backlog.put_back(group.into_iter());
         Ok(Self { entries, rows, changes: None })
     }

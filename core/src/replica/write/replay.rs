@@ -6,7 +6,8 @@ use std::sync::Arc;
 use metastore_domain::cluster::membership::Roles;
 use metastore_domain::{Fault, Machine};
 
-use super::groups::{Backlog, Decoded, GROUP_MAX, decide, rows_of};
+use super::backlog::{Backlog, BacklogEntry, GROUP_MAX};
+use super::groups::{decide, plan_prefetch};
 use super::store_writer::{PartSizes, StoreWriter};
 use crate::raft::{Committed, Members};
 use crate::replica::cluster::checksums::Checksums;
@@ -58,14 +59,14 @@ impl Replay {
         Ok(())
     }
 
-    fn apply_group(&mut self, group: Vec<Decoded>) -> Result<(), Fault> {
+    fn apply_group(&mut self, group: Vec<BacklogEntry>) -> Result<(), Fault> {
         let Self { store, machine, writer, applied } = self;
         let mut remaining = group.into_iter();
         // `decide` runs the commands, and passes their changes to `writer`. It stops early if the
         // changes are large, so a group may take several writes.
         while remaining.len() > 0 {
             let roles_before = machine.membership.roles();
-            let rows_to_prefetch = rows_of(remaining.as_slice());
+            let rows_to_prefetch = plan_prefetch(remaining.as_slice());
             decide(store, machine, writer, applied, &mut remaining, &rows_to_prefetch)?;
             let roles = machine.membership.roles();
             if roles != roles_before {

@@ -48,7 +48,8 @@ pub(super) fn download(
             }
             _ => fault,
         })?;
-        let bump = if is_for_standby { client.check_primary().await? } else { None };
+        let bump =
+            if is_for_standby { client.check_primary().await?.bumped_revision } else { None };
         Ok(Downloaded { cluster_id: client.cluster_id, bump })
     })
 }

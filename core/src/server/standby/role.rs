@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::api::Context;
 use crate::api::standby::NEW_COPY;
 use crate::server::limits;
-use crate::source::{Named, identify};
+use crate::source::{FollowTarget, identify};
 
 /// How often a primary checks which cluster `METASTORE_FOLLOW` names. Each check may cost a login
 /// at that cluster.
@@ -93,12 +93,14 @@ async fn watch_named_cluster(context: &Context, settings: &Settings, shown: &mut
     // its own (`unwritten.rs`).
     context.until(|state| !state.refuses_as_empty_copy).await;
     loop {
-        let named = identify(settings, context.identity.cluster_id).await;
-        let is_second_primary = matches!(named, Named::Primary(_));
-        let finding = match named {
-            Named::Primary(id) => Some(second_primary_warning(settings, id)),
-            Named::Nothing(_) if taken_over_from.is_none() => Some(unused_follow_warning(settings)),
-            Named::Nothing(_) | Named::Standby(_) => None,
+        let target = identify(settings, context.identity.cluster_id).await;
+        let is_second_primary = matches!(target, FollowTarget::Primary(_));
+        let finding = match target {
+            FollowTarget::Primary(id) => Some(second_primary_warning(settings, id)),
+            FollowTarget::Neither(_) if taken_over_from.is_none() => {
+                Some(unused_follow_warning(settings))
+            }
+            FollowTarget::Neither(_) | FollowTarget::Standby(_) => None,
         };
         // The health endpoint also shows the warning, but only that about a second primary.
         let health_warning = finding.as_ref().filter(|_| is_second_primary).map(Finding::to_string);

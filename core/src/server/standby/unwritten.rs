@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::api::standby::NEW_COPY;
 use crate::api::{Context, Worker};
 use crate::server::limits;
-use crate::source::{Named, identify};
+use crate::source::{FollowTarget, identify};
 
 /// How often the member asks the cluster that the setting names whether it is a standby of this
 /// one.
@@ -76,7 +76,10 @@ async fn expects_copy(context: &Context) -> bool {
     let settings = context.settings().clone();
     !settings.follow.urls.is_empty()
         && is_unwritten(context)
-        && !matches!(identify(&settings, context.identity.cluster_id).await, Named::Standby(_))
+        && !matches!(
+            identify(&settings, context.identity.cluster_id).await,
+            FollowTarget::Standby(_)
+        )
 }
 
 /// Runs in a member without the setting, and refuses clients while another member expects a copy.

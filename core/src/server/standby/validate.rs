@@ -6,7 +6,7 @@ use metastore_settings::{Finding, Settings};
 
 use super::role::second_primary_warning;
 use crate::api::standby::NEW_COPY;
-use crate::source::{Named, identify};
+use crate::source::{FollowTarget, identify};
 use crate::store::directory::{self, Name};
 use crate::store::snapshot::{flushed_revision, was_standby};
 
@@ -35,8 +35,8 @@ pub fn follow_warnings(
     }
     let role = ask_running_core().or_else(|| stored_role(settings));
     let Some(DataRole { is_standby: false, revision }) = role else { return Vec::new() };
-    let Some(named) = identify_blocking(settings, cluster_id) else { return Vec::new() };
-    if matches!(named, Named::Standby(_)) {
+    let Some(target) = identify_blocking(settings, cluster_id) else { return Vec::new() };
+    if matches!(target, FollowTarget::Standby(_)) {
         return Vec::new();
     }
 
@@ -46,7 +46,7 @@ pub fn follow_warnings(
                       has a lease, a user or a role, core refuses its clients";
         findings.push(settings.finding("METASTORE_FOLLOW", reason, NEW_COPY));
     }
-    if let Named::Primary(id) = named {
+    if let FollowTarget::Primary(id) = target {
         findings.push(second_primary_warning(settings, id));
     }
     findings
@@ -63,10 +63,10 @@ fn stored_role(settings: &Settings) -> Option<DataRole> {
 
 /// Identifies the cluster that `METASTORE_FOLLOW` names. Returns `None` if no runtime can be
 /// created for that.
-fn identify_blocking(settings: &Settings, own_cluster_id: u64) -> Option<Named> {
+fn identify_blocking(settings: &Settings, own_cluster_id: u64) -> Option<FollowTarget> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let named = runtime.block_on(identify(settings, own_cluster_id));
+    let target = runtime.block_on(identify(settings, own_cluster_id));
     // A name server that does not respond must not delay the command further.
     runtime.shutdown_background();
-    Some(named)
+    Some(target)
 }

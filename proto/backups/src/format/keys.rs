@@ -44,8 +44,9 @@ impl Recipients {
         let mut words: Vec<_> = words.filter(|it| !it.is_empty()).map(str::to_lowercase).collect();
         words.sort();
         words.dedup();
-        if words.is_empty() || words == ["none"] {
-            return Ok(Self { is_turned_off: !words.is_empty(), ..Self::default() });
+        let is_turned_off = words == ["none"];
+        if words.is_empty() || is_turned_off {
+            return Ok(Self { is_turned_off, ..Self::default() });
         }
         let keys = words.iter().map(|word| parse_recipient(word)).collect::<Result<_>>()?;
         let id = Id(digest::short(&[words.join(",").as_bytes()]));
@@ -68,7 +69,8 @@ impl Recipients {
     /// `stored`. After an encrypted backup, plaintext is allowed only if the setting is `none`, so
     /// a forgotten setting cannot turn encryption off.
     pub fn may_follow(&self, stored: Id) -> bool {
-        !self.is_empty() || self.is_turned_off || stored == Id(0)
+        let was_plaintext = stored == Id(0);
+        !self.is_empty() || self.is_turned_off || was_plaintext
     }
 
     /// Returns `plain` as an age file, or unchanged if there are no keys.
@@ -79,8 +81,11 @@ impl Recipients {
         let failed = |error: &dyn fmt::Display| Error::usage(format!("cannot encrypt: {error}"));
         let keys = self.keys.iter().map(|key| key.as_ref() as &dyn age::Recipient);
         let encryptor = age::Encryptor::with_recipients(keys).map_err(|error| failed(&error))?;
-        // Room for the header and a tag for each 64 KiB, so that the buffer does not double.
-        let room = plain.len() + plain.len() / 1024 + 4096 * (self.keys.len() + 1);
+        // age adds a header, and a tag for each 64 KiB. Both are estimated generously, so that the
+        // buffer does not double.
+        let header_bytes = 4096 * (self.keys.len() + 1);
+        let tag_bytes = plain.len() / 1024;
+        let room = plain.len() + tag_bytes + header_bytes;
         let encrypted = encryptor.wrap_output(Vec::with_capacity(room)).and_then(|mut writer| {
             writer.write_all(&plain)?;
             writer.finish()
@@ -123,9 +128,9 @@ impl Identities {
             Error::usage(format!("cannot read the age keys in {}: {error}", path.display()))
         };
         let file = File::open(path).map_err(|error| failed(&error))?;
-        let file = age::IdentityFile::from_buffer(BufReader::new(file));
-        let file = file.map_err(|error| failed(&error))?;
-        let keys = file.into_identities().map_err(|error| failed(&error))?;
+        let parsed =
+            age::IdentityFile::from_buffer(BufReader::new(file)).map_err(|error| failed(&error))?;
+        let keys = parsed.into_identities().map_err(|error| failed(&error))?;
         if keys.is_empty() {
             return Err(failed(&"the file has no key"));
         }

@@ -14,7 +14,7 @@
 //! 2. The writes around each crossing are read (`writes.rs`), and their times decide.
 
 use super::catalog::{Catalog, Stretch};
-use super::labels::{END, Label, Labels};
+use super::labels::{AFTER_STRETCH, Label, Labels};
 use super::links::{Link, Links};
 use super::writes::{Contents, NextWrite, Write, WriteReader};
 use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
@@ -103,7 +103,7 @@ pub(super) fn cuts(
     }
 
     // If the cluster was idle after a step, only heartbeats show that the time occurred again.
-    if let Some(Label { revision, .. }) = search.labels.find_return_to(target_ms)
+    if let Some(Label { revision, .. }) = search.labels.find_step_back_across(target_ms)
         && found.iter().all(|cut| cut.revision() < revision)
     {
         found.push(went_back(vec![Choice::new(revision, Basis::AfterStep)]));
@@ -256,7 +256,8 @@ impl<'a> Search<'a> {
     fn cut_near_end(&self, is_covered_by_earlier_crossing: bool) -> Result<Option<Cut>> {
         let end = self.stretch.links.len();
         if let Some(earliest_ms) = self.complete_ms()? {
-            return self.search_before_link(end, Some(NextWrite { index: END, earliest_ms }));
+            return self
+                .search_before_link(end, Some(NextWrite { index: AFTER_STRETCH, earliest_ms }));
         }
         // While a clock is behind, the last segments contain later writes than their labels say.
         // That is possible if the last segment was stored after the target. The search from an
@@ -287,7 +288,8 @@ impl<'a> Search<'a> {
     fn complete_ms(&self) -> Result<Option<i64>> {
         let Self { stretch, target_ms, .. } = *self;
         if target_ms <= stretch.complete_ms {
-            let labels = self.labels.times_from(stretch.last_index()).filter(|it| *it >= target_ms);
+            let labels =
+                self.labels.earliest_times_from(stretch.last_index()).filter(|it| *it >= target_ms);
             return Ok(labels.min().or(Some(stretch.complete_ms)));
         }
         match stretch.witness {
@@ -392,7 +394,7 @@ impl<'a> Search<'a> {
     /// Returns the label with the latest time before `write` in the log, if that time is clearly
     /// later than the time of `write`. The `preceding` writes count as labels.
     fn find_step_back_before(&self, preceding: &[Write], write: Write) -> Option<Label> {
-        let stored = self.labels.latest_label_before(write.position.index);
+        let stored = self.labels.highest_label_before(write.position.index);
         let latest =
             preceding.iter().map(Write::label).chain(stored).max_by_key(|it| it.earliest_ms);
         latest.filter(|it| it.earliest_ms - write.latest_ms > STEP_BACK_MS)
@@ -402,7 +404,7 @@ impl<'a> Search<'a> {
     /// clock had again reached the time of `before_step`.
     fn has_clock_caught_up(&self, before_step: Label, index: u64) -> bool {
         let backups = self.stretch.backups.iter().filter(|it| it.index >= index);
-        let mut times = self.labels.times_from(index).chain(backups.map(|it| it.unix_ms));
+        let mut times = self.labels.earliest_times_from(index).chain(backups.map(|it| it.unix_ms));
         times.any(|it| (before_step.earliest_ms..=self.target_ms).contains(&it))
     }
 

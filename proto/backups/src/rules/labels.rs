@@ -1,11 +1,16 @@
-//! Detects that a clock was set back, from stored times that contradict the order of the log.
+//! Detects a *step*: a clock was set back, so that stored times contradict the order of the log.
 //!
-//! A *label* is the time that a backup, a segment or a heartbeat states for a position in the log.
-//! Labels are collected for one *stretch*: a backup and the log that follows it without a gap.
+//! Three kinds of stored objects contain a log index and a time in their names: backups, *segments*
+//! (uploaded pieces of the log) and *heartbeats* (empty objects which state that the cluster was
+//! idle until that time). Such a pair of index and time is a *label*. Labels are collected for one
+//! *stretch*: a backup and the log that follows it without a gap. A [`Link`] is one segment of that
+//! log.
 //!
-//! A member and its object store may share a clock, so comparing the two does not always reveal a
-//! wrong time. The error then becomes visible only when the clock is set back. The times on either
-//! side of that step may be the wrong ones.
+//! Example: entry 100 has the label 12:00, and entry 200 has the label 11:00. The clock was set
+//! back between the two entries, and either time may be the wrong one.
+//!
+//! Comparing a member's clock with the object store's does not always reveal a wrong time, because
+//! the two may share a clock. A step is then the only evidence.
 
 use std::collections::BTreeSet;
 
@@ -14,23 +19,28 @@ use super::links::{Link, Links};
 use crate::clock::STEP_BACK_MS;
 use crate::format::names::{BackupName, Heartbeat};
 
-/// A backup is dated when its checkpoint is complete, so writes that it lacks may have earlier
-/// times. Its label is moved back by this much, so that those writes do not look like a step.
+/// The time that a backup's checkpoint is allowed to take. A backup is dated when its checkpoint is
+/// complete. A write made during the checkpoint thus follows the backup in the log, but has an
+/// earlier time. The backup's label is moved back by this much, so that this is not seen as a step.
 const CHECKPOINT_MS: i64 = 60_000;
 
 /// A backup's time is compared with only this many preceding labels. An earlier step is already
 /// visible in the labels themselves.
-const RECENT: usize = 8;
+const COMPARED_LABELS_MAX: usize = 8;
 
 /// The index of a label or a write that comes after the end of the stretch.
-pub(super) const END: u64 = u64::MAX;
+pub(super) const AFTER_STRETCH: u64 = u64::MAX;
 
-/// A time after the entry `index` and before the next write, given as a lower and an upper bound.
+/// A moment at which `index` was the last entry of the log. Its time is a range, because the clocks
+/// of the member and of the object store may disagree.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Label {
     pub index: u64,
+    /// The store's revision at that moment.
     pub revision: i64,
+    /// The lower bound of the time. It is the label's time when later labels are compared with it.
     pub earliest_ms: i64,
+    /// The upper bound of the time. It is used to test whether this label is too early.
     pub latest_ms: i64,
 }
 
@@ -39,11 +49,15 @@ pub(super) struct Labels {
     /// The labels of the first backup, the segments and the heartbeats, sorted by index. At the
     /// same index, a segment comes before heartbeats.
     stored: Vec<Label>,
-    /// The backups in and after the stretch whose names have an earlier time than a label before
-    /// them.
+    /// The labels of the backups that [`backups_after_step`] has found.
     backups: Vec<Label>,
     /// The current time, which should be later than every stored time.
     now: Label,
+}
+
+/// Whether a clock was set back, given that it showed `first_ms` and afterwards `second_ms`.
+fn is_step_back(first_ms: i64, second_ms: i64) -> bool {
+    first_ms.saturating_sub(second_ms) > STEP_BACK_MS
 }
 
 impl Labels {
@@ -57,25 +71,19 @@ impl Labels {
         now_ms: i64,
         fetch_latest_ms: &dyn Fn(&BackupName) -> i64,
     ) -> Self {
-        let mut stored = stored_labels(catalog, stretch, start_ms, now_ms);
+        let stored = stored_labels(catalog, stretch, start_ms, now_ms);
 
         // Backups and the current time are only tested for being too early, so they need no lower
         // bound.
         let mut backups = Vec::new();
-        for backup in backups_going_back(catalog, stretch, &stored) {
-            let index = if stretch.backups.contains(&backup) { backup.index } else { END };
+        for backup in backups_after_step(catalog, stretch, &stored) {
+            let is_in_stretch = stretch.backups.contains(&backup);
+            let index = if is_in_stretch { backup.index } else { AFTER_STRETCH };
             let latest_ms = fetch_latest_ms(&backup);
             backups.push(Label { index, revision: backup.revision, earliest_ms: 0, latest_ms });
         }
         let revision = stretch.span().last_revision;
-        let now = Label { index: END, revision, earliest_ms: 0, latest_ms: now_ms };
-
-        // A segment may state the revision 0, for unknown. It gets the last known revision.
-        let mut known = 0;
-        for label in &mut stored {
-            label.revision = label.revision.max(known);
-            known = label.revision;
-        }
+        let now = Label { index: AFTER_STRETCH, revision, earliest_ms: 0, latest_ms: now_ms };
         Self { stored, backups, now }
     }
 
@@ -88,39 +96,41 @@ impl Labels {
         revision: i64,
         unix_ms: i64,
     ) -> Option<i64> {
-        // A backup that still has `revision` may have been taken before the write.
+        // A backup is certain to follow the write only if its revision is higher.
         let backups = self.backups.iter().filter(|it| it.revision > revision);
-        let mut later = self.stored.iter().chain(backups).chain([&self.now]);
-        let is_earlier =
-            |it: &&Label| it.index >= index && unix_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
-        later.find(is_earlier).map(|it| it.revision.min(self.now.revision))
+        let mut labels = self.stored.iter().chain(backups).chain([&self.now]);
+        let after_step =
+            labels.find(|it| it.index >= index && is_step_back(unix_ms, it.latest_ms))?;
+        // A backup after the stretch may have a revision that the stretch does not reach.
+        let last_revision = self.now.revision;
+        Some(after_step.revision.min(last_revision))
     }
 
-    /// Returns the label with the latest time among those before the entry `index`.
-    pub(super) fn latest_label_before(&self, index: u64) -> Option<Label> {
+    /// Among the labels before the entry `index`, returns the one with the highest lower bound.
+    pub(super) fn highest_label_before(&self, index: u64) -> Option<Label> {
         self.stored.iter().filter(|it| it.index < index).max_by_key(|it| it.earliest_ms).copied()
     }
 
-    /// Returns the times of the labels at and after the entry `index`.
-    pub(super) fn times_from(&self, index: u64) -> impl Iterator<Item = i64> {
+    /// Returns the lower bounds of the labels at and after the entry `index`.
+    pub(super) fn earliest_times_from(&self, index: u64) -> impl Iterator<Item = i64> {
         self.stored.iter().filter(move |it| it.index >= index).map(|it| it.earliest_ms)
     }
 
-    /// Detects that the clock passed `unix_ms`, and was then set back to before it. Returns the
-    /// last label that is not after `unix_ms` although a write that precedes the label is.
-    pub(super) fn find_return_to(&self, unix_ms: i64) -> Option<Label> {
+    /// Detects that the time `unix_ms` has occurred twice: the clock passed it, and was then set
+    /// back across it. Returns a label from after that step whose time is still at most `unix_ms`.
+    /// If such labels exist at several indexes, the highest index wins.
+    pub(super) fn find_step_back_across(&self, unix_ms: i64) -> Option<Label> {
+        // The highest time of any segment or backup so far.
         let mut highest_ms = 0;
         let mut found = None;
         for same_index in self.stored.chunk_by(|a, b| a.index == b.index) {
             // The first label at an index is that of the segment or the backup. The others are
-            // heartbeats, which date no write.
+            // heartbeats, which are left out here because no write happened at their times.
             highest_ms = same_index.first().map_or(0, |it| it.earliest_ms).max(highest_ms);
-            let has_returned = |label: &&Label| {
-                label.latest_ms <= unix_ms
-                    && unix_ms < highest_ms
-                    && highest_ms - label.latest_ms > STEP_BACK_MS
-            };
-            if let Some(label) = same_index.iter().find(has_returned) {
+            let has_clock_passed = highest_ms > unix_ms;
+            let is_after_step =
+                |it: &&Label| it.latest_ms <= unix_ms && is_step_back(highest_ms, it.latest_ms);
+            if has_clock_passed && let Some(label) = same_index.iter().find(is_after_step) {
                 found = Some(*label);
             }
         }
@@ -136,9 +146,10 @@ fn stored_labels(
     now_ms: i64,
 ) -> Vec<Label> {
     let Stretch { first, ref links, .. } = *stretch;
-    // A backup that is dated in the future already shows a wrong clock, and gets no allowance.
+    // A backup that is dated in the future proves a wrong clock, so its label is not moved back.
     let starts_in_future = start_ms > now_ms;
     let earliest_ms = if starts_in_future { start_ms } else { start_ms - CHECKPOINT_MS };
+    // No label precedes the first backup, so it cannot be too early, and needs no upper bound.
     let start =
         Label { index: first.index, revision: first.revision, earliest_ms, latest_ms: i64::MAX };
 
@@ -150,8 +161,9 @@ fn stored_labels(
     for heartbeat in catalog.heartbeats().iter().filter(|it| it.timeline == first.timeline) {
         let until_ms = heartbeat.until_ms;
         if heartbeat.index == first.index {
-            // An idle cluster also has heartbeats at this index from before the backup. They are
-            // skipped, unless the backup is dated in the future.
+            // An idle cluster also has heartbeats at this index from before the backup. They would
+            // look like a step, so they are skipped. But if the backup is dated in the future, a
+            // heartbeat with an earlier time may have been written after it.
             if until_ms >= start_ms || starts_in_future {
                 labels.push(Label { earliest_ms: until_ms, latest_ms: until_ms, ..start });
             }
@@ -160,10 +172,22 @@ fn stored_labels(
         }
     }
     labels.sort_by_key(|it| it.index);
+    fill_unknown_revisions(&mut labels);
     labels
 }
 
-/// Whether the link uses its segment up to the last entry.
+/// Raises each revision to that of the preceding label, because a segment states the revision 0 if
+/// it is unknown.
+fn fill_unknown_revisions(labels: &mut [Label]) {
+    let mut known = 0;
+    for label in labels {
+        label.revision = label.revision.max(known);
+        known = label.revision;
+    }
+}
+
+/// Whether the link uses its segment up to the last entry, to which the segment's time refers. That
+/// is not so if the next segment overlaps it.
 fn is_whole(link: &Link) -> bool {
     link.segment.last == link.last
 }
@@ -185,48 +209,55 @@ fn link_followed_by(links: &Links, heartbeat: &Heartbeat) -> Option<Link> {
     (is_same_entry && is_whole(&link)).then_some(link)
 }
 
-/// The backups in and after the stretch whose names have an earlier time than a label before them.
-fn backups_going_back(
+/// Returns the backups in and after the stretch that are dated earlier than a label before them.
+fn backups_after_step(
     catalog: &Catalog,
     stretch: &Stretch<'_>,
     labels: &[Label],
 ) -> Vec<BackupName> {
     let first = stretch.first;
-    let follows = |backup: &&BackupName| {
+    // A timeline is one history of the log. A backup of another timeline can be compared with the
+    // labels only if it is at or beyond the end of the stretch.
+    let is_in_or_after_stretch = |backup: &&BackupName| {
         **backup > first
             && (backup.timeline == first.timeline || backup.index >= stretch.last_index())
     };
-    let goes_back = |backup: &&BackupName| {
+    let is_after_step = |backup: &&BackupName| {
         let (before, _) = labels.split_at(labels.partition_point(|it| it.index <= backup.index));
-        before.iter().rev().take(RECENT).any(|it| it.earliest_ms - backup.unix_ms > STEP_BACK_MS)
+        let mut compared = before.iter().rev().take(COMPARED_LABELS_MAX);
+        compared.any(|it| it.earliest_ms - backup.unix_ms > STEP_BACK_MS)
     };
-    catalog.backups().iter().filter(follows).filter(goes_back).copied().collect()
+    catalog.backups().iter().filter(is_in_or_after_stretch).filter(is_after_step).copied().collect()
 }
 
-/// Returns the heartbeats of a timeline that are dated before an earlier segment, or after a later
-/// segment. Such a heartbeat may be the only evidence that a clock went back.
-pub(super) fn contradictions(segments: &Links, heartbeats: &[Heartbeat]) -> BTreeSet<Heartbeat> {
-    let is_back = |from_ms: i64, to_ms: i64| from_ms.saturating_sub(to_ms) > STEP_BACK_MS;
+/// Returns the heartbeats whose times contradict those of the segments. Such a heartbeat may be the
+/// only evidence of a step. Both lists must belong to one timeline, and be sorted by index.
+pub(super) fn contradicting_heartbeats(
+    segments: &Links,
+    heartbeats: &[Heartbeat],
+) -> BTreeSet<Heartbeat> {
     let mut contradicting = BTreeSet::new();
 
+    // The forward pass finds the heartbeats that are dated before a segment that precedes them.
     let mut earlier = segments.iter().peekable();
     let mut highest_ms = 0;
     for heartbeat in heartbeats {
         while let Some(link) = earlier.next_if(|link| link.last <= heartbeat.index) {
             highest_ms = link.segment.until_ms.max(highest_ms);
         }
-        if is_back(highest_ms, heartbeat.until_ms) {
+        if is_step_back(highest_ms, heartbeat.until_ms) {
             contradicting.insert(*heartbeat);
         }
     }
 
+    // The backward pass finds the heartbeats that are dated after a segment that follows them.
     let mut later = segments.iter().rev().peekable();
     let mut lowest_ms = i64::MAX;
     for heartbeat in heartbeats.iter().rev() {
         while let Some(link) = later.next_if(|link| link.last > heartbeat.index) {
             lowest_ms = link.latest_ms().min(lowest_ms);
         }
-        if is_back(heartbeat.until_ms, lowest_ms) {
+        if is_step_back(heartbeat.until_ms, lowest_ms) {
             contradicting.insert(*heartbeat);
         }
     }

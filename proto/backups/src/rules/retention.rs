@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::catalog::Catalog;
-use super::labels::contradictions;
+use super::labels::contradicting_heartbeats;
 use super::links::{Link, Links};
 use crate::clock::milliseconds;
 use crate::format::names::{BackupName, Heartbeat, Id};
@@ -192,7 +192,8 @@ fn expired_heartbeats(catalog: &Catalog, keeps_log: impl Fn(Id) -> bool) -> Vec<
     let mut expired = Vec::new();
     for heartbeats in catalog.heartbeats().chunk_by(|a, b| a.timeline == b.timeline) {
         let Some(last) = heartbeats.last() else { continue };
-        let clock_evidence = contradictions(&catalog.segments_of(last.timeline), heartbeats);
+        let clock_evidence =
+            contradicting_heartbeats(&catalog.segments_of(last.timeline), heartbeats);
         let is_obsolete =
             |it: &Heartbeat| last.until_ms - it.until_ms > HOUR_MS && !clock_evidence.contains(it);
         expired.extend(heartbeats.iter().filter(|it| !keeps_log(it.timeline) || is_obsolete(it)));

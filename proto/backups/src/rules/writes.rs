@@ -51,7 +51,7 @@ impl Write {
 
 /// The first write after a cut, which proves that the target time has passed. If the stretch has no
 /// such write but is known to be complete up to the target, `index` is
-/// [`END`](super::labels::END).
+/// [`AFTER_STRETCH`](super::labels::AFTER_STRETCH).
 #[derive(Clone, Copy)]
 pub(super) struct NextWrite {
     pub index: u64,

@@ -6,6 +6,9 @@
 //! `METASTORE_DATA_DIR=/srv/store  # on the SSD`, they created a directory whose name ends with the
 //! comment. This release reads the same line as `/srv/store`, and would create an empty store
 //! there.
+//!
+//! `Settings::suspects` contains the signs of a wrong directory that were noticed while the
+//! settings were parsed. Whether they are errors depends on what this file finds on the disk.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -34,7 +37,7 @@ pub fn data_dir_errors(settings: &Settings) -> Vec<ConfigError> {
 fn location_errors(settings: &Settings) -> Vec<ConfigError> {
     let suspects = &settings.suspects;
     // If the working directory is unknown, the empty path makes the searches in it find nothing.
-    let working = std::env::current_dir().unwrap_or_default();
+    let working_dir = std::env::current_dir().unwrap_or_default();
     let meant = settings.member.absolute_data_dir();
     let legacy_store = find_legacy_store(settings);
     if suspects.is_data_dir_unknown {
@@ -48,7 +51,7 @@ fn location_errors(settings: &Settings) -> Vec<ConfigError> {
     let is_empty = meant.join(Name::Identity).try_exists().is_ok_and(|exists| !exists);
     let mut misplaced = legacy_store.filter(|path| !is_same(path, &meant));
     if misplaced.is_none() && is_empty {
-        misplaced = search_misplaced_store(&working, &meant);
+        misplaced = search_misplaced_store(&working_dir, &meant);
     }
 
     let mut errors = Vec::new();
@@ -59,7 +62,7 @@ fn location_errors(settings: &Settings) -> Vec<ConfigError> {
     }
     if is_empty {
         errors.extend(suspects.findings.iter().map(|finding| empty_store_error(finding, &meant)));
-        errors.extend(suspicious_name_error(settings, &working, &meant));
+        errors.extend(suspicious_name_error(settings, &working_dir, &meant));
     }
     errors
 }
@@ -82,11 +85,15 @@ fn find_store_at_other_default(settings: &Settings) -> Option<PathBuf> {
 /// Stray quotes or a comment in the member's name also change the directory `NAME.etcd`. Returns an
 /// error if the name is suspicious and another `.etcd` directory contains a store, because that
 /// store may belong to the intended name.
-fn suspicious_name_error(settings: &Settings, working: &Path, meant: &Path) -> Option<ConfigError> {
-    let finding = settings.suspects.of_name.as_ref()?;
+fn suspicious_name_error(
+    settings: &Settings,
+    working_dir: &Path,
+    meant: &Path,
+) -> Option<ConfigError> {
+    let name_finding = settings.suspects.of_name.as_ref()?;
     let is_dot_etcd_store =
         |path: PathBuf| path.extension().is_some_and(|end| end == "etcd") && has_store(&path);
-    directories(working).any(is_dot_etcd_store).then(|| empty_store_error(finding, meant))
+    directories(working_dir).any(is_dot_etcd_store).then(|| empty_store_error(name_finding, meant))
 }
 
 /// Turns the warning about a suspicious setting into an error, for the empty directory `meant`.
@@ -133,11 +140,11 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
 /// Searches for a misplaced store whose line in the settings file has since been corrected, so that
 /// the file no longer reveals the path. The search starts from the directories with a misread name,
 /// such as `store  # on the SSD` or `~`, in the working directory and in the ancestors of `meant`.
-fn search_misplaced_store(working: &Path, meant: &Path) -> Option<PathBuf> {
+fn search_misplaced_store(working_dir: &Path, meant: &Path) -> Option<PathBuf> {
     let is_misread = |path: &PathBuf| {
         path.file_name().is_some_and(|name| legacy::is_misread(&name.to_string_lossy()))
     };
-    let roots = meant.ancestors().filter(|it| *it != working).chain([working]);
+    let roots = meant.ancestors().filter(|it| *it != working_dir).chain([working_dir]);
     let mut queue: VecDeque<_> =
         roots.flat_map(directories).filter(is_misread).take(DIRECTORIES_MAX).collect();
     for _ in 0..DIRECTORIES_MAX {
@@ -148,8 +155,8 @@ fn search_misplaced_store(working: &Path, meant: &Path) -> Option<PathBuf> {
             queue.extend(directories(&path).take(DIRECTORIES_MAX.saturating_sub(queue.len())));
             continue;
         }
-        let text = path.strip_prefix(working).unwrap_or(&path).to_string_lossy();
-        if legacy::may_mean(&text, working, meant) {
+        let text = path.strip_prefix(working_dir).unwrap_or(&path).to_string_lossy();
+        if legacy::may_mean(&text, working_dir, meant) {
             return Some(path);
         }
     }
@@ -158,7 +165,8 @@ fn search_misplaced_store(working: &Path, meant: &Path) -> Option<PathBuf> {
 
 /// Lists the subdirectories of `parent`. Anything that cannot be read is skipped.
 fn directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = parent.read_dir().into_iter().flatten().take(NAMES_MAX).flatten();
+    let listing = parent.read_dir().into_iter().flatten();
+    let entries = listing.take(NAMES_MAX).filter_map(Result::ok);
     entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir())).map(|it| it.path())
 }
 
@@ -191,5 +199,5 @@ fn misplaced_store_error(found: &Path, meant: Option<&Path>) -> ConfigError {
 
 /// Formats a path for a message: in quotes, and without any credentials.
 fn quoted_path(path: &Path) -> String {
-    quoted(&crate::shown::without_url_users(&path.to_string_lossy()))
+    quoted(&crate::shown::redact_name_or_path(&path.to_string_lossy()))
 }

@@ -44,7 +44,7 @@ pub struct LogRotation {
 
 impl LogSettings {
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
-        let outputs = fields.log_outputs.take(errors, outputs);
+        let outputs = fields.log_outputs.take(errors, parse_outputs);
         let files = outputs.iter().filter(|it| matches!(it, LogOutput::File(_))).count();
         let is_rotated = fields.enable_log_rotation.take(errors, parse::boolean);
         if is_rotated && files != 1 {
@@ -55,12 +55,13 @@ impl LogSettings {
             level: fields.log_level.take(errors, LogLevel::parse),
             format: fields.log_format.take(errors, LogFormat::parse),
             outputs,
-            rotation: is_rotated.then(|| fields.log_rotation_config_json.take(errors, rotation)),
+            rotation: is_rotated
+                .then(|| fields.log_rotation_config_json.take(errors, parse_rotation)),
         }
     }
 }
 
-fn outputs(text: &str) -> Parsed<Vec<LogOutput>> {
+fn parse_outputs(text: &str) -> Parsed<Vec<LogOutput>> {
     let mut outputs = Vec::new();
     for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         let output = match item {
@@ -78,7 +79,7 @@ fn outputs(text: &str) -> Parsed<Vec<LogOutput>> {
 
 /// Parses the JSON of etcd's `--log-rotation-config-json`. As in etcd, keys are case-insensitive,
 /// and unknown keys are ignored.
-fn rotation(text: &str) -> Parsed<LogRotation> {
+fn parse_rotation(text: &str) -> Parsed<LogRotation> {
     let remedy = r#"write for example {"maxsize": 100, "maxbackups": 5, "compress": true}"#;
     let object: Map<String, Value> =
         serde_json::from_str(if text.is_empty() { "{}" } else { text })
@@ -96,11 +97,14 @@ fn rotation(text: &str) -> Parsed<LogRotation> {
             None => Err(refusal(format!("{key} is not a whole number"), remedy)),
         }
     };
-    let compress = find("compress").map_or(Some(false), Value::as_bool);
+    let flag = |key: &str| {
+        let Some(value) = find(key) else { return Ok(false) };
+        value.as_bool().ok_or_else(|| refusal(format!("{key} is neither true nor false"), remedy))
+    };
     Ok(LogRotation {
         bytes_max: limit("maxsize")?.unwrap_or(ROTATED_AT_MIB).saturating_mul(1 << 20),
         age_max: limit("maxage")?.map(|days| Duration::from_secs(days.saturating_mul(DAY_SECONDS))),
         files_max: limit("maxbackups")?.and_then(|files| usize::try_from(files).ok()),
-        compress: compress.ok_or_else(|| refusal("compress is neither true nor false", remedy))?,
+        compress: flag("compress")?,
     })
 }

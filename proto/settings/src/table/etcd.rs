@@ -2,7 +2,7 @@
 //! metastore has are in `variables.rs`. Names are those of etcd 3.4 to 3.7 and of Bitnami's image,
 //! without their prefix.
 
-use Fate::{Discovery, Ignored, Missing, Moved};
+use Fate::{Discovery, Ignored, Moved, Refused};
 
 /// How metastore treats a setting of etcd that it does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub(crate) enum Fate {
     Moved(&'static str, &'static str),
     /// Ignoring the setting would be unsafe, so it is an error unless it is set to `false`. The
     /// fields are the reason and the remedy.
-    Missing(&'static str, &'static str),
+    Refused(&'static str, &'static str),
     /// It asks a discovery service for the first members. An error only for a member that has
     /// neither data nor a list of members.
     Discovery,
@@ -29,9 +29,9 @@ pub(crate) const NO_DISCOVERY: (&str, &str) = (
 /// Each treatment, with the names of its settings, separated by spaces.
 pub(crate) const SETTINGS: &[(Fate, &str)] = &[
     (Discovery, "DISCOVERY DISCOVERY_ENDPOINTS DISCOVERY_TOKEN"),
-    (Missing("there is no proxy mode", "give clients the URLs of the members"), "PROXY"),
+    (Refused("there is no proxy mode", "give clients the URLs of the members"), "PROXY"),
     (
-        Missing(
+        Refused(
             "core would start without the snapshot's data",
             "run metastore-core restore first, and remove it",
         ),
@@ -127,6 +127,6 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
 
 /// What becomes of the setting with this name, without a prefix.
 pub(crate) fn fate(name: &str) -> Option<Fate> {
-    let has_it = |(_, names): &&(Fate, &str)| names.split(' ').any(|other| other == name);
-    SETTINGS.iter().find(has_it).map(|(fate, _)| *fate)
+    let lists_name = |(_, names): &&(Fate, &str)| names.split(' ').any(|other| other == name);
+    SETTINGS.iter().find(lists_name).map(|(fate, _)| *fate)
 }

@@ -99,14 +99,14 @@ fn classify_unsupported_setting(name: &str, setting: &str, text: &str) -> Option
     Some(match etcd::fate(setting)? {
         Fate::Ignored(reason) => warning(reason, "remove it"),
         Fate::Moved(to, reason) => warning(reason, &format!("set {to} instead")),
-        Fate::Discovery | Fate::Missing(..) if parse::boolean(text) == Ok(false) => {
+        Fate::Discovery | Fate::Refused(..) if parse::boolean(text) == Ok(false) => {
             warning("this is off in any case", "remove it")
         }
         Fate::Discovery => {
             let (reason, remedy) = etcd::NO_DISCOVERY;
             Verdict::Discovery(Finding::of_name(name, reason, remedy))
         }
-        Fate::Missing(reason, remedy) => {
+        Fate::Refused(reason, remedy) => {
             Verdict::ConfigError(Finding::of_name(name, reason, remedy))
         }
     })

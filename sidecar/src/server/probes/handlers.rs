@@ -62,11 +62,11 @@ fn one_check(probe: Probe) -> MethodRouter<AppState> {
     get(move |State(state): State<AppState>, Path(name): Path<String>, pairs: Pairs| async move {
         let verdict = state.verdict(Instant::now());
         let parameters = Parameters::of(&pairs);
-        let check: Vec<_> = verdict.checks_of(probe).filter(|check| check.name == name).collect();
-        if check.is_empty() {
+        let named: Vec<_> = verdict.checks_of(probe).filter(|check| check.name == name).collect();
+        if named.is_empty() {
             return respond::not_found();
         }
-        count_and_respond(&state, probe, &check, &parameters, Vec::new())
+        count_and_respond(&state, probe, &named, &parameters, Vec::new())
     })
 }
 
@@ -92,11 +92,13 @@ async fn health(State(state): State<AppState>, pairs: Pairs) -> Response {
     state.metrics.probe_counts.count_health(checks.iter().all(|check| check.failure().is_none()));
     let diagnosis = state.diagnosis(&verdict);
     let observation = state.observed.borrow();
-    let current = if verdict.is_observed() { observation.response() } else { None };
+    // The role comes from core's last response, however old. The memory is shown only if that
+    // response is recent.
+    let recent_response = if verdict.is_observed() { observation.response() } else { None };
     let remarks = respond::Remarks {
         role: observation.response().and_then(role_and_leader),
         disk: state.disk.borrow().space,
-        memory: current.and_then(memory),
+        memory: recent_response.and_then(memory),
     };
     respond::health(&checks, remarks, diagnosis, (state.clock)())
 }

@@ -3,6 +3,9 @@
 //!
 //! When the active segment is full, a *rollover* prepares the next one in the background. Writes
 //! that arrive during a rollover are *deferred*: they wait in memory until it has finished.
+//!
+//! Entries are found through a sparse index, which contains a *point* (an entry's segment and
+//! offset) for about every 64 KiB of the log.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -38,9 +41,9 @@ const DEFERRED_BYTES_MAX: u64 = 32 << 20;
 /// A record is closed when it reaches this size, because reading one entry requires reading its
 /// whole record.
 const RECORD_BYTES: u64 = 64 << 10;
-/// A new segment is extended with zeros in this many steps.
+/// A new segment is extended with zeros in this many steps, so a step is 1 MiB.
 const PREALLOCATION_STEPS: u64 = 4;
-/// A write counts as small if this many of its size fit into one such step: it has less than 8 KiB.
+/// Only small writes cause a preallocation. The limit is a step divided by this number: 8 KiB.
 const SMALL_WRITES_PER_STEP: u64 = 128;
 
 /// The raft log in segments.
@@ -51,29 +54,34 @@ pub struct FileLog {
     full: VecDeque<Segment>,
     /// The segment that records are appended to.
     active: Segment,
+    /// The hard state, the terms and the sparse index of all segments.
     contents: Contents,
     compressor: Compressor,
-    /// The disk space that is reserved for a full disk. The log is responsible for releasing it,
-    /// because every change is written to the log first.
+    /// Files that only reserve disk space, and are deleted when the disk is full. The log triggers
+    /// that, because it is the first to need space for any change.
     ballast: Arc<Ballast>,
+    /// Runs syncs in the background.
     syncer: Syncer,
+    /// Decides when the next sync should start.
     pacing: Pacing,
     rollover: Option<Rollover>,
     /// The number of rollover stages that have completed since the log was opened.
     rollover_stages: u64,
+    /// Removes old segments in the background.
     retirer: Retirer,
+    /// How long the last completed sync took.
     last_sync_us: u64,
 }
 
 impl FileLog {
     /// Creates a log in a new directory. Its first entry will follow `base`.
     pub fn create(path: &Path, base: LogPosition, ballast: Arc<Ballast>) -> Result<Self, Fault> {
-        Self::create_with(path, base, ballast, Limit::SegmentBytes.or(SEGMENT_BYTES) as u64)
+        Self::create_with(path, base, ballast, usual_segment_bytes())
     }
 
     /// Opens an existing log, and reads all of it once.
     pub fn open(path: &Path, ballast: Arc<Ballast>) -> Result<Self, Fault> {
-        Self::open_with(path, ballast, Limit::SegmentBytes.or(SEGMENT_BYTES) as u64)
+        Self::open_with(path, ballast, usual_segment_bytes())
     }
 
     /// Compresses large entries from now on, also after the log is opened again.
@@ -112,7 +120,7 @@ impl FileLog {
         segment_bytes: u64,
     ) -> Result<Self, Fault> {
         std::fs::create_dir(path).map_err(|error| io_fault(path, "create", &error))?;
-        let (directory, _none) = LogDirectory::open(path, segment_bytes)?;
+        let (directory, _no_segments) = LogDirectory::open(path, segment_bytes)?;
         let hard_state = HardState { term: base.term, vote: 0, commit: base.index };
         let active =
             directory.create(Header { resets: true, ..continuing_header(1, base, hard_state) })?;
@@ -217,7 +225,7 @@ impl FileLog {
     fn finish_rollover_if_done(&mut self) -> Result<(), Fault> {
         let finished = self.rollover.take_if(|rollover| rollover.stage == Stage::Done);
         let Some(rollover) = finished else { return Ok(()) };
-        self.last_sync_us = rollover.mark_us;
+        self.last_sync_us = rollover.last_sync_us;
         self.activate(rollover.next)?;
         if let Some(write) = &rollover.deferred {
             self.append(write)?;
@@ -225,13 +233,13 @@ impl FileLog {
         Ok(())
     }
 
-    /// The size at which the active segment is full.
+    /// The size at which the active segment is full. It is larger while syncs are slow, in order to
+    /// postpone the rollover.
     fn full_segment_bytes(&self) -> u64 {
-        let waited_us = match self.syncer.under_way() {
-            0 => 0,
-            _ => self.pacing.passed_us(clock::monotonic_us()),
-        };
-        let is_slow = self.last_sync_us.max(waited_us) >= SLOW_SYNC_US;
+        let is_syncing = self.syncer.under_way() > 0;
+        let running_sync_us =
+            if is_syncing { self.pacing.since_start_us(clock::monotonic_us()) } else { 0 };
+        let is_slow = self.last_sync_us.max(running_sync_us) >= SLOW_SYNC_US;
         self.directory.segment_bytes * if is_slow { SLOW_GROWTH_FACTOR } else { 1 }
     }
 
@@ -302,11 +310,11 @@ impl FileLog {
             let entry = deferred.get((low - first_deferred) as usize).ok_or_else(missing)?;
             return Ok(vec![entry.clone()]);
         }
-        let (point, end) = self.contents.index.find(low).ok_or_else(missing)?;
+        let (point, next_point_index) = self.contents.index.find(low).ok_or_else(missing)?;
         let mut segments = self.full.iter().chain([&self.active]);
         let segment = segments.find(|it| it.header().number == point.segment);
         let segment = segment.ok_or_else(missing)?;
-        let wanted = low..end.min(high).min(first_deferred);
+        let wanted = low..next_point_index.min(high).min(first_deferred);
         let mut reader = segment.reader(point.offset)?;
         let mut entries = Vec::new();
         while low + (entries.len() as u64) < wanted.end {
@@ -340,6 +348,7 @@ impl LogStore for FileLog {
                 return Ok(());
             }
             let (entries, later) = left.split_at(count_for_record(left));
+            // Only a rollover writes the last record of a segment.
             self.append_record(&Record { is_last: false, hard_state, entries: entries.into() })?;
             if later.is_empty() {
                 break;
@@ -364,12 +373,16 @@ impl LogStore for FileLog {
 
     fn syncs_under_way(&mut self) -> Result<usize, Fault> {
         self.collect_syncs(Duration::ZERO)?;
+        // A rollover's own syncs are not counted, because the caller has not started them.
         Ok(if self.is_syncing_for_rollover() { 0 } else { self.syncer.under_way() })
     }
 
     fn sync_delay(&self) -> Option<Duration> {
-        let delay = self.pacing.delay(self.syncer.under_way(), clock::monotonic_us());
-        if self.rollover.is_some() { None } else { delay }
+        // During a rollover, new writes stay in memory, so there is nothing to sync.
+        if self.rollover.is_some() {
+            return None;
+        }
+        self.pacing.delay(self.syncer.under_way(), clock::monotonic_us())
     }
 
     fn is_slow(&self) -> bool {
@@ -424,6 +437,11 @@ impl LogStore for FileLog {
         self.contents.terms.truncate(first.base.index);
         Ok(self.contents.terms.base().index)
     }
+}
+
+/// Returns [`SEGMENT_BYTES`], unless a test has lowered that limit.
+fn usual_segment_bytes() -> u64 {
+    Limit::SegmentBytes.or(SEGMENT_BYTES) as u64
 }
 
 /// The header of a segment that continues the log, without compression.

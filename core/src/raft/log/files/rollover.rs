@@ -43,13 +43,13 @@ pub(super) struct Rollover {
     pub(super) deferred: Option<LogWrite>,
     pub(super) deferred_bytes: u64,
     /// How long the sync of [`Stage::Mark`] took.
-    pub(super) mark_us: u64,
+    pub(super) last_sync_us: u64,
 }
 
 impl Rollover {
     pub(super) fn begin(directory: &LogDirectory, header: Header) -> Result<Self, Fault> {
         let next = directory.prepare(header)?;
-        Ok(Self { stage: Stage::Records, next, deferred: None, deferred_bytes: 0, mark_us: 0 })
+        Ok(Self { stage: Stage::Records, next, deferred: None, deferred_bytes: 0, last_sync_us: 0 })
     }
 
     /// Merges `write` into the deferred write. As in the log, its entries replace all entries from
@@ -78,13 +78,13 @@ impl Rollover {
         let synced = if self.stage == Stage::Records { None } else { syncer.take(timeout)? };
         self.stage = match (self.stage, synced) {
             (Stage::Records, _) if syncer.under_way() == 0 => {
-                syncer.request_whole(self.next.file()?)?;
+                syncer.request_other_file(self.next.file()?)?;
                 Stage::Header
             }
             (Stage::Header, Some(synced)) => {
                 synced.result.map_err(|error| io_fault(self.next.path(), "write", &error))?;
                 directory.install(&mut self.next)?;
-                syncer.request_whole(directory.file()?.into())?;
+                syncer.request_other_file(directory.file()?.into())?;
                 Stage::Name
             }
             (Stage::Name, Some(synced)) => {
@@ -97,7 +97,7 @@ impl Rollover {
                 Stage::Mark
             }
             (Stage::Mark, Some(synced)) => {
-                self.mark_us = synced.took_us;
+                self.last_sync_us = synced.took_us;
                 old_segment.record_sync(synced)?;
                 Stage::Done
             }

@@ -26,7 +26,7 @@ use crate::raft::log::interface::SYNCS_MAX;
 pub(super) struct Synced {
     pub result: io::Result<()>,
     /// All bytes before this offset were synced. This field and `took_us` are 0 for a sync that
-    /// [`Syncer::request_whole`] has started.
+    /// [`Syncer::request_other_file`] has started.
     pub end: u64,
     pub took_us: u64,
 }
@@ -152,7 +152,7 @@ impl Syncer {
 
     /// Starts to sync a file other than the active segment. Call this only when no sync is under
     /// way.
-    pub(super) fn request_whole(&mut self, file: Arc<File>) -> Result<(), Fault> {
+    pub(super) fn request_other_file(&mut self, file: Arc<File>) -> Result<(), Fault> {
         let thread = self.threads.first().ok_or_else(thread_ended_fault)?;
         thread.requests.send(Request::Whole(file)).map_err(|_gone| thread_ended_fault())?;
         self.under_way.push_back(StartedSync { thread: 0, end: 0 });
@@ -248,7 +248,7 @@ impl Pacing {
     }
 
     /// The time since the newest sync started.
-    pub(super) fn passed_us(&self, now_us: i64) -> u64 {
+    pub(super) fn since_start_us(&self, now_us: i64) -> u64 {
         (now_us - self.started_at_us).max(0).cast_unsigned()
     }
 
@@ -259,7 +259,8 @@ impl Pacing {
         if under_way == 0 {
             return Some(Duration::ZERO);
         }
-        let left_us = (self.usual_us / SYNCS_MAX as u64).saturating_sub(self.passed_us(now_us));
+        let left_us =
+            (self.usual_us / SYNCS_MAX as u64).saturating_sub(self.since_start_us(now_us));
         (self.is_slow() && under_way < SYNCS_MAX).then(|| Duration::from_micros(left_us))
     }
 }

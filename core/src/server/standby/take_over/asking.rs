@@ -174,7 +174,7 @@ async fn fetch_description<'w>(members: &mut Members<'w>) -> Option<SourceReply<
         Described::Metastore(description) => {
             Some(SourceReply { session, description, response: None })
         }
-        Described::Etcd | Described::Older => None,
+        Described::Etcd | Described::OlderMetastore => None,
     }
 }
 

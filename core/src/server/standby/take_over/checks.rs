@@ -42,7 +42,7 @@ pub(super) async fn plan<'w>(
     let described = survey.session.source.describe_for(own_cluster_id).await;
     match described.map_err(|error| error.to_string())? {
         Described::Etcd => etcd_plan(members, survey, is_thorough).await,
-        Described::Older => Err(OLDER.to_owned()),
+        Described::OlderMetastore => Err(OLDER.to_owned()),
         Described::Metastore(description) => {
             let plan = metastore_plan(&survey, &description, is_thorough).await;
             Ok((plan, Survey { description: Some(description), ..survey }))

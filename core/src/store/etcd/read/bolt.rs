@@ -23,7 +23,8 @@ const DEPTH_MAX: usize = 24;
 /// advises against requests above 10 MiB.
 const LEAF_BYTES_MAX: u64 = 128 << 20;
 const BRANCH_BYTES_MAX: u64 = 1 << 20;
-/// The pages before this one are the two metas.
+/// A file begins with two *meta* pages, each of which locates the root of the tree. This is the
+/// first page after them.
 const FIRST_PAGE: u64 = 2;
 
 /// The bytes of a file.
@@ -74,9 +75,9 @@ impl<'i> Bolt<'i> {
         };
         let bolt = Self { input, name: name.to_owned(), meta };
         if bolt.bytes() > len {
-            let pages = bolt.bytes();
+            let needed = bolt.bytes();
             return Err(bolt.damaged(format!(
-                "it is cut short at byte {len}, and its pages have {pages} bytes"
+                "it is cut short at byte {len}, and its pages have {needed} bytes"
             )));
         }
         Ok(bolt)
@@ -122,8 +123,9 @@ impl<'i> Bolt<'i> {
     /// Visits the buckets in the order of their names.
     pub(super) fn buckets(&self, visit: Visit<'_>) -> Result<(), Fault> {
         let mut visit_bucket = |row: Row| if row.is_bucket { visit(row) } else { Ok(()) };
-        // The root has no parent, so errors name the first meta page, which is page 0.
-        self.walk(&mut visit_bucket).visit_page(0, self.meta.root)
+        // The root has no parent, so errors name the first meta page instead.
+        let first_meta_page = 0;
+        self.walk(&mut visit_bucket).visit_page(first_meta_page, self.meta.root)
     }
 
     /// Visits the rows of one of the [`Self::buckets`].
@@ -143,7 +145,7 @@ impl<'i> Bolt<'i> {
         if root != 0 {
             return self.walk(&mut visit_plain_row).visit_page(page, root);
         }
-        // A root of 0 marks an inline bucket, whose only leaf follows the bucket's header.
+        // A root of 0 marks a small bucket, which is inline: its only leaf follows its header.
         match Header::decode(&value) {
             Ok(header) if header.is_leaf => {
                 self.walk(&mut visit_plain_row).visit_elements(page, &value, header)
@@ -262,7 +264,7 @@ impl Walk<'_> {
     /// only in errors.
     fn visit_page(&mut self, parent: u64, id: u64) -> Result<(), Fault> {
         let bolt = self.bolt;
-        let pages = self.bolt.meta.pages;
+        let pages = bolt.meta.pages;
         if !(FIRST_PAGE..pages).contains(&id) {
             let what = format!("it points to page {id}, and the file has {pages} pages");
             return Err(bolt.damaged_at(parent, what));

@@ -3,7 +3,7 @@
 //! The database's bucket `members` may be inaccurate. It lacks a member that was added just before
 //! a crash, and it lacks the directory's own member after that member's removal. A restore with
 //! etcdctl 3.4 also leaves the snapshot's members in the bucket, beside the members of the restored
-//! cluster.
+//! cluster. This file therefore also reads the members from etcd's Raft snapshots.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use prost::Message;
 use super::bolt::Bolt;
 use crate::store::etcd::layout::BUCKET_MEMBERS;
 
-/// More ids than this are not kept.
+/// The most ids that are kept. No real cluster has as many members, so this only bounds the memory
+/// that a damaged file can take.
 pub(super) const IDS_MAX: usize = 1000;
 
 /// A file `snap/*.snap`.

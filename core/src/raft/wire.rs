@@ -14,7 +14,7 @@ use super::log::terms::NUMBER_MAX;
 /// member can lead.
 const TERMS_AHEAD: u64 = 1 << 24;
 /// The context of a vote request in a leadership transfer: voters grant it despite a live leader.
-const TRANSFER: &[u8] = b"CampaignTransfer";
+const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 // The two kinds of entries that members send.
 const NORMAL_ENTRY: u32 = EntryType::EntryNormal as u32;
 const CONF_CHANGE_ENTRY: u32 = EntryType::EntryConfChangeV2 as u32;
@@ -73,6 +73,7 @@ pub(super) fn to_wire(message: Message) -> wire::Message {
         reject,
         reject_hint,
         context: message.context,
+        // The driver adds the lineage of the log, and the replica adds the leader's clock.
         lineage: None,
         leader_clock: None,
     }
@@ -141,7 +142,9 @@ fn check_heartbeat(message: &wire::Message, receiver: Receiver) -> Result<(), Re
 /// end of its log in a crash never leads in that term again.
 fn check_append_response(message: &wire::Message, leader: Receiver) -> Result<(), Refused> {
     let is_index_possible = message.index <= leader.last_index || message.term != leader.term;
-    require(is_index_possible && message.reject_hint <= message.index, "index")
+    // A follower that rejects an append suggests an index for the retry, which is not a later one.
+    let is_hint_possible = message.reject_hint <= message.index;
+    require(is_index_possible && is_hint_possible, "index")
 }
 
 fn require(holds: bool, field: &'static str) -> Result<(), Refused> {
@@ -171,7 +174,7 @@ fn checked_kind(message: &wire::Message) -> Result<MessageType, Refused> {
     let kind = kind.ok_or(Refused::Kind(message.kind))?;
     let context = message.context.as_ref();
     let fits = match kind {
-        MsgRequestVote | MsgRequestPreVote => context.is_empty() || context == TRANSFER,
+        MsgRequestVote | MsgRequestPreVote => context.is_empty() || context == TRANSFER_CONTEXT,
         // The context of a heartbeat is the 8-byte number of a ReadIndex request, if any.
         MsgHeartbeat | MsgHeartbeatResponse => matches!(context.len(), 0 | 8),
         _ => context.is_empty(),

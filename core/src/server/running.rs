@@ -158,7 +158,8 @@ impl Running {
 async fn wait_for_stored_log(status: &MemberStatus) {
     const TIMEOUT: Duration = Duration::from_secs(3);
     let stored = async {
-        while status.stored_log.awaits_sidecar(crate::clock::monotonic_ms()) {
+        status.stored_log.final_upload.begin_waiting();
+        while status.stored_log.final_upload.is_pending(crate::clock::monotonic_ms()) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };

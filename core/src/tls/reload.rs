@@ -45,7 +45,7 @@ impl Reloader {
         };
         let self_signed = port_settings.auto_tls.then(|| self_signed(side, settings));
         if let Some(generated) = &self_signed {
-            generated.renew(UnixTime::now())?;
+            generated.renew_if_due(UnixTime::now())?;
             port_settings.cert_file = Some(generated.cert.clone());
             port_settings.key_file = Some(generated.key.clone());
         }
@@ -115,7 +115,7 @@ impl Reloader {
     /// Renews a self-signed certificate if that is due, and then reads the files.
     fn renew_and_read(&self, now: UnixTime) -> Result<Files, String> {
         if let Some(self_signed) = &self.self_signed {
-            self_signed.renew(now)?;
+            self_signed.renew_if_due(now)?;
         }
         Files::read(&self.port_settings).map_err(|error| error.to_string())
     }

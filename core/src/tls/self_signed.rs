@@ -29,7 +29,7 @@ pub(super) struct SelfSigned {
 impl SelfSigned {
     /// Generates a new certificate and key, unless the files contain a matching pair that is valid
     /// for longer than [`RENEW_BEFORE`].
-    pub(super) fn renew(&self, now: UnixTime) -> Result<(), String> {
+    pub(super) fn renew_if_due(&self, now: UnixTime) -> Result<(), String> {
         let until = (now.as_secs() + RENEW_BEFORE).cast_signed();
         if self.stored_expiry().is_some_and(|expiry| expiry > until) {
             return Ok(());
@@ -53,10 +53,11 @@ impl SelfSigned {
 
     fn make(&self, now: UnixTime) -> io::Result<()> {
         let mut params = CertificateParams::new(self.hosts.clone()).map_err(io::Error::other)?;
-        let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_secs());
+        let unix_epoch = rcgen::date_time_ymd(1970, 1, 1);
+        let issued_at = unix_epoch + Duration::from_secs(now.as_secs());
         // The clock of a client may be behind.
-        params.not_before = now - Duration::from_secs(3600);
-        params.not_after = now + Duration::from_secs(u64::from(self.years) * 365 * DAY);
+        params.not_before = issued_at - Duration::from_secs(3600);
+        params.not_after = issued_at + Duration::from_secs(u64::from(self.years) * 365 * DAY);
         params.distinguished_name.push(DnType::CommonName, "metastore");
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -73,6 +74,7 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
     let part = path.with_extension("part");
+    // A crash may have left this file. It is created anew, because `mode` applies only then.
     match fs::remove_file(&part) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::finding::Finding;
-use super::shown::{harmless, shortened, without_users};
+use super::shown::{harmless, redact_value, shortened};
 use super::variable::Variable;
 
 /// Where the effective text comes from.
@@ -136,10 +136,10 @@ impl Effective {
         if self.variable.is_secret() { None } else { self.masked() }
     }
 
-    /// The value with every secret masked; `None` if it is empty. `without_users` removes the
+    /// The value with every secret masked; `None` if it is empty. `redact_value` removes the
     /// credentials from URLs, and replaces the whole value if the variable is a secret.
     fn masked(&self) -> Option<String> {
-        (!self.text.is_empty()).then(|| without_users(self.variable, &self.text))
+        (!self.text.is_empty()).then(|| redact_value(self.variable, &self.text))
     }
 }
 

@@ -13,11 +13,11 @@ pub(crate) const HIDDEN: &str = "<hidden>";
 /// text stays on one line and cannot send commands to a terminal.
 pub fn harmless(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if is_printable(letter) {
-            shown.push(letter);
+    for character in text.chars() {
+        if is_printable(character) {
+            shown.push(character);
         } else {
-            shown.extend(letter.escape_debug());
+            shown.extend(character.escape_debug());
         }
     }
     shown
@@ -27,14 +27,14 @@ pub fn harmless(text: &str) -> String {
 /// the document still has the same values.
 pub fn harmless_json(document: &str) -> String {
     let mut shown = String::with_capacity(document.len());
-    for letter in document.chars() {
-        match letter {
+    for character in document.chars() {
+        match character {
             // In valid JSON, these three occur unescaped only as whitespace outside strings.
             '\n' => shown.push('\n'),
             '\r' | '\t' => shown.push(' '),
-            letter if is_printable(letter) => shown.push(letter),
-            letter => {
-                for unit in letter.encode_utf16(&mut [0; 2]) {
+            character if is_printable(character) => shown.push(character),
+            character => {
+                for unit in character.encode_utf16(&mut [0; 2]) {
                     shown.push_str(&format!("\\u{unit:04x}"));
                 }
             }
@@ -44,8 +44,9 @@ pub fn harmless_json(document: &str) -> String {
 }
 
 /// Whether a character is visible, and controls nothing.
-fn is_printable(letter: char) -> bool {
-    matches!(letter, '"' | '\'' | '\\') || letter.escape_debug().len() == 1
+fn is_printable(character: char) -> bool {
+    // `escape_debug` leaves printable characters as they are, except for quotes and backslashes.
+    matches!(character, '"' | '\'' | '\\') || character.escape_debug().len() == 1
 }
 
 /// Serializes a text after [`harmless`]. JSON's own escaping is not enough: it leaves some control
@@ -66,8 +67,8 @@ pub(super) fn serialize_optional<S: Serializer>(
 
 /// The beginning of a value that is too long for a message.
 pub(super) fn shortened(text: &str) -> String {
-    const LETTERS_MAX: usize = 1000;
-    match text.char_indices().nth(LETTERS_MAX).and_then(|(end, _)| text.get(..end)) {
+    const CHARACTERS_MAX: usize = 1000;
+    match text.char_indices().nth(CHARACTERS_MAX).and_then(|(end, _)| text.get(..end)) {
         Some(beginning) => format!("{beginning}…"),
         None => text.to_owned(),
     }
@@ -78,29 +79,39 @@ pub(super) fn shortened(text: &str) -> String {
 ///
 /// The URL may be malformed, or in a variable that expects no URL. Everything before the last `@`
 /// is therefore omitted, unless the `@` is known to be part of a name.
-pub(super) fn without_users(variable: &Variable, text: &str) -> String {
-    let has_only_names =
-        |members: Vec<(String, String)>| members.iter().all(|(name, _)| !name.contains(':'));
+pub(super) fn redact_value(variable: &Variable, text: &str) -> String {
     // Two assignments in one line of `docker run --env-file` become one value.
     if let Some((before, _)) = text.split_once("_PASSWORD=") {
-        return format!("{}_PASSWORD={HIDDEN}", without_users(variable, before));
+        return format!("{}_PASSWORD={HIDDEN}", redact_value(variable, before));
     }
-    // An `age` private key may have been pasted where a public key or a path belongs.
-    if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
+    if may_be_secret(variable, text) {
         return HIDDEN.to_owned();
     }
-    // Its name suggests that this variable takes a token, so a wrong value may be one.
-    let may_be_token = variable.name == "METASTORE_AUTH_TOKEN"
-        && !matches!(text.split(',').next(), Some("simple" | "jwt"));
     match variable.kind {
-        _ if variable.is_secret() || may_be_token => HIDDEN.to_owned(),
-        // etcdctl takes `NAME:PASSWORD`.
-        _ if variable.name == "METASTORE_FOLLOW_USER" && text.contains(':') => HIDDEN.to_owned(),
-        Kind::Text | Kind::Path | Kind::Quotas => without_url_users(text),
-        Kind::Members if urls::members(text).is_ok_and(has_only_names) => text.to_owned(),
+        Kind::Text | Kind::Path | Kind::Quotas => redact_name_or_path(text),
+        Kind::Members if is_plain_member_list(text) => text.to_owned(),
         Kind::Clients if text.split(',').all(has_no_url) => text.to_owned(),
-        _ => without_secrets(text),
+        _ => redact_url(text),
     }
+}
+
+/// Whether the whole value must be hidden, because it is a secret or may be one by mistake.
+fn may_be_secret(variable: &Variable, text: &str) -> bool {
+    // An `age` private key may have been pasted where a public key or a path belongs.
+    let is_private_key = text.to_ascii_uppercase().contains("AGE-SECRET-KEY-");
+    let is_misplaced_credential = match variable.name {
+        // This variable takes a type of token, but its name suggests that it takes a token.
+        "METASTORE_AUTH_TOKEN" => !matches!(text.split(',').next(), Some("simple" | "jwt")),
+        // This variable takes a name, but etcdctl takes `NAME:PASSWORD`.
+        "METASTORE_FOLLOW_USER" => text.contains(':'),
+        _ => false,
+    };
+    variable.is_secret() || is_private_key || is_misplaced_credential
+}
+
+/// Whether `text` is a valid list of members in which no name can be `USER:PASSWORD@HOST`.
+fn is_plain_member_list(text: &str) -> bool {
+    urls::members(text).is_ok_and(|members| members.iter().all(|(name, _)| !name.contains(':')))
 }
 
 /// Whether an item in a list of rate-limit exemptions cannot be part of a URL. A user name may
@@ -110,15 +121,15 @@ fn has_no_url(item: &str) -> bool {
     is_name || !(item.contains(['@', '?']) || item.contains("://"))
 }
 
-/// Like [`without_users`], for a name or a path, where an `@` is common. The text is redacted only
-/// if it contains `://`, or a colon before an `@`.
-pub(super) fn without_url_users(text: &str) -> String {
+/// Redacts a name or a path if it looks like a URL: it contains `://`, or a colon before an `@`. An
+/// `@` alone is common in such a text.
+pub(super) fn redact_name_or_path(text: &str) -> String {
     let has_password = text.rsplit_once('@').is_some_and(|(before, _)| before.contains(':'));
-    if has_password || text.contains("://") { without_secrets(text) } else { text.to_owned() }
+    if has_password || text.contains("://") { redact_url(text) } else { text.to_owned() }
 }
 
 /// Omits everything between the scheme and the last `@`, and a query that contains `=`.
-fn without_secrets(text: &str) -> String {
+fn redact_url(text: &str) -> String {
     let text = match text.rsplit_once('@') {
         Some((before, after)) => format!("{}…@{after}", scheme(before)),
         None => text.to_owned(),
@@ -194,7 +205,7 @@ mod tests {
             ("METASTORE_DATA_DIR", "/data@home", "/data@home"),
         ] {
             let variable = Variable::find(name).unwrap();
-            assert_eq!(without_users(variable, text), expected);
+            assert_eq!(redact_value(variable, text), expected);
         }
     }
 }

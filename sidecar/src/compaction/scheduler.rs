@@ -32,7 +32,7 @@ use crate::wall_clock::{WallClock, ms, unix_ms};
 /// The time from a failure to the next run. It doubles with each failure, up to the interval.
 const RETRY: Duration = Duration::from_secs(10);
 /// A run is skipped while core has more committed entries than this to apply.
-const LAG_MAX: u64 = 5_000;
+const UNAPPLIED_ENTRIES_MAX: u64 = 5_000;
 
 /// The only task that compacts. One run at a time.
 pub struct Scheduler<C> {
@@ -54,8 +54,9 @@ struct Schedule {
     skipped: Option<Skipped>,
 }
 
+/// The newest skip that was counted in the metrics.
 struct Skipped {
-    /// [`Skip::reason`].
+    /// The kind of reason, without its details ([`Skip::reason`]).
     reason: &'static str,
     /// The same reason is counted again at this time.
     counted_until: Instant,
@@ -78,7 +79,7 @@ impl<C: CoreClient> Scheduler<C> {
         let settings = self.tunable.borrow_and_update().compaction.clone();
         let mut schedule = Schedule::begin(settings);
         loop {
-            self.show(&schedule);
+            self.publish_schedule(&schedule);
             tokio::select! {
                 () = schedule.wait() => {}
                 () = changed(&mut self.observed) => {}
@@ -128,11 +129,11 @@ impl<C: CoreClient> Scheduler<C> {
     fn skip(&mut self, schedule: &mut Schedule, skip: Skip) {
         let now = Instant::now();
         let reason = skip.reason();
-        let known = schedule.skipped.as_ref().filter(|skipped| skipped.reason == reason);
-        if known.is_some_and(|skipped| now < skipped.counted_until) {
+        let same_reason = schedule.skipped.as_ref().filter(|skipped| skipped.reason == reason);
+        if same_reason.is_some_and(|skipped| now < skipped.counted_until) {
             return;
         }
-        if known.is_none() {
+        if same_reason.is_none() {
             info!(reason = skip.to_string(), "compaction waits");
         } else {
             debug!(reason = skip.to_string(), "compaction still waits");
@@ -175,12 +176,11 @@ impl<C: CoreClient> Scheduler<C> {
         }
         let history = response.history.as_ref()?;
         let now_ms = policy::now_ms(history, unix_ms((self.clock)()));
-        let needs_space = response.disk.is_some_and(|disk| disk.wants_room);
         // A follower that compacts in place of the leader ignores its own shortage of space,
         // because one full disk must not shorten the history of the whole cluster.
         let retention = match stand_in::retention(response, settings) {
             Some(longer) => longer,
-            None if needs_space => policy::urgent(settings),
+            None if needs_space(response) => policy::urgent(settings),
             None => settings.clone(),
         };
         policy::target(history, &retention, now_ms)
@@ -191,11 +191,9 @@ impl<C: CoreClient> Scheduler<C> {
     fn is_urgent(&self, schedule: &Schedule) -> bool {
         let observation = self.observed.borrow();
         let response = observation.response();
-        let needs_space =
-            response.and_then(|response| response.disk).is_some_and(|disk| disk.wants_room);
         let target = response.and_then(|response| self.target(response, &schedule.settings));
         schedule.failures == 0
-            && needs_space
+            && response.is_some_and(needs_space)
             && target.is_some()
             && !stands_in(response, &schedule.settings)
     }
@@ -222,8 +220,8 @@ impl<C: CoreClient> Scheduler<C> {
         });
     }
 
-    /// Publishes the schedule.
-    fn show(&self, schedule: &Schedule) {
+    /// Updates the state and the metrics that describe the next run.
+    fn publish_schedule(&self, schedule: &Schedule) {
         let removable = self.removable_revisions(&schedule.settings);
         let stands_in = stands_in(self.observed.borrow().response(), &schedule.settings);
         let due = schedule.settings.auto_compact.then(|| wall_time(schedule.due, (self.clock)()));
@@ -264,6 +262,11 @@ impl Schedule {
     }
 }
 
+/// Whether core is short of disk space, and asks for a compaction.
+fn needs_space(response: &ObserveResponse) -> bool {
+    response.disk.is_some_and(|disk| disk.wants_room)
+}
+
 /// Whether this sidecar compacts in place of the leader's.
 fn stands_in(response: Option<&ObserveResponse>, settings: &CompactionSettings) -> bool {
     response.is_some_and(|response| stand_in::retention(response, settings).is_some())
@@ -275,10 +278,10 @@ fn with_jitter(pause: Duration) -> Duration {
     pause + Duration::from_millis(rand::random_range(0..=most))
 }
 
-/// A reason to skip the run if core has more than 5,000 committed entries to apply.
+/// A reason to skip the run if core has too many committed entries to apply.
 fn skip_if_behind(response: &ObserveResponse) -> Option<Skip> {
-    let lag = lag(response);
-    (lag > LAG_MAX).then_some(Skip::Behind(lag))
+    let unapplied = lag(response);
+    (unapplied > UNAPPLIED_ENTRIES_MAX).then_some(Skip::Behind(unapplied))
 }
 
 /// Waits for a new value. Waits for ever if the sender is dropped.

@@ -171,7 +171,7 @@ async fn the_window_uses_cores_clock_and_not_the_wall_clock() {
 #[tokio::test(start_paused = true)]
 async fn a_skipped_run_is_counted_by_its_reason() {
     let mut behind = serving();
-    behind.consensus.as_mut().unwrap().commit_index = LAG_MAX + 1;
+    behind.consensus.as_mut().unwrap().commit_index = UNAPPLIED_ENTRIES_MAX + 1;
     let rows = [
         ("not_leader", Some(serving_as(Role::Follower))),
         ("not_leader", Some(serving_as(Role::Candidate))),
@@ -189,7 +189,7 @@ async fn a_skipped_run_is_counted_by_its_reason() {
         assert!(calls.try_recv().is_err(), "{reason}");
     }
     // A member with such a lag is not ready either, which comes first.
-    assert_eq!(skip_if_behind(&behind), Some(Skip::Behind(LAG_MAX + 1)));
+    assert_eq!(skip_if_behind(&behind), Some(Skip::Behind(UNAPPLIED_ENTRIES_MAX + 1)));
     behind.consensus.as_mut().unwrap().applied_index = 1;
     assert_eq!(skip_if_behind(&behind), None);
 }

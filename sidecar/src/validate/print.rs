@@ -3,8 +3,6 @@
 //! The settings parser has already removed passwords, and escaped the control characters in its
 //! errors and warnings. Texts that come from core are escaped here, with `harmless`.
 
-use std::fmt::Write;
-
 use metastore_messages::words::{bytes, counted};
 use metastore_settings::{Effective, Finding, harmless};
 use serde::Serialize;
@@ -43,15 +41,9 @@ pub fn text(report: &Report, explain: bool) -> String {
             }
         }
     }
-    let errors = report.errors.len();
-    let warnings = report.warnings.len();
-    writeln!(
-        text,
-        "{}, {}",
-        counted(errors, "error", "errors"),
-        counted(warnings, "warning", "warnings")
-    )
-    .expect("writing to a string cannot fail");
+    let errors = counted(report.errors.len(), "error", "errors");
+    let warnings = counted(report.warnings.len(), "warning", "warnings");
+    text += &format!("{errors}, {warnings}\n");
     text
 }
 
@@ -61,6 +53,8 @@ fn meaning(effective: &Effective, report: &Report) -> Option<String> {
     report.settings.meaning(effective).or_else(|| default_quota(effective, report))
 }
 
+/// Describes the quota that is derived from the size of the volume, if `effective` is the quota
+/// and its value is 0.
 fn default_quota(effective: &Effective, report: &Report) -> Option<String> {
     let is_invalid = report.errors.iter().any(|error| error.variable == QUOTA);
     let is_computed = report.settings.store.quota_backend_bytes == 0 && !is_invalid;

@@ -43,15 +43,15 @@ impl Limit {
 impl Balance {
     /// Whether a write may reserve the upper bound of its growth, which requires no read. Such
     /// reservations take at most half of the free space, so they cannot starve other writes.
-    pub fn is_ample(&self, limit: Limit, at_most: Amount) -> bool {
-        let reserved = self.reserved + at_most;
+    pub fn can_reserve_upper_bound(&self, limit: Limit, upper_bound: Amount) -> bool {
+        let reserved = self.reserved + upper_bound;
         // An amount takes at most half of the free space if it fits twice.
         limit.allows(self.used, reserved + reserved)
     }
 
-    /// Decides on a write. It may proceed if it fits within `limit`, or if it creates no key and
-    /// fits below `ceiling`. The ceiling is the limit of bytes plus the allowance by which existing
-    /// keys may exceed it, and is `None` if the bytes are unlimited.
+    /// Decides on a write. It may proceed if it fits within `limit`. Existing keys may grow beyond
+    /// that limit, so a write that creates no key may also proceed if it fits below the higher
+    /// `ceiling` (`allowance.rs`). The ceiling is `None` if the bytes are unlimited.
     ///
     /// `growth.added` is what the write adds, and `growth.total` is that minus what it frees.
     pub fn verdict(&self, limit: Limit, ceiling: Option<Ceiling>, growth: Growth) -> Verdict {
@@ -85,11 +85,11 @@ impl Balance {
         }
         // A proposal in flight may free the same space as this write. For each quantity that has
         // reservations, the write must therefore also fit without the space that it frees.
-        let contested = Limit {
+        let limit_where_reserved = Limit {
             keys: if self.reserved.keys > 0 { limit.keys } else { None },
             bytes: if self.reserved.bytes > 0 { limit.bytes } else { None },
         };
-        if contested.allows(self.used + self.reserved, growth.added) {
+        if limit_where_reserved.allows(self.used + self.reserved, growth.added) {
             Verdict::Fits
         } else {
             Verdict::Wait

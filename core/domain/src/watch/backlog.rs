@@ -20,18 +20,21 @@ struct Cohort {
     watchers: BTreeSet<WatcherId>,
 }
 
-impl Cohort {
-    /// Moves the watchers of `smaller` into this cohort, whose id is `id`.
-    fn absorb(
-        mut self,
-        id: CohortId,
-        smaller: Self,
-        cohort_of: &mut BTreeMap<WatcherId, CohortId>,
-    ) -> Self {
-        cohort_of.extend(smaller.watchers.iter().map(|watcher| (*watcher, id)));
-        self.watchers.extend(smaller.watchers);
-        self
+/// Moves the watchers of the smaller cohort into the larger, and returns the larger with its id.
+fn merge(
+    first: (CohortId, Cohort),
+    second: (CohortId, Cohort),
+    cohort_of: &mut BTreeMap<WatcherId, CohortId>,
+) -> (CohortId, Cohort) {
+    let (mut id, mut larger) = first;
+    let (second_id, mut smaller) = second;
+    if smaller.watchers.len() > larger.watchers.len() {
+        std::mem::swap(&mut larger, &mut smaller);
+        id = second_id;
     }
+    cohort_of.extend(smaller.watchers.iter().map(|watcher| (*watcher, id)));
+    larger.watchers.extend(smaller.watchers);
+    (id, larger)
 }
 
 /// The lagging watchers. Empty cohorts, and streams without a cohort, are removed at once.
@@ -97,28 +100,23 @@ impl Backlog {
         cohorts.flat_map(|cohort| cohort.watchers.iter().copied()).collect()
     }
 
-    /// Advances to `next` all watchers of `stream` whose next revision is in `from..=next`. Their
+    /// Advances to `to` all watchers of `stream` whose next revision is in `from..=to`. Their
     /// cohorts are merged, always the smaller into the larger, so a watcher changes its cohort only
     /// a logarithmic number of times.
-    pub fn advance(&mut self, stream: StreamId, from: i64, next: i64) {
+    pub fn advance(&mut self, stream: StreamId, from: i64, to: i64) {
         let Some(by_next) = self.streams.get_mut(&stream) else { return };
         let mut merged: Option<(CohortId, Cohort)> = None;
-        while let Some((&at, &id)) = by_next.range(from..=next).next() {
+        while let Some((&at, &id)) = by_next.range(from..=to).next() {
             by_next.remove(&at);
             let Some(cohort) = self.cohorts.remove(&id) else { continue };
             merged = Some(match merged {
                 None => (id, cohort),
-                Some((_, earlier)) if cohort.watchers.len() > earlier.watchers.len() => {
-                    (id, cohort.absorb(id, earlier, &mut self.cohort_of))
-                }
-                Some((earlier_id, earlier)) => {
-                    (earlier_id, earlier.absorb(earlier_id, cohort, &mut self.cohort_of))
-                }
+                Some(so_far) => merge(so_far, (id, cohort), &mut self.cohort_of),
             });
         }
         if let Some((id, cohort)) = merged {
-            by_next.insert(next, id);
-            self.cohorts.insert(id, Cohort { next, ..cohort });
+            by_next.insert(to, id);
+            self.cohorts.insert(id, Cohort { next: to, ..cohort });
         }
     }
 }

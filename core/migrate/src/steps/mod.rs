@@ -21,6 +21,8 @@ pub(crate) mod parts;
 mod perform;
 pub(crate) mod purge;
 mod rehearsal;
+mod rehearsal_in;
+mod rehearsal_out;
 mod request;
 mod run;
 mod settings;

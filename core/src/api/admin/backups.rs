@@ -126,11 +126,12 @@ impl Backups for BackupsService {
         status.stored_log.report(stored_index, now_ms);
         // This is the time by the clock of the object store, or 0 if it is unknown.
         if store_unix_ms != 0 {
-            status.stored_log.report_clock(store_unix_ms, now_ms);
+            status.stored_log.object_store_clock.report(store_unix_ms, now_ms);
         }
         // A sidecar of an earlier release does not set `is_done`, and core never waits for it.
         let is_done = is_done.unwrap_or(true);
-        let is_waiting = status.stored_log.report_presence(is_done, now_ms);
+        status.stored_log.final_upload.report(is_done, now_ms);
+        let is_waiting = status.stored_log.final_upload.is_core_waiting();
         let is_draining = status.phase() == Phase::Draining;
         Ok(Response::new(pb::KeepLogResponse { is_draining, is_waiting }))
     }

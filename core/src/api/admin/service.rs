@@ -86,17 +86,28 @@ impl AdminService {
         report.data_dir = data_dir.to_string_lossy().into_owned();
         report.requests = Some(self.requests.report(&context.telemetry.metrics, now_ms));
         if let Some(consensus) = &mut report.consensus {
-            consensus.members = members(context);
-            consensus.stop_check = Some(stopping::check(context, now_ms));
-            consensus.voluntary_transfer = context.peers.backoff.to_wire(now_ms).last;
-            let has_caught_up = self.status.state().has_caught_up;
-            consensus.read_failure = match context.read_failure() {
-                Some(why) => why,
-                None if has_caught_up => String::new(),
-                None => NO_READ_YET.to_owned(),
-            };
-            consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();
+            self.complete_consensus_report(context, now_ms, consensus);
         }
+    }
+
+    /// Adds the members of the cluster, and this member's ability to stop, read and accept clients.
+    fn complete_consensus_report(
+        &self,
+        context: &Context,
+        now_ms: i64,
+        consensus: &mut pb::Consensus,
+    ) {
+        consensus.members = members(context);
+        consensus.stop_check = Some(stopping::check(context, now_ms));
+        // The backoff between voluntary leadership transfers remembers the newest one.
+        consensus.voluntary_transfer = context.peers.backoff.to_wire(now_ms).last;
+        let has_caught_up = self.status.state().has_caught_up;
+        consensus.read_failure = match context.read_failure() {
+            Some(why) => why,
+            None if has_caught_up => String::new(),
+            None => NO_READ_YET.to_owned(),
+        };
+        consensus.accept_failure = context.readiness.accept_failure().unwrap_or_default();
     }
 }
 
@@ -148,8 +159,11 @@ impl Admin for AdminService {
         let pb::CompactRequest { revision, physical } = request.into_inner();
         let worker = self.worker()?;
         worker.propose(Command::Compact { revision }, AS_MEMBER).await?;
-        if physical && !worker.context.replica.reclaim.wait(revision).await {
-            return Err(Status::unavailable("metastore: core is stopping; try again later"));
+        if physical {
+            let is_still_running = worker.context.replica.reclaim.wait(revision).await;
+            if !is_still_running {
+                return Err(Status::unavailable("metastore: core is stopping; try again later"));
+            }
         }
         let compacted_revision = self.status.compacted();
         Ok(Response::new(pb::CompactResponse { compacted_revision }))
@@ -179,10 +193,10 @@ impl Admin for AdminService {
         let worker = self.worker()?;
         self.status.sidecar.note_settings();
         let pb::ConfigureRequest { settings, sidecar_version } = request.into_inner();
-        let lines = settings.into_iter().map(|it| (it.name, it.text));
+        let assignments = settings.into_iter().map(|it| (it.name, it.text));
         let mut response = pb::ConfigureResponse::default();
         let sentences = |findings: &[Finding]| findings.iter().map(Finding::to_string).collect();
-        match worker.reload_settings(Some(lines.collect())).await {
+        match worker.reload_settings(Some(assignments.collect())).await {
             Ok((change, warnings)) => {
                 response.warnings = sentences(&warnings);
                 response.warnings.extend(version_mismatch(&sidecar_version));

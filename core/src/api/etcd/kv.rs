@@ -217,7 +217,7 @@ pub async fn delete(
     let header = header::at(context, revision);
     let rows = deleted.stored_rows();
     let fill = move |builder: &mut _, reader: &_| {
-        responses::deleted(builder, reader, &kept, deleted, header)
+        responses::delete_range(builder, reader, &kept, deleted, header)
     };
     mark_as_applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
 }

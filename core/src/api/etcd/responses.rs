@@ -22,7 +22,7 @@ const DELETE_TAG: u8 = (3 << 3) | 2;
 const TXN_TAG: u8 = (4 << 3) | 2;
 
 /// Adds the remaining rows of a range, then its other fields. `header` makes the header from the
-/// revision that was the newest at the first read.
+/// store's current revision at the time when the first row was read.
 pub fn range(
     builder: &mut ResponseBuilder,
     rows: &mut Listing,
@@ -58,7 +58,7 @@ pub fn put(
 }
 
 /// Adds the response to a delete, with the deleted rows if they were requested.
-pub fn deleted(
+pub fn delete_range(
     builder: &mut ResponseBuilder,
     reader: &Reader,
     kept: &Kept,
@@ -103,18 +103,19 @@ fn operation(
 ) -> Result<(), Unreadable> {
     let header = pb::ResponseHeader { revision: outcome.revision, ..Default::default() };
     match outcome.response {
-        OperationResponse::Range(at) => {
-            let mut found = reader.list_at(at, kept);
+        OperationResponse::Range(query) => {
+            let mut found = reader.list_at(query, kept);
             builder
                 .append_message(RANGE_TAG, |builder| range(builder, &mut found, |_newest| header))
         }
         OperationResponse::Put { previous } => {
             builder.append_message(PUT_TAG, |builder| put(builder, reader, kept, previous, header))
         }
-        OperationResponse::DeleteRange(outcome) => builder
-            .append_message(DELETE_TAG, |builder| deleted(builder, reader, kept, outcome, header)),
+        OperationResponse::DeleteRange(outcome) => builder.append_message(DELETE_TAG, |builder| {
+            delete_range(builder, reader, kept, outcome, header)
+        }),
         OperationResponse::Txn(nested) => {
-            // As in etcd, the header of a nested transaction has no revision either.
+            // As in etcd, the header of a nested transaction is empty, without even a revision.
             let header = pb::ResponseHeader::default();
             builder.append_message(TXN_TAG, |builder| txn(builder, reader, kept, nested, header))
         }

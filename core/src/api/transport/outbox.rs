@@ -1,19 +1,16 @@
-//! Queues the outgoing packets for one other member, and detects when that member stops receiving
-//! them. A packet contains raft messages and other data, such as forwarded proposals and ReadIndex
-//! requests.
+//! Queues the outgoing packets for one other member. A packet contains raft messages and other
+//! data, such as forwarded proposals and ReadIndex requests.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use futures_util::Stream;
 use metastore_messages::failpoints::Limit;
 use metastore_messages::peer::{Frame, Hello, Packet};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
-use tokio::time::Instant;
 
 use crate::replica::inbox::packet_bytes;
 
@@ -45,6 +42,13 @@ struct Queue {
     waker: Option<Waker>,
 }
 
+/// The frames that a connection has sent.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SentFrames {
+    pub count: u64,
+    pub largest_bytes: u64,
+}
+
 impl Queue {
     /// An empty queue without a connection.
     fn closed() -> Self {
@@ -56,13 +60,16 @@ impl Outbox {
     pub(super) fn push(&self, mut packet: Packet) {
         let mut queue = self.queue.lock();
         if queue.packets.len() >= PACKETS_MAX {
-            // The stream of frames is not woken. The link finds the outbox closed at its next ping.
+            // The stream of frames is not woken. The task that pings the member finds the outbox
+            // closed, and ends the connection (`api/peer/link_pings.rs`).
             *queue = Queue { has_dropped: true, ..Queue::closed() };
         }
         if queue.connection.is_none() {
             return;
         }
-        if queue.bytes > Limit::PeerOutboxBytes.or(BYTES_MAX as usize) as u64 {
+        // Tests can replace the limit through a failpoint.
+        let bytes_max = Limit::PeerOutboxBytes.or(BYTES_MAX as usize) as u64;
+        if queue.bytes > bytes_max {
             packet.messages.clear();
             queue.has_dropped = true;
         }
@@ -123,6 +130,7 @@ fn split_packet(mut packet: Packet) -> impl Iterator<Item = Packet> {
         }
         for proposal in std::mem::take(&mut packet.forwarded) {
             bytes += proposal.payload.len() as u64;
+            // Each part with proposals must identify the process that has numbered them.
             part.boot = packet.boot;
             part.forwarded.push(proposal);
             if bytes > FRAME_BYTES {
@@ -175,56 +183,6 @@ impl Stream for Frames {
         }
         queue.waker = Some(context.waker().clone());
         Poll::Pending
-    }
-}
-
-/// A connection that delivers nothing for this time is closed, and a new one is made.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The lowest rate that does not count as a stall. Progress is visible only when a whole frame has
-/// arrived, so the timeout is extended by the time that the largest frame takes at this rate.
-const BYTES_PER_SECOND: u64 = 256 << 10;
-
-/// The frames that a connection has sent.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct SentFrames {
-    pub count: u64,
-    pub largest_bytes: u64,
-}
-
-/// Detects a member that keeps its connection open and answers pings, but reads no packets.
-#[derive(Debug)]
-pub(crate) struct Delivery {
-    /// The number of frames that the member last reported as received.
-    received_frames: u64,
-    progress_at: Instant,
-}
-
-impl Delivery {
-    pub(crate) fn new(now: Instant) -> Self {
-        Self { received_frames: 0, progress_at: now }
-    }
-
-    /// Records the response to a ping. `received_frames` is the member's count, or `None` if its
-    /// release does not report one. `sent_frames` is this member's count from before the ping.
-    pub(crate) fn record_response(
-        &mut self,
-        received_frames: Option<u64>,
-        sent_frames: u64,
-        now: Instant,
-    ) {
-        // A member that reports no count is assumed to have received everything.
-        let received_frames = received_frames.unwrap_or(sent_frames);
-        let has_advanced = received_frames != self.received_frames;
-        let has_all_frames = received_frames == sent_frames;
-        if has_advanced || has_all_frames {
-            self.progress_at = now;
-        }
-        self.received_frames = received_frames;
-    }
-
-    pub(crate) fn is_stalled(&self, sent: SentFrames, now: Instant) -> bool {
-        let extra = Duration::from_secs(sent.largest_bytes / BYTES_PER_SECOND);
-        now - self.progress_at > STALL_TIMEOUT + extra
     }
 }
 
@@ -306,27 +264,5 @@ mod tests {
         }
         assert!(!outbox.is_open() && outbox.take_dropped());
         assert_eq!(outbox.queue.lock().packets.len(), 0);
-    }
-
-    #[test]
-    fn only_frames_that_wait_without_progress_are_a_stall() {
-        let start = Instant::now();
-        let later = start + 2 * STALL_TIMEOUT;
-        for (why, received, frames, largest_bytes, is_stalled) in [
-            ("an idle connection", Some(5), 5, 0, false),
-            ("a slow member", Some(6), 9, 0, false),
-            ("an earlier version", None, 9, 0, false),
-            ("a large frame", Some(5), 9, 8 << 20, false),
-            ("nothing arrives", Some(5), 9, 0, true),
-        ] {
-            let mut delivery = Delivery::new(start);
-            delivery.record_response(Some(5), 5, start);
-            delivery.record_response(received, frames, later);
-            assert_eq!(
-                delivery.is_stalled(SentFrames { count: frames, largest_bytes }, later),
-                is_stalled,
-                "{why}"
-            );
-        }
     }
 }

@@ -3,6 +3,9 @@
 //! tonic would copy every message into a buffer. Here only short messages are copied, several into
 //! one frame, and the parts of a long message are sent without copying. A [`Share`] is a message's
 //! charge against the memory budget for clients.
+//!
+//! The parts of an [`EncodedResponse`] are sent in this order: `head`, `body` and `rest`, which are
+//! in memory, and then `later`, which is read from the store as the client receives it.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -21,8 +24,8 @@ use super::response::EncodedResponse;
 use crate::api::limits::{Share, guarded};
 use crate::rpc::PREFIX_LEN;
 
-/// A part of up to this length is copied into the buffer of the gRPC prefix: a copy costs less than
-/// a frame.
+/// A message, or the `body` of a message, is *short* up to this length. It is then copied behind
+/// its gRPC prefix, because a copy costs less than a frame.
 const COPIED_MAX: usize = 4 << 10;
 /// The longest frame. The limit is needed because the connection buffers a whole frame as soon as
 /// the client's flow-control window has one free byte.
@@ -42,16 +45,16 @@ thread_local! {
 pub type ResponseStream = Pin<Box<dyn Stream<Item = Result<EncodedResponse, Status>> + Send>>;
 
 /// A callback that receives the number and the total length of the messages that are sent.
-pub type Count = Box<dyn Fn(usize, usize) + Send>;
+pub type OnSent = Box<dyn Fn(usize, usize) + Send>;
 
-type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
+type PolledFrame = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
 /// One message that is being sent.
 struct Parts {
     /// The unsent remainder of the current part.
     current: Bytes,
     /// The charge for the current part.
-    memory: Option<Arc<Share>>,
+    charge: Option<Arc<Share>>,
     /// The gRPC prefix with the message's head and, if it is short, its body.
     first: Option<Bytes>,
     /// The further parts that are already in memory.
@@ -80,13 +83,14 @@ impl Parts {
             held.push(body);
         }
         held.extend(rest);
-        let more = memory.as_ref().map(Share::another);
-        let later = later.map(|later| later_parts::read(later, more));
+        // The later parts are charged to the same client, beginning with an empty share.
+        let empty_share = memory.as_ref().map(Share::another);
+        let later = later.map(|later| later_parts::read(later, empty_share));
         let first = Some(first.freeze());
         let held = held.into_iter();
         // Most responses are short and have no share.
-        let memory = memory.filter(|memory| memory.bytes() > 0).map(Arc::new);
-        Ok(Self { current: Bytes::new(), memory, first, held, later })
+        let charge = memory.filter(|share| share.bytes() > 0).map(Arc::new);
+        Ok(Self { current: Bytes::new(), charge, first, held, later })
     }
 
     /// Removes and returns the next part that need not be read from the store.
@@ -103,14 +107,14 @@ impl Parts {
             if let Some(part) = self.take_part_in_memory() {
                 self.current = part;
             } else {
-                // The charge for the sent part is released only after the poll below has queued the
-                // next part for memory, so that the next part can receive that memory.
-                let _sent = self.memory.take();
+                // The charge for the sent part is held until the end of this block. By then the
+                // next part waits in the queue for memory, and can receive what is released.
+                let _sent_charge = self.charge.take();
                 let Some(later) = &mut self.later else { return Poll::Ready(None) };
                 match ready!(later.as_mut().poll_next(cx)) {
-                    Some(Ok((part, memory))) => {
+                    Some(Ok((part, share))) => {
                         self.current = part;
-                        self.memory = memory.map(Arc::new);
+                        self.charge = share.map(Arc::new);
                     }
                     Some(Err(status)) => return Poll::Ready(Some(Err(status))),
                     None => return Poll::Ready(None),
@@ -121,9 +125,9 @@ impl Parts {
             true => self.current.split_to(FRAME_BYTES),
             false => std::mem::take(&mut self.current),
         };
-        Poll::Ready(Some(Ok(match &self.memory {
+        Poll::Ready(Some(Ok(match &self.charge {
             // The frame is a slice of its part, so it keeps the whole part in memory.
-            Some(memory) => guarded(frame, Arc::clone(memory)),
+            Some(charge) => guarded(frame, Arc::clone(charge)),
             None => frame,
         })))
     }
@@ -137,10 +141,12 @@ fn put_prefix(out: &mut impl BufMut, len: u32) {
 
 /// Builds the final frame. Success is `None`, because a `Status` would cost an allocation for each
 /// call.
-fn trailers(error: Option<&Status>) -> Polled {
+fn trailers(error: Option<&Status>) -> PolledFrame {
     let mut trailers = HeaderMap::with_capacity(1);
     match error.filter(|status| status.code() != Code::Ok) {
-        None => drop(trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"))),
+        None => {
+            trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+        }
         Some(status) => status.add_header(&mut trailers)?,
     }
     Poll::Ready(Some(Ok(Frame::trailers(trailers))))
@@ -162,7 +168,7 @@ impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
         if self.has_ended {
             return Poll::Ready(None);
         }
@@ -189,12 +195,12 @@ pub struct StreamBody {
     final_status: Option<Status>,
     /// Whether the trailers have been sent.
     has_ended: bool,
-    count: Count,
+    on_sent: OnSent,
 }
 
 impl StreamBody {
-    pub fn new(responses: ResponseStream, count: Count) -> Self {
-        Self { responses, long_message: None, final_status: None, has_ended: false, count }
+    pub fn new(responses: ResponseStream, on_sent: OnSent) -> Self {
+        Self { responses, long_message: None, final_status: None, has_ended: false, on_sent }
     }
 
     /// Appends a short response to `joined`, or sets a long response aside in `self.long_message`.
@@ -236,12 +242,24 @@ impl StreamBody {
         }
         // All threads share the counters, so they are updated only once per frame.
         if messages > 0 {
-            (self.count)(messages, bytes);
+            (self.on_sent)(messages, bytes);
         }
         let frame = (!joined.is_empty()).then(|| Bytes::copy_from_slice(&joined));
         joined.clear();
         JOINED.set(joined);
         frame
+    }
+
+    /// Returns the trailers once the handler's stream has ended, and then the end of the body.
+    fn poll_trailers(&mut self) -> PolledFrame {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        // Without a status, `gather` has polled the handler's stream, which will wake this task.
+        let Some(status) = &self.final_status else { return Poll::Pending };
+        let last = trailers(Some(status));
+        self.has_ended = true;
+        last
     }
 }
 
@@ -249,30 +267,21 @@ impl Body for StreamBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
         loop {
             if let Some(joined) = self.gather(cx) {
                 return Poll::Ready(Some(Ok(Frame::data(joined))));
             }
             // No short message is ready. A long message comes next if there is one, and the
             // trailers come last.
-            match self.long_message.as_mut().map(|long| long.poll_frame(cx)) {
-                Some(Poll::Pending) => return Poll::Pending,
-                Some(Poll::Ready(Some(Ok(part)))) => {
-                    return Poll::Ready(Some(Ok(Frame::data(part))));
-                }
-                Some(Poll::Ready(None)) => self.long_message = None,
-                Some(Poll::Ready(Some(Err(status)))) => {
+            let Some(long_message) = &mut self.long_message else { return self.poll_trailers() };
+            match ready!(long_message.poll_frame(cx)) {
+                Some(Ok(part)) => return Poll::Ready(Some(Ok(Frame::data(part)))),
+                Some(Err(status)) => {
                     self.long_message = None;
                     self.final_status = Some(status);
                 }
-                None if self.has_ended => return Poll::Ready(None),
-                None => {
-                    let Some(status) = &self.final_status else { return Poll::Pending };
-                    let last = trailers(Some(status));
-                    self.has_ended = true;
-                    return last;
-                }
+                None => self.long_message = None,
             }
         }
     }

@@ -42,7 +42,7 @@ impl Reservation {
             // its limit. Any verdict other than `Fits` only means that nothing is reserved.
             if is_ample && let Some(quota) = lists.enforced.get(position) {
                 let verdict = reservation.reserve_if_fits(&quota.usage, at_most, |balance| {
-                    if balance.is_ample(quota.limit, at_most) {
+                    if balance.can_reserve_upper_bound(quota.limit, at_most) {
                         Verdict::Fits
                     } else {
                         Verdict::Wait

@@ -1,51 +1,47 @@
 //! Decides which raft log entries are kept for backups. The sidecar uploads the log to an object
 //! store (the *stored log*) for point-in-time recovery, and core keeps the entries that are not
 //! uploaded yet.
+//!
+//! The sidecar regularly reports how far the stored log reaches. The sidecar of every member does
+//! so, because any of them may be the next to upload. All times are on core's monotonic clock,
+//! unless their name contains `unix`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use metastore_backups::Reading;
+
+use super::final_upload::FinalUpload;
+use super::object_store_clock::ObjectStoreClock;
 
 /// If the sidecar has not reported for this time, core stops keeping entries for it.
 const SILENCE_MS_MAX: i64 = 3_600_000;
 /// After a backup, the sidecar gets this multiple of the backup's duration to upload the entries
 /// that were written meanwhile.
 const CATCH_UP_FACTOR: i64 = 4;
-/// A running sidecar calls at shorter intervals than this, so a stopping core waits no longer for
-/// the next call.
-const PRESENT_MS: i64 = 1500;
 
-/// A part of `MemberStatus`. The sidecar of every member reports, because any may upload next.
+/// What this member knows about the stored log and about the backups that it continues.
 #[derive(Debug, Default)]
 pub struct StoredLog {
-    /// Entries are kept until this time. 0: the sidecar has not called yet.
+    /// Entries are kept for the sidecar until this time, which each report extends.
     keep_until_ms: AtomicI64,
     /// The newest entry that the object store contains.
     stored_index: AtomicU64,
-    /// The newest checkpoint for a backup has the entries up to here.
+    /// The newest backup contains the effects of the entries up to this one.
     checkpoint_index: AtomicU64,
-    /// The number of backups that are under way.
-    backups: AtomicU64,
+    running_backups: AtomicU64,
     /// Until when the sidecar may still be uploading the entries after a finished backup.
     catch_up_until_ms: AtomicI64,
-    /// See [`Self::is_holding`].
-    is_holding: AtomicBool,
-    /// The object store's clock minus the monotonic clock, according to the latest report. 0 means
-    /// that it is not known.
-    latest_offset_ms: AtomicI64,
-    /// The same according to the report before the latest.
-    previous_offset_ms: AtomicI64,
-    /// A stopping core waits for the sidecar until this time.
-    present_until_ms: AtomicI64,
-    /// Whether core is stopping, and has begun to wait for the sidecar.
-    is_waiting: AtomicBool,
+    /// Whether the last truncation of the raft log kept entries only because they are not stored.
+    has_deferred_truncation: AtomicBool,
+    pub object_store_clock: ObjectStoreClock,
+    pub final_upload: FinalUpload,
 }
 
 /// The indexes up to which the raft log may be truncated.
 pub(in crate::replica) struct TruncationLimits {
     /// The preferred limit, which leaves no gap in the stored log.
     pub(in crate::replica) without_gap: u64,
-    /// The limit that only leaves no gap after the newest backup.
+    /// The fallback limit, which may leave a gap before the newest backup, but none after it.
     pub(in crate::replica) without_gap_after_backup: u64,
 }
 
@@ -56,38 +52,6 @@ impl StoredLog {
         self.keep_until_ms.store(now_ms + SILENCE_MS_MAX, Ordering::Relaxed);
     }
 
-    /// Records the object store's clock, as the sidecar has reported it.
-    pub fn report_clock(&self, store_unix_ms: i64, now_ms: i64) {
-        let offset_ms = store_unix_ms.saturating_sub(now_ms);
-        let previous_ms = self.latest_offset_ms.swap(offset_ms, Ordering::Relaxed);
-        self.previous_offset_ms.store(previous_ms, Ordering::Relaxed);
-    }
-
-    /// The wall-clock reading to record in new entries, or `None` if the log is not being stored.
-    pub(in crate::replica) fn time_of_day(&self, unix_ms: i64, now_ms: i64) -> Option<Reading> {
-        // A delayed report makes the object store's clock seem behind, so the larger of the last
-        // two offsets is used.
-        let previous_ms = self.previous_offset_ms.load(Ordering::Relaxed);
-        let latest_ms = self.latest_offset_ms.load(Ordering::Relaxed);
-        let store_ms = (latest_ms != 0).then(|| previous_ms.max(latest_ms).saturating_add(now_ms));
-        self.is_enabled(now_ms).then(|| Reading::of(unix_ms, store_ms))
-    }
-
-    /// Records whether the sidecar has uploaded everything. Returns whether a stopping core is
-    /// waiting for the upload.
-    pub fn report_presence(&self, is_done: bool, now_ms: i64) -> bool {
-        let until_ms = if is_done { 0 } else { now_ms + PRESENT_MS };
-        self.present_until_ms.store(until_ms, Ordering::Relaxed);
-        self.is_waiting.load(Ordering::Relaxed)
-    }
-
-    /// Records that core is stopping, and returns whether a sidecar may still upload entries. The
-    /// caller polls this until it returns `false`.
-    pub fn awaits_sidecar(&self, now_ms: i64) -> bool {
-        self.is_waiting.store(true, Ordering::Relaxed);
-        now_ms < self.present_until_ms.load(Ordering::Relaxed)
-    }
-
     /// Keeps all entries until the sidecar's first report, but at most for [`SILENCE_MS_MAX`]. Call
     /// this at the start if the log was being stored before.
     pub(in crate::replica) fn resume(&self) {
@@ -95,8 +59,16 @@ impl StoredLog {
         self.keep_until_ms.fetch_max(SILENCE_MS_MAX, Ordering::Relaxed);
     }
 
+    /// Whether the log is being stored, so that entries must be kept for the sidecar.
     pub fn is_enabled(&self, now_ms: i64) -> bool {
         now_ms < self.keep_until_ms.load(Ordering::Relaxed)
+    }
+
+    /// Returns the time of day to record in new entries, by the host's clock (`unix_ms`) and by the
+    /// object store's. Returns `None` if the log is not being stored.
+    pub(in crate::replica) fn time_of_day(&self, unix_ms: i64, now_ms: i64) -> Option<Reading> {
+        let object_store_unix_ms = self.object_store_clock.unix_ms_at(now_ms);
+        self.is_enabled(now_ms).then(|| Reading::of(unix_ms, object_store_unix_ms))
     }
 
     /// Records that a new backup's checkpoint includes at least the entry `index`.
@@ -105,7 +77,7 @@ impl StoredLog {
     }
 
     pub fn begin_backup(&self) {
-        self.backups.fetch_add(1, Ordering::Relaxed);
+        self.running_backups.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records the end of a backup. `took_ms` is 0 if the backup has failed, because no entries
@@ -113,14 +85,17 @@ impl StoredLog {
     pub fn end_backup(&self, took_ms: i64, now_ms: i64) {
         let until_ms = now_ms + CATCH_UP_FACTOR * took_ms;
         self.catch_up_until_ms.fetch_max(until_ms, Ordering::Relaxed);
-        self.backups.fetch_sub(1, Ordering::Release);
+        // `Release` ensures that a thread that sees the lower count also sees the new time.
+        self.running_backups.fetch_sub(1, Ordering::Release);
     }
 
-    /// Whether the entries after the newest checkpoint stay even if the log exceeds its limit. The
-    /// sidecar can store them only after the backup. If clients wrote more than the limit during
-    /// each upload, every backup would be followed by a gap, and so by another backup.
-    pub(in crate::replica) fn follows_backup(&self, now_ms: i64) -> bool {
-        self.backups.load(Ordering::Acquire) > 0
+    /// Whether a backup is running, or the sidecar may still be catching up after one.
+    ///
+    /// During this time the raft log may exceed its size limit, because the sidecar can upload new
+    /// entries only after the backup. Otherwise, heavy writes would leave a gap in the stored log
+    /// after every backup, and each gap would require another backup.
+    pub(in crate::replica) fn has_running_or_recent_backup(&self, now_ms: i64) -> bool {
+        self.running_backups.load(Ordering::Acquire) > 0
             || now_ms < self.catch_up_until_ms.load(Ordering::Relaxed)
     }
 
@@ -136,14 +111,13 @@ impl StoredLog {
         }
     }
 
-    /// Whether the last truncation kept entries only for backups. If so, the truncation has to be
-    /// repeated later.
-    pub fn is_holding(&self) -> bool {
-        self.is_holding.load(Ordering::Relaxed)
+    /// Whether the last truncation has to be repeated later, when more entries are stored.
+    pub fn has_deferred_truncation(&self) -> bool {
+        self.has_deferred_truncation.load(Ordering::Relaxed)
     }
 
-    pub(in crate::replica) fn set_holding(&self, is_holding: bool) {
-        self.is_holding.store(is_holding, Ordering::Relaxed);
+    pub(in crate::replica) fn set_deferred_truncation(&self, is_deferred: bool) {
+        self.has_deferred_truncation.store(is_deferred, Ordering::Relaxed);
     }
 }
 
@@ -157,9 +131,9 @@ mod tests {
         log.begin_backup();
         log.begin_backup();
         log.end_backup(10, 10);
-        assert!(log.follows_backup(1000), "the other one is under way");
+        assert!(log.has_running_or_recent_backup(1000), "the other one is under way");
         log.end_backup(1000, 1000);
-        assert!(log.follows_backup(4999) && !log.follows_backup(5000));
+        assert!(log.has_running_or_recent_backup(4999) && !log.has_running_or_recent_backup(5000));
     }
 
     #[test]
@@ -177,8 +151,8 @@ mod tests {
     fn a_clock_that_is_set_is_noticed_at_once_and_a_delayed_report_is_ignored() {
         let log = StoredLog::default();
         log.report(0, 0);
-        log.report_clock(1_000_000, 0);
-        log.report_clock(1_000_250, 9000);
+        log.object_store_clock.report(1_000_000, 0);
+        log.object_store_clock.report(1_000_250, 9000);
         let skew_ms = |unix_ms| log.time_of_day(unix_ms, 9000).unwrap().skew_ms;
         assert_eq!([1_009_000, 709_000].map(skew_ms), [0, 300_000]);
     }

@@ -31,7 +31,7 @@ pub(super) fn truncate(
     let keep = config.snapshot_catchup_entries;
     if status.stored_log.is_enabled(now_ms) && status.space.level() != Level::Low {
         let is_ample = status.space.level() == Level::Ample;
-        let follows_backup = is_ample && status.stored_log.follows_backup(now_ms);
+        let follows_backup = is_ample && status.stored_log.has_running_or_recent_backup(now_ms);
         // The second attempt gives up the entries before the newest backup.
         let limits = status.stored_log.truncation_limits();
         let stored = limits.without_gap;
@@ -39,12 +39,12 @@ pub(super) fn truncate(
         for (not_needed, may_be_long) in [(stored, false), (backed_up, follows_backup)] {
             driver.truncate(index.min(not_needed), keep)?;
             if index <= not_needed || may_be_long || driver.log_bytes() <= config.log_bytes_max {
-                status.stored_log.set_holding(index > not_needed);
+                status.stored_log.set_deferred_truncation(index > not_needed);
                 return Ok(());
             }
         }
     }
-    status.stored_log.set_holding(false);
+    status.stored_log.set_deferred_truncation(false);
     driver.truncate(index, keep)
 }
 

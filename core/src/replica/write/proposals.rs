@@ -1,5 +1,5 @@
-//! Tracks proposals on their way into the log: this member's proposals until they are applied, and
-//! the proposals that other members have forwarded to this member as their leader.
+//! Tracks this member's proposals until they are applied. A follower forwards them to its leader,
+//! whose side is in `forwarded_proposals.rs`.
 //!
 //! **A proposal is applied at most once, even if its leader dies.** The terms in a log never
 //! decrease. So once a member applies an entry of a later term, any unapplied proposal that it gave
@@ -17,7 +17,7 @@
 //! id in its place, so that the numbers have no gap. A copy that is already on its way carries an
 //! expiry time (`deadline.rs`), after which the leader appends that no-op instead.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use metastore_messages::peer::{Forwarded, Sequence};
 
@@ -28,7 +28,8 @@ use crate::replica::deadline::{CallTimes, LeaderClock, Timeout};
 /// A proposal of this member.
 #[derive(Debug)]
 pub(crate) struct OwnProposal {
-    /// Identifies the proposal within this process (`proposer.rs`).
+    /// The part of the proposal's id that is unique within this process (`proposer.rs`). Unlike
+    /// `number`, it never changes.
     pub(crate) counter: u64,
     pub(crate) data: EntryData,
     arrival: Arrival,
@@ -42,8 +43,8 @@ pub(crate) struct OwnProposal {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Arrival {
     pub(crate) call: CallTimes,
-    /// The term in which this member led when the proposal arrived; `None`: it did not lead. In
-    /// that term the proposal already has the leader's timestamp.
+    /// The term in which this member led when the proposal arrived; `None`: it did not lead. A
+    /// leader stamps each entry with its time, and this proposal has the stamp for that term.
     pub(crate) stamped_in: Option<u64>,
 }
 
@@ -127,7 +128,7 @@ impl OwnProposals {
         let is_outdated = |own: &OwnProposal| match own.arrival.stamped_in {
             // This member did not lead when the proposal arrived.
             None => own.data.changes_members,
-            Some(made_in) if Some(made_in) == term => false,
+            Some(arrived_in) if Some(arrived_in) == term => false,
             Some(_other_term) => own.data.changes_members || is_internal(own.counter),
         };
         self.remove_waiting(is_outdated)
@@ -163,6 +164,7 @@ impl OwnProposals {
         proposals: impl IntoIterator<Item = OwnProposal>,
         term: u64,
     ) {
+        // I8 is one of the invariants in ARCHITECTURE.md.
         debug_assert!(term >= self.term, "I8: a proposal is given to an earlier leader");
         if self.term != term {
             self.term = term;
@@ -209,15 +211,16 @@ impl OwnProposals {
 
     /// The connection to the leader of `term` was lost, so it may lack any proposal.
     pub(crate) fn resend_all(&mut self, term: u64) {
+        // The number 0 precedes all proposals of the term.
         self.resend_from = Some(Sequence { term, number: 0 });
     }
 
-    /// Checks whether a proposal that was made before `since_ms` is still not applied. If so,
+    /// Checks whether a proposal that was made before `cutoff_ms` is still not applied. If so,
     /// returns the newest sequence number that was sent to the leader of `term`, and expects the
     /// leader's response (see [`Self::resend`]). The caller sends that number to the leader.
-    pub(crate) fn probe_if_overdue(&mut self, term: u64, since_ms: i64) -> Option<Sequence> {
+    pub(crate) fn probe_if_overdue(&mut self, term: u64, cutoff_ms: i64) -> Option<Sequence> {
         let is_overdue =
-            self.given.front().is_some_and(|own| own.arrival.call.proposed_ms < since_ms);
+            self.given.front().is_some_and(|own| own.arrival.call.proposed_ms < cutoff_ms);
         self.expects_resend = is_overdue && self.term == term;
         self.expects_resend.then_some(Sequence { term, number: self.given_in_term })
     }
@@ -281,87 +284,9 @@ impl OwnProposals {
     }
 }
 
-/// Proposals that other members have sent to this one as the leader of a term.
-#[derive(Debug, Default)]
-pub(crate) struct ForwardedProposals {
-    term: u64,
-    /// By member id.
-    accepted: BTreeMap<u64, Accepted>,
-    waiting: Vec<Forwarded>,
-}
-
-/// The highest proposal number that was accepted from a member. `boot` identifies one start of that
-/// member's process, and the numbers begin again after a restart.
-#[derive(Debug, Default)]
-struct Accepted {
-    boot: u64,
-    number: u64,
-}
-
-impl ForwardedProposals {
-    /// The number of forwarded proposals that wait to be appended to the log.
-    pub(crate) fn waiting(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// Queues the proposals that were sent for `term`, in which this member leads. Ignores
-    /// duplicates, and proposals that follow a gap in the sequence numbers.
-    pub(crate) fn add(&mut self, sender: u64, boot: u64, sent: Vec<Forwarded>, term: u64) {
-        if self.term != term {
-            *self = Self { term, ..Self::default() };
-        }
-        let accepted = self.accepted.entry(sender).or_default();
-        if accepted.boot != boot {
-            *accepted = Accepted { boot, number: 0 };
-        }
-        for proposal in sent {
-            if proposal.term == self.term && proposal.number == accepted.number + 1 {
-                accepted.number = proposal.number;
-                self.waiting.push(proposal);
-            }
-        }
-    }
-
-    /// Returns the first proposal up to `newest` that has not arrived from `sender`. [`Self::add`]
-    /// must have been called for the same packet.
-    pub(crate) fn missing(&self, sender: u64, newest: Sequence) -> Option<Sequence> {
-        let accepted = self.accepted.get(&sender)?.number;
-        let is_missing = newest.term == self.term && accepted < newest.number;
-        is_missing.then_some(Sequence { term: self.term, number: accepted + 1 })
-    }
-
-    /// Takes the waiting proposals for the log of `term`, with at most one membership change, as in
-    /// [`OwnProposals::take_waiting`]. Proposals that arrived for another term are dropped, and
-    /// their members send them again.
-    pub(crate) fn take(&mut self, term: u64, may_change: &mut bool) -> Vec<Forwarded> {
-        let all = std::mem::take(&mut self.waiting);
-        if self.term != term {
-            return Vec::new();
-        }
-        let (taken, held) =
-            all.into_iter().partition(|it| try_admit(it.changes_members, may_change));
-        self.waiting = held;
-        taken
-    }
-
-    /// Takes proposals back, because the log has no space for them now.
-    pub(crate) fn put_back(&mut self, mut waiting: Vec<Forwarded>) {
-        waiting.append(&mut self.waiting);
-        self.waiting = waiting;
-    }
-}
-
-/// Builds the log entry for a forwarded proposal. The entry is a no-op if the proposal has expired
-/// by `now_ms` on the leader's clock.
-pub(crate) fn entry_of(proposal: &Forwarded, now_ms: i64) -> EntryData {
-    let Forwarded { changes_members, expires_at, .. } = *proposal;
-    let data = EntryData { changes_members, payload: proposal.payload.clone() };
-    if expires_at.is_some_and(|at| at <= now_ms) { payload::no_op_for(&data) } else { data }
-}
-
 /// Returns whether an entry may go into the log now. Admitting a membership change clears
 /// `may_change`, because the next membership change must wait until this one is applied.
-fn try_admit(changes_members: bool, may_change: &mut bool) -> bool {
+pub(super) fn try_admit(changes_members: bool, may_change: &mut bool) -> bool {
     if !changes_members {
         return true;
     }

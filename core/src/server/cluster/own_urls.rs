@@ -37,7 +37,7 @@ const ATTEMPTS_BEFORE_WARNING: u32 = 10;
 ///
 /// This must happen before this member's listed URLs are updated, because the member list then no
 /// longer shows that the member has moved.
-pub(super) async fn record_former(
+pub(super) async fn record_former_urls(
     worker: &Arc<Worker>,
     directory: &Arc<Directory>,
 ) -> Result<Incarnation, Fault> {
@@ -115,7 +115,7 @@ pub(super) async fn publish_if_changed(
 
 /// Waits until a cluster of one member gains a second, and then records the configured peer URLs.
 /// Without that record, the next start could not tell this directory from a copy.
-pub(super) async fn record_when_grown(worker: Arc<Worker>, directory: Arc<Directory>) {
+pub(super) async fn record_urls_when_cluster_grows(worker: Arc<Worker>, directory: Arc<Directory>) {
     worker.context.until(|state| state.members.len() > 1).await;
     let configured = worker.context.settings().member.advertise_peer_urls.clone();
     update_record(directory, |it| it.advertised = configured).await;

@@ -137,7 +137,7 @@ impl Rounds {
         // short.
         let repair_needs_log = status.state().holds_log && status.space.level() == Level::Ample;
         // The report is repeated if the last truncation kept entries that backups still needed.
-        let backups_held_entries = status.stored_log.is_holding();
+        let backups_held_entries = status.stored_log.has_deferred_truncation();
         let is_report_due = index > self.reported_durable || backups_held_entries;
         if repair_needs_log || !is_report_due {
             return;

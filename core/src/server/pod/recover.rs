@@ -20,7 +20,7 @@ use std::time::Duration;
 use metastore_domain::Fault;
 use metastore_domain::cluster::member::Member;
 use metastore_domain::cluster::siblings::{self, Sibling, Siblings};
-use metastore_domain::cluster::start::Request;
+use metastore_domain::cluster::start::RecoveryRequest;
 use metastore_settings::{PodSettings, RecoverFrom};
 use tokio::time::{Instant, sleep};
 
@@ -118,10 +118,10 @@ fn has_majority(context: &Context, pod: &PodSettings, siblings: &Siblings) -> bo
 
 /// Returns the state of the file `RECOVER`. If the request has expired and the variable is still
 /// set, [`request_when_due`] decides again.
-pub(crate) fn read_request(data_dir: &Path) -> Request {
+pub(crate) fn read_request(data_dir: &Path) -> RecoveryRequest {
     match Record::of(data_dir, Name::Recover).written_at() {
-        Some(at) if at.elapsed().unwrap_or_default() < REQUEST_LIFETIME => Request::Fresh,
-        Some(_old) => Request::Expired,
-        None => Request::None,
+        Some(at) if at.elapsed().unwrap_or_default() < REQUEST_LIFETIME => RecoveryRequest::Fresh,
+        Some(_old) => RecoveryRequest::Expired,
+        None => RecoveryRequest::None,
     }
 }

@@ -20,7 +20,7 @@ const THREADS: usize = 16;
 /// At most this many threads read for lists while the raft log needs its share of the disk, that
 /// is, while the log is in use on a slow volume. Each read in flight delays a sync of the log. With
 /// fewer threads, lists would get less than half the throughput of a typical cloud volume.
-const SHARING_THREADS: usize = 4;
+const LIST_THREADS_WHILE_SHARING: usize = 4;
 /// A longer queue loses its oldest keys, which their reader has probably passed.
 const QUEUE_MAX: usize = 256;
 /// Each value that had to come from the disk (a miss) allows this many values to be read ahead.
@@ -48,6 +48,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Queue {
+    /// The keys for watchers. They go first, because a watcher that reads more slowly than clients
+    /// write never catches up.
     for_events: VecDeque<Vec<u8>>,
     for_lists: VecDeque<Vec<u8>>,
     /// The number of threads that are reading for lists.
@@ -62,7 +64,7 @@ impl Queue {
         if !self.for_events.is_empty() {
             return Some(Purpose::Events);
         }
-        let is_limited = is_sharing && self.list_reads >= SHARING_THREADS;
+        let is_limited = is_sharing && self.list_reads >= LIST_THREADS_WHILE_SHARING;
         (!self.for_lists.is_empty() && !is_limited).then_some(Purpose::List)
     }
 
@@ -91,8 +93,8 @@ impl ReadAhead {
     /// Queues as many keys as there are tokens. If there are too few tokens, the last keys are
     /// queued, because the reader is about to read the first keys itself.
     pub(super) fn request(&self, keys: &[&[u8]], purpose: Purpose) {
-        let available = self.shared.fetch_update_tokens(|tokens| tokens.saturating_sub(keys.len()));
-        let (_left_out, keys) = keys.split_at(keys.len().saturating_sub(available));
+        let granted = self.shared.take_tokens(keys.len());
+        let (_left_out, keys) = keys.split_at(keys.len() - granted);
         if keys.is_empty() {
             return;
         }
@@ -173,6 +175,12 @@ impl Shared {
         self.fetch_update_tokens(|tokens| (tokens + misses * TOKENS_PER_MISS).min(QUEUE_MAX));
     }
 
+    /// Takes up to `wanted` tokens, and returns how many it has taken.
+    fn take_tokens(&self, wanted: usize) -> usize {
+        let available = self.fetch_update_tokens(|tokens| tokens.saturating_sub(wanted));
+        available.min(wanted)
+    }
+
     /// Applies `update` to the number of tokens, and returns the previous number. If the number
     /// stays the same, nothing is written.
     fn fetch_update_tokens(&self, update: impl Fn(usize) -> usize) -> usize {
@@ -224,7 +232,7 @@ mod tests {
 
     #[test]
     fn events_go_first_and_lists_leave_the_log_its_share() {
-        let mut queue = Queue { list_reads: SHARING_THREADS, ..Queue::default() };
+        let mut queue = Queue { list_reads: LIST_THREADS_WHILE_SHARING, ..Queue::default() };
         queue.for_lists.push_back(b"listed".to_vec());
         assert_eq!(queue.next_purpose(false), Some(Purpose::List));
         assert_eq!(queue.next_purpose(true), None);

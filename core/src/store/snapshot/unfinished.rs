@@ -40,11 +40,11 @@ pub fn undo_unfinished_change(store: &Store) -> Result<u64, Fault> {
     while cursor.row().is_some() {
         let mut batch = Batch::default();
         let mut put_keys = BTreeSet::new();
-        while let Some((at, row)) = cursor.row()
+        while let Some((row_key, row)) = cursor.row()
             && batch.encoded_bytes() < BATCH_BYTES
         {
-            let event = codec::decode_event(at, row);
-            let event = event.ok_or_else(|| codec::damaged_row(Column::Events, at))?;
+            let event = codec::decode_event(row_key, row);
+            let event = event.ok_or_else(|| codec::damaged_row(Column::Events, row_key))?;
             undo_event(&event, revision, &mut batch)?;
             if !event.is_delete {
                 put_keys.insert(Bytes::copy_from_slice(event.key));
@@ -61,19 +61,21 @@ pub fn undo_unfinished_change(store: &Store) -> Result<u64, Fault> {
 /// Adds to `batch` the writes that undo the early rows of one event. `revision` is the newest
 /// finished revision.
 fn undo_event(event: &EventRow<'_>, revision: i64, batch: &mut Batch) -> Result<(), Fault> {
-    let at = encode_position(event.at);
-    batch.delete(Column::Events, &[&at]);
-    batch.delete(Column::Births, &[&at]);
-    let Some(ended) = event.ended()? else { return Ok(()) };
-    batch.delete(Column::History, &[&codec::escape_key(event.key), &at]);
-    let fields = ended.fields();
+    let position = encode_position(event.at);
+    batch.delete(Column::Events, &[&position]);
+    // `Births` has a row at this position if the event has created or deleted its key.
+    batch.delete(Column::Births, &[&position]);
+    // If the event has replaced or deleted a version, it has moved that version to the history.
+    let Some(old_version) = event.ended()? else { return Ok(()) };
+    batch.delete(Column::History, &[&codec::escape_key(event.key), &position]);
+    let fields = old_version.fields();
     // A large value is stored apart from its row, and the event has listed it as garbage.
     if fields.apart.is_some() {
-        batch.delete(Column::Garbage, &[&encode_position(ended.modified)]);
+        batch.delete(Column::Garbage, &[&encode_position(old_version.modified)]);
     }
     // The event has detached the key from its lease. Attach it again, unless the unfinished change
     // itself wrote the version.
-    if fields.lease != 0 && ended.modified.main <= revision {
+    if fields.lease != 0 && old_version.modified.main <= revision {
         let key = Bytes::copy_from_slice(event.key);
         batch.add(&Mutation::Attach { lease: fields.lease, key });
     }

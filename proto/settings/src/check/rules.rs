@@ -73,7 +73,6 @@ fn raft_timeouts(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     if heartbeat < Duration::from_millis(1) {
         return vec![fields.heartbeat_interval.finding("too short", "write at least 1ms")];
     }
-    let error = |reason: &str, remedy| vec![fields.election_timeout.finding(reason, remedy)];
     if heartbeat * 5 > ELECTION_TIMEOUT_MAX {
         let reason = "more than a fifth of the longest election timeout";
         let remedy = format!("write at most {}", shown(ELECTION_TIMEOUT_MAX / 5));
@@ -81,10 +80,12 @@ fn raft_timeouts(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     }
     if election < heartbeat * 5 {
         let reason = "shorter than five times METASTORE_HEARTBEAT_INTERVAL";
-        return error(reason, format!("write at least {}", shown(heartbeat * 5)));
+        let remedy = format!("write at least {}", shown(heartbeat * 5));
+        return vec![fields.election_timeout.finding(reason, remedy)];
     }
     if election > ELECTION_TIMEOUT_MAX {
-        return error("too long", format!("write at most {}", shown(ELECTION_TIMEOUT_MAX)));
+        let remedy = format!("write at most {}", shown(ELECTION_TIMEOUT_MAX));
+        return vec![fields.election_timeout.finding("too long", remedy)];
     }
     Vec::new()
 }
@@ -114,13 +115,13 @@ fn listen_variables<'f>(
 
 /// Two variables must not name the same Unix socket.
 fn distinct_socket_files(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
-    let mut owners = BTreeMap::from([(settings.admin.socket.as_path(), &fields.admin_socket)]);
+    let mut first_users = BTreeMap::from([(settings.admin.socket.as_path(), &fields.admin_socket)]);
     let mut found = Vec::new();
     for (field, urls) in listen_variables(fields, settings) {
         for path in urls.iter().filter_map(ListenUrl::socket_path) {
-            let owner = owners.entry(path).or_insert(field).variable.name;
-            if owner != field.variable.name {
-                let reason = format!("{owner} has the same socket");
+            let first_user = first_users.entry(path).or_insert(field).variable.name;
+            if first_user != field.variable.name {
+                let reason = format!("{first_user} has the same socket");
                 found.push(field.finding(reason, "write another path"));
             }
         }
@@ -178,7 +179,7 @@ fn distinct_ports(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
 /// The addresses on which one variable makes a process listen.
 struct PortClaim<'f> {
     field: &'f Field,
-    /// Each address, after the text by which a message names it.
+    /// Each address, paired with the URL or other text that names it in an error.
     addresses: Vec<(String, SocketAddr)>,
 }
 
@@ -235,6 +236,7 @@ fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     covers(a, b) || covers(b, a)
 }
 
+/// The ballast must be smaller than the disk capacity, if that is set.
 fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let capacity = settings.store.disk_capacity_bytes;
     error_if(capacity > 0 && settings.store.ballast_bytes >= capacity, || {
@@ -244,6 +246,7 @@ fn ballast_and_capacity(fields: &Fields, settings: &Settings) -> Vec<ConfigError
     })
 }
 
+/// The sidecar must accept core's last response for at least two of its polling intervals.
 fn observation_age(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let interval = settings.sidecar.observe_interval;
     error_if(settings.sidecar.health.observation_max_age < interval * 2, || {
@@ -254,6 +257,8 @@ fn observation_age(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     })
 }
 
+/// The liveness probe, whose failure restarts core, must tolerate a longer silence than the
+/// readiness probe.
 fn liveness_window(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let health = &settings.sidecar.health;
     error_if(health.liveness_window <= health.observation_max_age, || {

@@ -10,7 +10,7 @@ use super::tree::{self, Malformed, Node, Value};
 use crate::check::suspects::is_invisible;
 use crate::effective::{EtcdSpelling, ValueSource};
 use crate::finding::{ConfigError, Finding, Findings};
-use crate::shown::without_url_users;
+use crate::shown::redact_name_or_path;
 use crate::table::flags::{CLIENT_BLOCK, Flag, IN_BLOCKS, PEER_BLOCK, key_of};
 use crate::value::parse::{self, Parsed, refusal};
 use crate::variable::Kind;
@@ -51,7 +51,7 @@ pub(super) fn read(
         }
     };
 
-    let file = without_url_users(&path.to_string_lossy());
+    let file = redact_name_or_path(&path.to_string_lossy());
     let mut reader = Reader { file, findings, entries: Vec::new() };
     if let Some(root) = root {
         for (key, value) in pairs(&root) {

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::legacy;
 use super::syntax::{self, Line};
 use crate::finding::{Finding, Findings};
-use crate::shown::without_url_users;
+use crate::shown::redact_name_or_path;
 use crate::table::flags::ETCD_PREFIX;
 use crate::table::unknown;
 use crate::table::{DATA_DIR, ENV_FILE, PREFIX, TABLE};
@@ -233,7 +233,7 @@ impl Reader<'_> {
 
 /// Builds a finding about the settings file at `path`.
 fn file_finding(path: &Path, reason: String, remedy: impl Into<String>) -> Finding {
-    let value = Some(without_url_users(&path.to_string_lossy()));
+    let value = Some(redact_name_or_path(&path.to_string_lossy()));
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
 }
 

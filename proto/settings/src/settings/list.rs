@@ -1,7 +1,7 @@
 //! Lists whose items are separated by commas, and are checked one by one.
 
 use crate::finding::ConfigError;
-use crate::shown::without_users;
+use crate::shown::redact_value;
 use crate::table::Field;
 use crate::value::parse::Parsed;
 
@@ -20,7 +20,7 @@ pub(super) fn each(
 ) {
     // Errors quote their item, and a password that contains a comma would be spread over several
     // items. A list that may contain a password is therefore refused as a whole.
-    if without_users(&field.variable, field.text()) != field.text() {
+    if redact_value(&field.variable, field.text()) != field.text() {
         let reason = "it has a URL, or a user with a password";
         return errors.push(field.finding(reason, "remove that item"));
     }

@@ -1,7 +1,7 @@
 //! The rows of the table fit its macro and its lists.
 
 use super::*;
-use crate::shown::without_users;
+use crate::shown::redact_value;
 
 #[test]
 fn each_variable_is_found_by_envy_under_its_own_name() {
@@ -11,7 +11,7 @@ fn each_variable_is_found_by_envy_under_its_own_name() {
             .unwrap();
         let debug = format!("{:?}", Fields::from(texts));
         let field = row.name.trim_start_matches(PREFIX).to_lowercase();
-        let text = without_users(row, "a marker");
+        let text = redact_value(row, "a marker");
         let expected = format!("{field}: Field {{ variable: {row:?}, text: Some({text:?}) }}");
         assert!(debug.contains(&expected), "{field}");
     }

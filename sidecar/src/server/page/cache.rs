@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use tokio::time::Instant;
 
-use super::form::Form;
+use super::form::ReportFormat;
 
 /// A document is rendered again after this time, which is also the default time between two calls
 /// to core.
@@ -16,12 +16,12 @@ pub const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The newest document of each form. All responses share its bytes.
 #[derive(Default)]
-pub(super) struct Cache(Mutex<BTreeMap<Form, (Instant, Bytes)>>);
+pub(super) struct Cache(Mutex<BTreeMap<ReportFormat, (Instant, Bytes)>>);
 
 impl Cache {
     /// Returns the cached document. If there is none or it has expired, calls `render` and caches
     /// the result.
-    pub(super) fn get(&self, form: Form, render: impl FnOnce() -> Bytes) -> Bytes {
+    pub(super) fn get(&self, form: ReportFormat, render: impl FnOnce() -> Bytes) -> Bytes {
         let now = Instant::now();
         // A poisoned lock is safe to use, because a panic in `render` leaves the map unchanged.
         let mut documents = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -53,12 +53,15 @@ mod tests {
             })
         };
         for _ in 0..100 {
-            assert_eq!((ask(Form::Html), ask(Form::Json)), ("1".into(), "2".into()));
+            assert_eq!(
+                (ask(ReportFormat::Html), ask(ReportFormat::Json)),
+                ("1".into(), "2".into())
+            );
         }
         advance(AGE_MAX - Duration::from_millis(1)).await;
-        assert_eq!(ask(Form::Html), "1");
+        assert_eq!(ask(ReportFormat::Html), "1");
         advance(Duration::from_millis(1)).await;
-        assert_eq!((ask(Form::Html), ask(Form::Html)), ("3".into(), "3".into()));
+        assert_eq!((ask(ReportFormat::Html), ask(ReportFormat::Html)), ("3".into(), "3".into()));
         assert_eq!(rendered.get(), 3);
     }
 }

@@ -1,13 +1,13 @@
 //! The form of a response: HTML, text or JSON.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Form {
+pub(super) enum ReportFormat {
     Html,
     Text,
     Json,
 }
 
-impl Form {
+impl ReportFormat {
     /// Chooses the form by the query parameter `format`, or without it by the header `Accept`.
     /// Browsers thus get HTML, and curl, which accepts anything, gets text. Returns `None` for an
     /// unknown `format`.
@@ -32,16 +32,16 @@ mod tests {
     fn the_parameter_wins_over_the_header() {
         const BROWSER: &str = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
         for (format, accept, expected) in [
-            (None, BROWSER, Some(Form::Html)),
-            (None, "*/*", Some(Form::Text)),
-            (None, "", Some(Form::Text)),
-            (None, "application/json", Some(Form::Json)),
-            (Some("text"), BROWSER, Some(Form::Text)),
-            (Some("html"), "*/*", Some(Form::Html)),
-            (Some("json"), BROWSER, Some(Form::Json)),
+            (None, BROWSER, Some(ReportFormat::Html)),
+            (None, "*/*", Some(ReportFormat::Text)),
+            (None, "", Some(ReportFormat::Text)),
+            (None, "application/json", Some(ReportFormat::Json)),
+            (Some("text"), BROWSER, Some(ReportFormat::Text)),
+            (Some("html"), "*/*", Some(ReportFormat::Html)),
+            (Some("json"), BROWSER, Some(ReportFormat::Json)),
             (Some("xml"), BROWSER, None),
         ] {
-            assert_eq!(Form::of(format, accept), expected, "{format:?} {accept}");
+            assert_eq!(ReportFormat::of(format, accept), expected, "{format:?} {accept}");
         }
     }
 }

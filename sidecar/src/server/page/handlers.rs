@@ -18,9 +18,9 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use super::cache::Cache;
-use super::form::Form;
+use super::form::ReportFormat;
 use super::html;
-use crate::report::text::{Colour, render};
+use crate::report::text::{self, Colour};
 use crate::server::json;
 use crate::server::state::AppState;
 
@@ -28,6 +28,7 @@ pub fn routes() -> Router<AppState> {
     Router::new()
         .route("/", get(page))
         .route("/report.json", get(report_json))
+        // A layer applies only to the routes above it.
         .layer(Extension(Arc::<Cache>::default()))
         .route("/configuration", get(configuration))
         .route("/favicon.ico", get(StatusCode::NO_CONTENT))
@@ -39,10 +40,11 @@ async fn page(
     Query(pairs): Query<Vec<(String, String)>>,
     headers: HeaderMap,
 ) -> Response {
-    let format = pairs.iter().find(|(name, _)| name == "format").map(|(_, value)| value.as_str());
+    let requested =
+        pairs.iter().find(|(name, _)| name == "format").map(|(_, value)| value.as_str());
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    match Form::of(format, accept) {
-        Some(form) => respond(form, &state, &cache),
+    match ReportFormat::of(requested, accept) {
+        Some(format) => respond(format, &state, &cache),
         None => (StatusCode::BAD_REQUEST, "format: use one of html, text, json\n").into_response(),
     }
 }
@@ -51,27 +53,27 @@ async fn report_json(
     State(state): State<AppState>,
     Extension(cache): Extension<Arc<Cache>>,
 ) -> Response {
-    respond(Form::Json, &state, &cache)
+    respond(ReportFormat::Json, &state, &cache)
 }
 
-fn respond(form: Form, state: &AppState, cache: &Cache) -> Response {
-    let body = cache.get(form, || {
+fn respond(format: ReportFormat, state: &AppState, cache: &Cache) -> Response {
+    let body = cache.get(format, || {
         let report = state.report(Instant::now());
-        match form {
-            Form::Html => html::render(&report).into(),
-            Form::Text => render(&report, Colour::Off).into(),
-            Form::Json => json::text(&report).into(),
+        match format {
+            ReportFormat::Html => html::render(&report).into(),
+            ReportFormat::Text => text::render(&report, Colour::Off).into(),
+            ReportFormat::Json => json::text(&report).into(),
         }
     });
     let headers = |kind| [(CONTENT_TYPE, kind), (VARY, "Accept")];
-    match form {
-        Form::Html => {
+    match format {
+        ReportFormat::Html => {
             let security: [(HeaderName, &str); 2] =
                 [(REFERRER_POLICY, "no-referrer"), (CONTENT_SECURITY_POLICY, POLICY.as_str())];
             (headers("text/html; charset=utf-8"), security, body).into_response()
         }
-        Form::Text => (headers("text/plain; charset=utf-8"), body).into_response(),
-        Form::Json => (headers("application/json"), body).into_response(),
+        ReportFormat::Text => (headers("text/plain; charset=utf-8"), body).into_response(),
+        ReportFormat::Json => (headers("application/json"), body).into_response(),
     }
 }
 

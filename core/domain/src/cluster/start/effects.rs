@@ -8,7 +8,7 @@
 //! that visits all states and `validate --explain` perform no steps, so they use [`Facts::assume`],
 //! which also predicts the changes on the disk.
 
-use super::facts::{Data, Disk, Facts, Known, Rejoin, Request, ToPromote};
+use super::facts::{Data, Disk, Facts, Known, RecoveryRequest, Rejoin, ToPromote};
 use super::step::StartStep;
 
 impl Known {
@@ -73,7 +73,9 @@ impl Facts {
 
             // Steps that use up a request for a forced recovery, so that it works only once.
             StartStep::RecordForce => disk.forced = self.wishes.force,
-            StartStep::RecordRecovery | StartStep::DropRequest => disk.request = Request::None,
+            StartStep::RecordRecovery | StartStep::DropRequest => {
+                disk.request = RecoveryRequest::None;
+            }
 
             // Steps by which a member without data gets some.
             StartStep::Agree(incarnations) => {

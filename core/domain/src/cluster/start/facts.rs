@@ -10,8 +10,11 @@ use crate::cluster::siblings::{Replicas, Siblings};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Facts {
+    /// The contents of the data directory.
     pub disk: Disk,
+    /// What the settings ask of this start.
     pub wishes: Wishes,
+    /// What this process has done and learned so far.
     pub known: Known,
 }
 
@@ -20,7 +23,10 @@ impl Facts {
     /// either an unused request in the settings or a fresh request in `RECOVER`.
     pub fn is_forcing(&self) -> bool {
         let Self { disk, wishes, .. } = self;
-        disk.has_served() && (wishes.force > disk.forced || disk.request == Request::Fresh)
+        // The requests in the settings are numbered, and the disk records the last used number.
+        let is_requested_by_settings = wishes.force > disk.forced;
+        let is_requested_by_pod = disk.request == RecoveryRequest::Fresh;
+        disk.has_served() && (is_requested_by_settings || is_requested_by_pod)
     }
 }
 
@@ -30,8 +36,8 @@ pub struct Disk {
     pub data: Data,
     /// `CREATING` exists: the creation of the data has begun, and was not recorded as complete.
     pub is_creating: bool,
-    /// The incarnations (ids of data directories) with which this directory has agreed to
-    /// bootstrap. It is empty if there is no agreement.
+    /// The ids of the data directories with which this one has agreed to create a new cluster, as
+    /// `VOLUME` records them. It is empty if there is no agreement.
     pub agreed: Vec<u64>,
     /// `VOLUME` also contains the member names for `agreed`. Older releases did not store them.
     pub has_agreed_names: bool,
@@ -39,8 +45,8 @@ pub struct Disk {
     pub is_restoring: bool,
     /// `state/RESTORED` exists: the members of the restored data have no names yet.
     pub is_restored: bool,
-    /// The data was restored from one etcd member, and the settings list too few of that member's
-    /// peers.
+    /// The data was restored from one etcd member, and the settings omit some of that member's
+    /// peers. The start is then refused, unless the settings ask for a forced recovery.
     pub omits_peers: bool,
     /// The guard file `member` exists. It keeps etcd from starting on this directory, because etcd
     /// needs a subdirectory of that name.
@@ -53,7 +59,7 @@ pub struct Disk {
     /// file.
     pub forced: u32,
     /// The state of `RECOVER`, a pod's own request for a forced recovery.
-    pub request: Request,
+    pub request: RecoveryRequest,
     /// `JOINING` exists: a cluster is known to exist, so this pod must not create one.
     pub is_joining: bool,
     /// The reason in `REJOIN`, which requests that the data be moved into `set-aside/`.
@@ -69,6 +75,14 @@ pub struct Disk {
     pub to_promote: ToPromote,
 }
 
+impl Disk {
+    /// Whether the directory contains the data of a member that may have served clients. Freshly
+    /// restored data does not count.
+    pub fn has_served(&self) -> bool {
+        self.data == Data::Member && !self.is_restored
+    }
+}
+
 /// The location of the standby's data that the settings ask to promote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum ToPromote {
@@ -80,14 +94,7 @@ pub enum ToPromote {
     Aside,
 }
 
-impl Disk {
-    /// Whether the directory contains the data of a member that may have served clients. Freshly
-    /// restored data does not count.
-    pub fn has_served(&self) -> bool {
-        self.data == Data::Member && !self.is_restored
-    }
-}
-
+/// The kind of data that the directory contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Data {
     #[default]
@@ -96,6 +103,7 @@ pub enum Data {
     Unfinished,
     /// Data of an older storage format, or of an unfinished migration.
     Old,
+    /// The complete data of a member, in the current format.
     Member,
     /// Data whose identity is missing, damaged or of an unknown format.
     Unusable,
@@ -103,7 +111,7 @@ pub enum Data {
 
 /// The file `RECOVER`, with which a pod restarts itself into a forced recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub enum Request {
+pub enum RecoveryRequest {
     #[default]
     None,
     /// The pod has just restarted itself, and must perform the recovery.
@@ -142,11 +150,12 @@ pub struct Wishes {
     /// The number of the requested forced recovery, or 0 if none is requested. It takes effect only
     /// if it is higher than [`Disk::forced`], so each number works once.
     pub force: u32,
-    /// A member without data refuses `force`, instead of ignoring it.
+    /// If `force` is set and the member has no data, it refuses to start instead of ignoring
+    /// `force`.
     pub force_needs_data: bool,
     /// The member may join a cluster, and must not create one.
     pub only_joins: bool,
-    /// The settings name a source to copy if no member has data.
+    /// The settings name a cluster to follow as a standby. It is copied if no member has data.
     pub follows: bool,
     /// The settings or DNS list other members.
     pub lists_others: bool,
@@ -154,6 +163,7 @@ pub struct Wishes {
     pub pod: Option<Pod>,
 }
 
+/// The settings that apply only to a pod of a StatefulSet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pod {
     pub ordinal: u32,
@@ -187,10 +197,12 @@ pub struct Known {
     pub listed: Option<Listed>,
 }
 
-/// The answers of the first members, as [`crate::cluster::bootstrap::next`] takes them.
+/// The responses of the members that are listed for a new cluster, as
+/// [`crate::cluster::bootstrap::next`] takes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
     /// The index of this member in `members`.
     pub own: usize,
+    /// The name of each member, and its newest response or `None` if it has not responded.
     pub members: Vec<(String, Option<Candidate>)>,
 }

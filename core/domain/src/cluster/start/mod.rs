@@ -14,6 +14,8 @@ mod step;
 #[cfg(test)]
 mod walk_tests;
 
-pub use facts::{Data, Disk, Facts, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes};
+pub use facts::{
+    Data, Disk, Facts, Known, Listed, Pod, RecoveryRequest, Rejoin, ToPromote, Wishes,
+};
 pub use rules::next;
 pub use step::{Refusal, StartStep, Wait};

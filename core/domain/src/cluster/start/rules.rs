@@ -15,7 +15,7 @@
 //!
 //! `no_data.rs` decides how a member without data obtains some.
 
-use super::facts::{Data, Disk, Facts, Pod, Rejoin, Request, ToPromote, Wishes};
+use super::facts::{Data, Disk, Facts, Pod, RecoveryRequest, Rejoin, ToPromote, Wishes};
 use super::no_data::{data_to_promote, without_data};
 use super::step::{Refusal, StartStep, Wait};
 use crate::cluster::siblings::{self, DiscoveryStep, Replicas, Sibling, Siblings};
@@ -124,7 +124,7 @@ fn reject_force_without_data(Facts { disk, wishes, .. }: &Facts) -> Option<Start
     } else if has_unused_force_number(disk, wishes) {
         Some(StartStep::RecordForce)
     } else {
-        (disk.request != Request::None).then_some(StartStep::DropRequest)
+        (disk.request != RecoveryRequest::None).then_some(StartStep::DropRequest)
     }
 }
 
@@ -244,7 +244,7 @@ fn clear_markers(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 fn settle_force_request(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
     if has_unused_force_number(disk, wishes) {
         Some(StartStep::RecordForce)
-    } else if disk.request == Request::None {
+    } else if disk.request == RecoveryRequest::None {
         None
     } else if known.has_forced {
         // The pod's request in `RECOVER` has been carried out.

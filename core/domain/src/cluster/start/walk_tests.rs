@@ -8,7 +8,9 @@
 use std::collections::HashSet;
 use std::io::{Write, stderr};
 
-use super::facts::{Data, Disk, Facts, Known, Listed, Pod, Rejoin, Request, ToPromote, Wishes};
+use super::facts::{
+    Data, Disk, Facts, Known, Listed, Pod, RecoveryRequest, Rejoin, ToPromote, Wishes,
+};
 use super::rules::{RULES, Rule, next_by};
 use super::step::StartStep;
 use crate::cluster::bootstrap::Candidate;
@@ -94,7 +96,7 @@ fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
         }
         StartStep::ClearMarkers => require(!world.is_wrong && !world.is_copy, "a marker is lost"),
         StartStep::Force => {
-            let is_requested = disk.request == Request::Fresh && !world.is_request_spent;
+            let is_requested = disk.request == RecoveryRequest::Fresh && !world.is_request_spent;
             require(run.owes_recovery || is_requested, "a second force")
         }
         StartStep::Open => {
@@ -141,7 +143,7 @@ fn after(run: &Run, step: &StartStep) -> Run {
         }
         _ => {}
     }
-    world.is_request_spent &= world.disk.request != Request::None;
+    world.is_request_spent &= world.disk.request != RecoveryRequest::None;
     next
 }
 
@@ -240,7 +242,7 @@ fn while_serving(world: &World, is_pod: bool) -> Vec<World> {
         |it| (it.disk.is_duplicate, it.is_copy) = (true, true),
         |it| it.disk.rejoin = Some(Rejoin::Removed),
         |it| it.disk.rejoin = Some(Rejoin::Damaged),
-        |it| (it.disk.request, it.is_request_spent) = (Request::Fresh, false),
+        |it| (it.disk.request, it.is_request_spent) = (RecoveryRequest::Fresh, false),
         // The operator chooses the id of this cluster.
         |it| it.disk.to_promote = ToPromote::InUse,
     ];
@@ -251,8 +253,8 @@ fn while_serving(world: &World, is_pod: bool) -> Vec<World> {
 fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
     let mut changes: Vec<fn(&mut World)> = Vec::new();
     let disk = &world.disk;
-    if disk.request == Request::Fresh {
-        changes.push(|it| it.disk.request = Request::Expired);
+    if disk.request == RecoveryRequest::Fresh {
+        changes.push(|it| it.disk.request = RecoveryRequest::Expired);
     }
     if disk.data == Data::Member && !disk.is_creating {
         changes.push(|it| it.disk.data = Data::Unusable);

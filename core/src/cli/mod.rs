@@ -16,8 +16,10 @@ mod admin_call;
 #[cfg(target_env = "gnu")]
 mod allocator;
 mod copying;
+mod execution;
 mod huge_pages;
 pub(crate) mod log;
 mod output;
 mod progress;
 mod scratch;
+mod source_arguments;

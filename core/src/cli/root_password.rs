@@ -14,8 +14,8 @@ use metastore_messages::admin::SetRootPasswordRequest;
 use metastore_settings::{invisible_in_password, read_password};
 
 use crate::cli::admin_call::{self, settings};
+use crate::cli::execution::warn;
 use crate::cli::output::{EX_USAGE, print_line};
-use crate::cli::restore::warn;
 
 /// Longer than core waits for consensus with the default election timeout.
 const DEADLINE: Duration = Duration::from_secs(30);

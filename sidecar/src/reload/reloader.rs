@@ -35,18 +35,24 @@ enum Content {
     Invalid(String),
 }
 
+impl Content {
+    fn is_blank(&self) -> bool {
+        matches!(self, Self::Text(text) if text.trim().is_empty())
+    }
+}
+
 /// Reads the environment and its file.
 pub type ReadEnvironment = fn() -> Result<(Settings, Vec<Warning>), Vec<ConfigError>>;
 
 /// The only task that changes settings.
 pub struct Reloader<H> {
     pub current: Settings,
-    pub read: ReadEnvironment,
+    pub read_environment: ReadEnvironment,
     pub hangup: H,
     /// Publishes the reloadable settings to the sidecar's other tasks.
     pub tunable_sender: watch::Sender<Tunable>,
     /// Changes the level of the sidecar's log.
-    pub log_level: Box<dyn Fn(LogLevel) + Send>,
+    pub set_log_level: Box<dyn Fn(LogLevel) + Send>,
     pub warnings: Warnings,
     /// Publishes the warnings that the status page shows, one sentence each.
     pub warnings_sender: watch::Sender<Arc<[String]>>,
@@ -113,12 +119,9 @@ impl<H: Hangup> Reloader<H> {
             };
             // Read on another thread: this thread answers probes, and a network file system may
             // hang.
-            match tokio::task::spawn_blocking(self.read).await {
+            match tokio::task::spawn_blocking(self.read_environment).await {
                 Ok(Ok((fresh, warnings))) => {
-                    let is_blank = match &last_content {
-                        Some(Content::Text(text)) => text.trim().is_empty(),
-                        Some(Content::Invalid(_)) | None => false,
-                    };
+                    let is_blank = last_content.as_ref().is_some_and(Content::is_blank);
                     self.apply(cause, &fresh, warnings, is_blank);
                     self.publish_for_core(last_content.as_ref());
                 }
@@ -130,7 +133,7 @@ impl<H: Hangup> Reloader<H> {
 
     /// Whether the environment and its file still give the effective settings.
     async fn is_current(&mut self) -> bool {
-        let read = tokio::task::spawn_blocking(self.read).await;
+        let read = tokio::task::spawn_blocking(self.read_environment).await;
         matches!(read, Ok(Ok((fresh, _))) if fresh.effective == self.current.effective)
     }
 
@@ -140,7 +143,7 @@ impl<H: Hangup> Reloader<H> {
     /// A variable that has disappeared from the file is logged as a warning. If the whole file
     /// `is_blank`, which is probably a mistake, the status page shows these warnings too.
     fn apply(&mut self, cause: &str, fresh: &Settings, warnings: Vec<Warning>, is_blank: bool) {
-        let Change { settings, now: mut applied, later: mut needs_restart, lost } =
+        let Change { settings, now: mut applied, later: mut needs_restart, lost: disappeared } =
             self.current.change_to(fresh);
         self.warnings.of_settings = warnings;
         // A warning about the machine ends when its variable changes, even a variable of core.
@@ -149,8 +152,8 @@ impl<H: Hangup> Reloader<H> {
         applied.retain(|name| is_of_the_sidecar(name));
         needs_restart.retain(|name| is_of_the_sidecar(name));
         info!(cause, now = ?applied, at_next_start = ?needs_restart, "settings were reloaded");
-        (self.log_level)(settings.log.level);
-        for warning in &lost {
+        (self.set_log_level)(settings.log.level);
+        for warning in &disappeared {
             warn!("{warning}");
         }
         self.tunable_sender.send_replace(Tunable::from(&settings));
@@ -161,7 +164,7 @@ impl<H: Hangup> Reloader<H> {
         });
         let mut shown: Vec<_> = restart_warnings.collect();
         if is_blank {
-            shown.extend(lost.iter().map(Warning::to_string));
+            shown.extend(disappeared.iter().map(Warning::to_string));
         }
         self.publish_warnings(shown);
     }
@@ -324,10 +327,10 @@ mod tests {
         let metrics = ReloadMetrics::default();
         let reloader = Reloader {
             current,
-            read,
+            read_environment: read,
             hangup: signals,
             tunable_sender,
-            log_level: Box::new(|_| {}),
+            set_log_level: Box::new(|_| {}),
             warnings: Warnings {
                 of_settings: vec![Warning::of_name(
                     "METASTORE_LIVENESS_WINDOW",

@@ -4,10 +4,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use metastore_messages::admin::{self as pb, AlarmCause, AlarmKind, ObserveResponse};
+use metastore_messages::admin::{self as pb, ObserveResponse};
 use metastore_messages::words;
 use tokio::time::Instant;
 
+use super::alarms::{Host, cause_in_words, clearing_commands};
 use super::events;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::may_stop::may_stop;
@@ -32,8 +33,6 @@ use crate::health::verdict::{self, Verdict};
 use crate::tunable::Tunable;
 use crate::wall_clock::{ms, rfc3339, unix_ms};
 
-const MEBIBYTE: u64 = 1 << 20;
-
 /// The input from which a report is built.
 pub struct Facts<'a> {
     pub observation: &'a Observation,
@@ -54,6 +53,8 @@ pub struct Facts<'a> {
 pub fn compose(facts: &Facts<'_>) -> Report {
     let verdict = facts.verdict;
     let response = facts.observation.response();
+    let consensus = response.and_then(|response| response.consensus.as_ref());
+    let findings = &facts.diagnosis.findings;
     let reason = verdict.reason(verdict::Probe::Health).map(str::to_owned);
     Report {
         at: rfc3339(facts.time),
@@ -63,29 +64,29 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         checks: verdict.checks.iter().map(check).collect(),
         heard: heard(facts),
         core: response.and_then(core),
-        member: response.and_then(|response| response.consensus.as_ref()).map(member),
-        history: response.and_then(|response| response.history.as_ref()).map(history),
+        member: consensus.map(member),
+        history: response.and_then(|it| it.history.as_ref()).map(history),
         compaction: compaction(facts),
         disk: disk(facts),
-        database: response.and_then(|response| response.disk.as_ref()).map(database),
-        usage: response.and_then(|response| response.usage.clone()),
+        database: response.and_then(|it| it.disk.as_ref()).map(database),
+        usage: response.and_then(|it| it.usage.clone()),
         work: response.map(work),
         memory: response.and_then(memory),
-        cluster: list_from(response, |response| cluster(response, &facts.diagnosis.findings)),
-        quorum: response.and_then(|response| response.consensus.as_ref()).and_then(quorum),
-        requests: response.and_then(|response| response.requests.as_ref()).map(requests),
-        quotas: list_from(response, |response| response.quotas.clone()),
-        limits: list_from(response, |response| response.rate_rules.iter().map(limit).collect()),
-        clients: list_from(response, |response| response.clients.iter().map(client).collect()),
+        cluster: list_from(response, |response| cluster(response, findings)),
+        quorum: consensus.and_then(quorum),
+        requests: response.and_then(|it| it.requests.as_ref()).map(requests),
+        quotas: list_from(response, |it| it.quotas.clone()),
+        limits: list_from(response, |it| it.rate_rules.iter().map(limit).collect()),
+        clients: list_from(response, |it| it.clients.iter().map(client).collect()),
         slow_calls: list_from(response, |response| {
             response.slow_calls.iter().map(slow_call).collect()
         }),
-        tls: list_from(response, |response| response.tls_ports.iter().map(tls_port).collect()),
+        tls: list_from(response, |it| it.tls_ports.iter().map(tls_port).collect()),
         backup: backup(facts.backup, unix_ms(facts.time)),
-        standby: response.and_then(|response| response.standby.as_ref()).map(standby),
+        standby: response.and_then(|it| it.standby.as_ref()).map(standby),
         alarms: list_from(response, |response| alarms(facts, response)),
-        findings: Some(facts.diagnosis.findings.clone()),
-        may_stop: may_stop(facts.observation, verdict, &facts.diagnosis.findings),
+        findings: Some(findings.clone()),
+        may_stop: may_stop(facts.observation, verdict, findings),
         advice: facts.diagnosis.advice.clone(),
         warnings: facts.diagnosis.warnings.clone(),
         events: facts.hour.events.newest_first().map(|it| event(facts, it)).collect(),
@@ -244,18 +245,23 @@ fn connectable(url: &str) -> String {
 }
 
 fn history(history: &pb::History) -> History {
-    // A time mark records which revision was the newest at a given time. The age of the oldest mark
-    // that is not compacted is a lower bound for the time that the history covers.
-    let oldest = history.marks.iter().find(|mark| mark.revision >= history.compacted_revision);
-    let age_ms = oldest.and_then(|mark| history.now_ms.checked_sub(mark.unix_ms));
-    let age_ms = age_ms.and_then(|age_ms| u64::try_from(age_ms).ok());
-    let is_time_known = history.now_ms > 0;
     History {
         revision: history.revision,
         compacted_revision: history.compacted_revision,
         keys: history.keys,
-        kept_ms: if is_time_known { age_ms } else { None },
+        kept_ms: covered_ms(history),
     }
+}
+
+/// A lower bound for the time that the history covers: the age of the oldest time mark that is not
+/// compacted. A time mark records which revision was the newest at a given time.
+fn covered_ms(history: &pb::History) -> Option<u64> {
+    let is_time_known = history.now_ms > 0;
+    if !is_time_known {
+        return None;
+    }
+    let oldest = history.marks.iter().find(|mark| mark.revision >= history.compacted_revision)?;
+    u64::try_from(history.now_ms.checked_sub(oldest.unix_ms)?).ok()
 }
 
 fn compaction(facts: &Facts<'_>) -> Compaction {
@@ -290,6 +296,7 @@ fn disk(facts: &Facts<'_>) -> Disk {
     let warn_free = facts.tunable.disk.warn_free;
     let response = facts.observation.response();
     let core_disk = response.and_then(|response| response.disk);
+    // Core refuses writes if fewer bytes than this are free. The value 0 turns that guard off.
     let keep_free_bytes = core_disk.map(|disk| disk.keep_free_bytes).filter(|bytes| *bytes > 0);
     let in_bytes = |space::Space { total, free }| Space {
         total,
@@ -300,21 +307,24 @@ fn disk(facts: &Facts<'_>) -> Disk {
     let in_inodes =
         |space::Space { total, free }| Space { total, free, warn: warn_free.of(total), low: None };
     let core_directory = response.map(|it| it.data_dir.clone()).filter(|it| !it.is_empty());
-    let action = if state.level == Level::Low { "raised" } else { "cleared" };
-    let age = |at| facts.now.duration_since(at);
     Disk {
         directory: core_directory.unwrap_or_else(|| facts.tunable.data_dir.display().to_string()),
         space: state.space.map(in_bytes),
         inodes: state.inodes.map(in_inodes),
         level: state.level.as_str().to_owned(),
-        age_ms: state.measured_at.map(age).map(ms),
+        age_ms: state.measured_at.map(|at| ms(facts.now.duration_since(at))),
         kept: keep_free_bytes,
         full_in_ms: state.full_in.map(ms),
         guard: keep_free_bytes.is_some(),
-        last_action: state
-            .alarm_changed_at
-            .map(|at| format!("{action} the alarm {} ago", words::duration(age(at)))),
+        last_action: last_alarm_change(state, facts.now),
     }
+}
+
+/// Describes when the alarm for a full disk was last raised or cleared.
+fn last_alarm_change(state: &DiskState, now: Instant) -> Option<String> {
+    let age = now.duration_since(state.alarm_changed_at?);
+    let action = if state.level == Level::Low { "raised" } else { "cleared" };
+    Some(format!("{action} the alarm {} ago", words::duration(age)))
 }
 
 fn database(disk: &pb::Disk) -> Database {
@@ -353,80 +363,15 @@ fn memory(response: &ObserveResponse) -> Option<Memory> {
 }
 
 fn alarms(facts: &Facts<'_>, response: &ObserveResponse) -> Vec<Alarm> {
-    let alarm = |alarm: &pb::RaisedAlarm| {
-        let cause = match alarm.cause() {
-            AlarmCause::Unspecified => "for a reason unknown here",
-            AlarmCause::Quota => "a write would have exceeded the quota",
-            AlarmCause::Disk => {
-                "the disk has too little free space or too few inodes; core clears this alarm itself"
-            }
-            AlarmCause::Operator => "raised by an operator",
-            AlarmCause::Comparison => "the members have different data, and no majority agrees",
-        };
-        Alarm {
-            kind: alarm_name(alarm.kind()).to_owned(),
-            cause: cause.to_owned(),
-            member_id: words::id(alarm.member_id),
-            member_name: response.consensus.as_ref().and_then(|it| name_of(it, alarm.member_id)),
-            commands: clearing_commands(facts, response, alarm),
-        }
+    let host = Host { is_in_pod: facts.tunable.is_in_pod, volume: facts.disk.space };
+    let alarm = |alarm: &pb::RaisedAlarm| Alarm {
+        kind: alarm_name(alarm.kind()).to_owned(),
+        cause: cause_in_words(alarm).to_owned(),
+        member_id: words::id(alarm.member_id),
+        member_name: response.consensus.as_ref().and_then(|it| name_of(it, alarm.member_id)),
+        commands: clearing_commands(host, response, alarm),
     };
     response.alarms.iter().map(alarm).collect()
-}
-
-/// The shell commands with which an operator can clear a NOSPACE alarm. Other alarms have none.
-fn clearing_commands(
-    facts: &Facts<'_>,
-    response: &ObserveResponse,
-    alarm: &pb::RaisedAlarm,
-) -> Vec<String> {
-    let revision = response.history.as_ref().map_or(0, |history| history.revision);
-    let compact = format!("etcdctl compact {revision}   # a delete changes this number");
-    // Suggest at least 1 MiB, because the value 0 would select the default quota.
-    let quota_mebibytes = larger_quota(facts, response).map(|bytes| (bytes / MEBIBYTE).max(1));
-    let raise = match quota_mebibytes {
-        Some(mebibytes) if facts.tunable.is_in_pod => format!(
-            "helm upgrade RELEASE CHART --reset-then-reuse-values --set core.quotaBackendBytes={mebibytes}Mi"
-        ),
-        Some(mebibytes) => format!(
-            "METASTORE_QUOTA_BACKEND_BYTES={mebibytes}MiB   # in METASTORE_ENV_FILE, or restart"
-        ),
-        None => "# a larger quota needs a larger volume".to_owned(),
-    };
-    let disarm = "etcdctl alarm disarm".to_owned();
-    // A standby refuses deletes and compactions.
-    let is_standby = response.standby.is_some();
-    match (alarm.kind(), alarm.cause()) {
-        (AlarmKind::Nospace, AlarmCause::Disk) if is_standby => vec!["# expand the volume".into()],
-        (AlarmKind::Nospace, AlarmCause::Quota) if is_standby => vec![raise, disarm],
-        (AlarmKind::Nospace, AlarmCause::Disk) => vec![compact],
-        (AlarmKind::Nospace, AlarmCause::Quota) => {
-            let either = "# either delete keys that you do not need (etcdctl del), and compact:";
-            let or = "# or raise the quota:";
-            let then = "# then, in both cases:";
-            vec![either.to_owned(), compact, or.to_owned(), raise, then.to_owned(), disarm]
-        }
-        (AlarmKind::Nospace, _) => vec![disarm],
-        // No command: the operator must repair the data before disarming the alarm.
-        (AlarmKind::Corrupt | AlarmKind::Unspecified, _) => Vec::new(),
-    }
-}
-
-/// A quota to suggest: twice the present quota, or as much as fits on the volume if that is less.
-/// Returns `None` if the increase would be 5 % or less.
-fn larger_quota(facts: &Facts<'_>, response: &ObserveResponse) -> Option<u64> {
-    let disk = response.disk?;
-    let quota = at_least_zero(disk.quota_bytes);
-    let space = facts.disk.space?;
-    let free = space.free.saturating_sub(disk.keep_free_bytes);
-    let data_and_free = at_least_zero(disk.logical_bytes).saturating_add(free);
-    // A quota above this size would cause a warning, because the disk would fill up before the
-    // quota is reached.
-    let usable_volume =
-        space.total.saturating_sub(disk.keep_free_bytes).saturating_sub(disk.ballast_bytes);
-    let larger = quota.saturating_mul(2).min(data_and_free).min(usable_volume);
-    let five_percent = quota / 20;
-    (larger > quota.saturating_add(five_percent)).then_some(larger)
 }
 
 /// The values for the charts: the samples of the last hour, followed by one that is taken now.
@@ -438,7 +383,7 @@ fn hour(facts: &Facts<'_>) -> Hour {
     };
     Hour {
         interval_s: INTERVAL.as_secs(),
-        // One more place is for the sample that is taken now.
+        // The number of values in a full chart, including the sample that is taken now.
         places: SAMPLES + 1,
         free_bytes: samples.iter().map(|sample| sample.free_bytes).collect(),
         physical_bytes: core_series(|core| Some(core.physical_bytes)),

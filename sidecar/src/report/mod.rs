@@ -10,6 +10,7 @@
 //! [`headline`], [`rows`] and [`traffic`] produce the shared wording, so that HTML and text differ
 //! in their markup only.
 
+mod alarms;
 pub mod compose;
 pub mod drawing;
 pub mod events;

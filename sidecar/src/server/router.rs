@@ -26,10 +26,11 @@ use crate::server::guard::Guard;
 use crate::server::state::AppState;
 use crate::server::{page, probes};
 
-/// The path and query may contain at most 2 KiB and 64 parameters, which is about four times what
-/// is needed to exclude all checks. Thousands of parameters would keep the sidecar's only thread
-/// busy.
+// These limits are about four times what a probe needs to exclude all checks. Thousands of
+// parameters would keep the sidecar's only thread busy.
+/// The maximum length in bytes of a request's *target*, which is its path and query.
 pub(crate) const TARGET_MAX: usize = 2 << 10;
+/// The maximum number of parameters in a query.
 pub(crate) const PARAMETERS_MAX: usize = 64;
 
 pub fn router(state: AppState, guard: &Guard) -> Router {

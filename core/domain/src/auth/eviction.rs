@@ -1,9 +1,9 @@
 //! Chooses the simple (non-JWT) tokens to evict when a user, or the cluster, has too many.
 //!
-//! The limits in this file are soft limits, below the hard limits in `tokens.rs`. The choice is not
-//! replicated: it is part of the outcome of a login, and the member that serves the login then
-//! proposes to end each chosen token. Every member applies every login and remembers what was
-//! chosen, so concurrent logins at different members choose different tokens.
+//! The limits in this file are soft limits, below the hard limits in `tokens.rs`. Applying a login
+//! only chooses the tokens, and does not end them. The member that serves the login then proposes
+//! to end each chosen token. Every member applies every login and remembers the chosen tokens in
+//! memory, so concurrent logins at different members choose different tokens.
 //!
 //! A client counts as *long-lived* once members have reported the use of its token [`RENEWALS_MAX`]
 //! times. Any other client, such as a single etcdctl command, is *short-lived*.
@@ -59,7 +59,7 @@ pub(super) struct TokenCounts {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Candidates {
     /// The number of logins so far. It gives each login a sequence number.
-    logins: u64,
+    login_count: u64,
     /// For each token of a short-lived client, the sequence number of its login.
     login_numbers: BTreeMap<TokenHash, u64>,
     /// For each user, the tokens of its short-lived clients by login number, so the oldest is
@@ -89,10 +89,10 @@ impl Candidates {
         let new_if_short_lived = new.filter(|token| token.renewals < RENEWALS_MAX);
         match (old, new_if_short_lived) {
             (None, Some(new)) => {
-                self.logins += 1;
-                self.login_numbers.insert(hash, self.logins);
+                self.login_count += 1;
+                self.login_numbers.insert(hash, self.login_count);
                 let queue = self.short_lived.entry(Arc::clone(&new.user)).or_default();
-                queue.insert(self.logins, hash);
+                queue.insert(self.login_count, hash);
             }
             // The token has ended, or its client has become long-lived.
             (Some(old), None) => {
@@ -137,6 +137,7 @@ impl Candidates {
     ) -> Vec<TokenHash> {
         let none_evicting = BTreeMap::new();
         let evicting = self.evicting.get(user).unwrap_or(&none_evicting);
+        // A token is *kept* unless an earlier login has already chosen it.
         let kept_count = counts.of_user.saturating_sub(evicting.len());
         let wanted_count = count_to_evict(kept_count, counts.of_cluster);
         if wanted_count == 0 {
@@ -146,9 +147,11 @@ impl Candidates {
         let empty_queue = BTreeMap::new();
         let queue = self.short_lived.get(user).unwrap_or(&empty_queue);
         let is_short_lived = |hash: &&TokenHash| self.login_numbers.contains_key(*hash);
-        let evicting_short_count = evicting.keys().filter(is_short_lived).count();
+        let evicting_short_lived_count = evicting.keys().filter(is_short_lived).count();
         let spared_count = kept_count / SPARED_FRACTION;
-        let mut unspared_count = queue.len().saturating_sub(evicting_short_count + spared_count);
+        // The number of short-lived tokens that may be chosen even though they are not idle.
+        let mut unspared_count =
+            queue.len().saturating_sub(evicting_short_lived_count + spared_count);
 
         let is_kept = |hash: &TokenHash| !evicting.contains_key(hash);
         let is_idle = |hash: &TokenHash| idle_ms(hash) > IDLE_MS;
@@ -156,8 +159,14 @@ impl Candidates {
         let mut long_lived = long_lived.filter(is_kept).peekable();
         let mut due = Vec::new();
         while due.len() < wanted_count {
-            let takes_short_lived = short_lived.peek().is_some_and(is_idle)
-                || (unspared_count > 0 && !long_lived.peek().is_some_and(is_idle));
+            let takes_short_lived = if short_lived.peek().is_some_and(is_idle) {
+                true
+            } else if long_lived.peek().is_some_and(is_idle) {
+                false
+            } else {
+                // No idle token is left, so the oldest short-lived ones go, down to the spared.
+                unspared_count > 0
+            };
             let next = if takes_short_lived {
                 unspared_count = unspared_count.saturating_sub(1);
                 short_lived.next()

@@ -127,7 +127,8 @@ fn try_to_agree(me: &Candidate, members: &[ListedMember]) -> Result<BootstrapSte
     // directory. That is reported only once all members respond, because a silent member may have
     // data, which this member could join.
     let all_respond = members.iter().all(|(_, response)| response.is_some());
-    if all_respond && responses(members).any(|it| !it.agreed.is_empty()) {
+    let has_other_list = responses(members).any(|it| !it.agreed.is_empty());
+    if all_respond && has_other_list {
         return Err(Reason::Lost(me.name.clone()));
     }
     check_all_respond(members)?;

@@ -13,33 +13,36 @@ const MARKS_MAX: usize = 4096;
 /// from a day ago is therefore dated to within six minutes, and 4,096 marks cover a century.
 const AGE_PER_GAP: i64 = 256;
 
-/// Points in time, ascending, each with the revision that was the newest then.
+/// A time in milliseconds since the epoch, and the revision that was the newest then.
+pub type Mark = (i64, i64);
+
+/// The marks of a store, in ascending order of time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Marks {
-    /// Pairs of a time in milliseconds and a revision. They are shared with other threads, so that
-    /// publishing them neither copies nor compares them.
-    points: Arc<Vec<(i64, i64)>>,
+    /// The marks are shared with other threads, so that publishing them neither copies nor compares
+    /// them.
+    points: Arc<Vec<Mark>>,
 }
 
 /// Returns the time of the newest mark whose revision is at most `revision`. Unless the marks were
 /// thinned, `revision` was written less than [`INTERVAL_MS`] after that time.
-pub fn time_before(points: &[(i64, i64)], revision: i64) -> Option<i64> {
+pub fn time_before(points: &[Mark], revision: i64) -> Option<i64> {
     let last = points.partition_point(|(_, marked)| *marked <= revision).checked_sub(1)?;
     points.get(last).map(|(at, _)| *at)
 }
 
 impl Marks {
-    pub fn restore(points: Vec<(i64, i64)>) -> Self {
+    pub fn restore(points: Vec<Mark>) -> Self {
         Self { points: Arc::new(points) }
     }
 
-    /// Milliseconds since the epoch and revision, oldest first.
-    pub fn points(&self) -> &[(i64, i64)] {
+    /// The marks, oldest first.
+    pub fn points(&self) -> &[Mark] {
         &self.points
     }
 
     /// The same points, for another thread.
-    pub fn shared(&self) -> Arc<Vec<(i64, i64)>> {
+    pub fn shared(&self) -> Arc<Vec<Mark>> {
         Arc::clone(&self.points)
     }
 
@@ -74,7 +77,7 @@ impl Marks {
     /// it is long. The oldest and the newest mark stay.
     fn thin(&mut self, age_per_gap: i64, mutations: &mut Vec<Mutation>) {
         let Some(&(newest_ms, _)) = self.points.last() else { return };
-        let mut kept: Vec<(i64, i64)> = Vec::with_capacity(self.points.len());
+        let mut kept: Vec<Mark> = Vec::with_capacity(self.points.len());
         for (index, &(unix_ms, revision)) in self.points.iter().enumerate() {
             if let Some(&(previous_ms, _)) = kept.last()
                 && let Some(&(next_ms, _)) = self.points.get(index + 1)

@@ -1,7 +1,8 @@
 //! Finds out whether etcd or metastore runs on this host, and stops and starts them.
 //!
-//! The [`Route`] determines how metastore's server, *core*, runs: in its own systemd units, in
-//! `etcd.service` through a drop-in, or in kubeadm's static Pod for etcd.
+//! The [`Route`] determines how metastore's server, *core*, runs: in its *own units* (the systemd
+//! units [`CORE`] and [`SIDECAR`]), in `etcd.service` through a drop-in, or in kubeadm's static Pod
+//! for etcd.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -21,14 +22,14 @@ pub(crate) struct Host {
     /// Core's container image, if the record of the migration names one.
     image: Option<String>,
     /// The settings in etcd's unit or manifest, whichever server runs there.
-    etcd: OnceCell<Result<Service>>,
+    etcd_service: OnceCell<Result<Service>>,
     /// The settings in core's own unit.
-    own_units: OnceCell<Result<Service>>,
+    own_service: OnceCell<Result<Service>>,
 }
 
 impl Host {
     pub(crate) fn new(route: Route, image: Option<String>) -> Self {
-        Self { route, image, etcd: OnceCell::new(), own_units: OnceCell::new() }
+        Self { route, image, etcd_service: OnceCell::new(), own_service: OnceCell::new() }
     }
 
     /// Determines the route. The record decides while a migration is under way. Otherwise the state
@@ -38,23 +39,23 @@ impl Host {
         if let Some(record) = record.filter(|record| record.is_under_way()) {
             return Self::new(record.route, image);
         }
-        let with_own_units = Self::new(Route::OwnUnits, image.clone());
+        let own_units_host = Self::new(Route::OwnUnits, image.clone());
         // If systemd cannot be asked, metastore is assumed not to run in its own units.
-        let in_own_units = with_own_units.local(Server::Metastore).unwrap_or_default();
+        let own_units_state = own_units_host.state_of(Server::Metastore).unwrap_or_default();
         // A running server is the strongest evidence. A drop-in then outweighs data that is merely
         // present in the directory of the own units.
-        if in_own_units.runs {
-            with_own_units
+        if own_units_state.runs {
+            own_units_host
         } else if Path::new(DROP_IN).exists() {
             Self::new(Route::EtcdUnit, image)
-        } else if in_own_units.has_data {
-            with_own_units
+        } else if own_units_state.has_data {
+            own_units_host
         } else if manifest::path(manifest::ETCD).is_some() {
             Self::new(Route::Kubeadm, image)
         } else if let Some(record) = record {
             Self::new(record.route, image)
         } else {
-            with_own_units
+            own_units_host
         }
     }
 
@@ -62,13 +63,16 @@ impl Host {
     /// runs in its own units. In that case the sidecar's unit must also be installed.
     pub(crate) fn service(&self, server: Server) -> Result<&Service> {
         let read = match (self.route, server) {
-            (Route::OwnUnits, Server::Metastore) => self
-                .own_units
-                .get_or_init(|| Unit::read(SIDECAR).and_then(|_| Service::of_unit(CORE))),
-            (Route::Kubeadm, _) => {
-                self.etcd.get_or_init(|| Service::of_manifest(&Manifest::of(manifest::ETCD)?))
+            (Route::OwnUnits, Server::Metastore) => self.own_service.get_or_init(|| {
+                let _installed = Unit::read(SIDECAR)?;
+                Service::of_unit(CORE)
+            }),
+            (Route::Kubeadm, _) => self
+                .etcd_service
+                .get_or_init(|| Service::of_manifest(&Manifest::of(manifest::ETCD)?)),
+            (Route::OwnUnits, Server::Etcd) | (Route::EtcdUnit, _) => {
+                self.etcd_service.get_or_init(|| Service::of_unit(ETCD))
             }
-            _ => self.etcd.get_or_init(|| Service::of_unit(ETCD)),
         };
         read.as_ref().map_err(Clone::clone)
     }
@@ -95,7 +99,7 @@ impl Host {
 
     /// The state of a server on this host. If its settings cannot be read, it counts as having no
     /// data.
-    pub(crate) fn local(&self, server: Server) -> Result<Local> {
+    pub(crate) fn state_of(&self, server: Server) -> Result<Local> {
         let has_data = self.has_data(server);
         // This drop-in prevents `etcd.service` from starting.
         let is_retired = Path::new(RETIRED).exists();
@@ -137,7 +141,7 @@ impl Host {
     /// The server that runs on this host. If both run, it is metastore.
     pub(crate) fn running_server(&self) -> Result<Option<Server>> {
         for server in [Server::Metastore, Server::Etcd] {
-            if self.local(server)?.runs {
+            if self.state_of(server)?.runs {
                 return Ok(Some(server));
             }
         }
@@ -149,13 +153,7 @@ impl Host {
         let is_core = if self.route == Route::Kubeadm {
             self.runs_core(&Manifest::of(manifest::ETCD)?)
         } else {
-            // The running program takes precedence, because the drop-in may have been written while
-            // etcd was still running.
-            match fs::read_link(format!("/proc/{}/exe", systemd::property(ETCD, "MainPID")?)) {
-                Ok(program) if program.to_string_lossy().contains("metastore-core") => true,
-                Ok(program) if program.to_string_lossy().contains("etcd") => false,
-                _ => Path::new(DROP_IN).exists(),
-            }
+            is_core_in_etcd_unit()?
         };
         Ok(if is_core { Server::Metastore } else { Server::Etcd })
     }
@@ -201,10 +199,11 @@ impl Host {
                 systemctl(&["enable", "--now", "--no-block", CORE, SIDECAR])
             }
             (Route::Kubeadm, _) => pods::start(manifest::ETCD),
-            (route, _) => {
+            (Route::OwnUnits, Server::Etcd) | (Route::EtcdUnit, _) => {
+                // This undoes `retire_etcd`, whose drop-in prevents the unit from starting.
                 files::remove(Path::new(RETIRED))?;
                 systemctl(&["daemon-reload"])?;
-                if route == Route::OwnUnits {
+                if self.route == Route::OwnUnits {
                     systemctl(&["enable", ETCD])?;
                 }
                 systemctl(&["start", "--no-block", ETCD])
@@ -228,4 +227,15 @@ impl Host {
         }
         Ok(())
     }
+}
+
+/// Whether `etcd.service` runs core, or would run it. The running program takes precedence over the
+/// drop-in, because the drop-in may have been written while etcd was still running.
+fn is_core_in_etcd_unit() -> Result<bool> {
+    let pid = systemd::property(ETCD, "MainPID")?;
+    Ok(match fs::read_link(format!("/proc/{pid}/exe")) {
+        Ok(program) if program.to_string_lossy().contains("metastore-core") => true,
+        Ok(program) if program.to_string_lossy().contains("etcd") => false,
+        _ => Path::new(DROP_IN).exists(),
+    })
 }

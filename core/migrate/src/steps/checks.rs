@@ -17,7 +17,7 @@ use crate::rules::{EXPORT_FILE, Refusal, Server};
 /// is the directory that it has open. Edited settings could otherwise name a stale copy.
 pub(super) fn require_data_in_use(host: &Host, server: Server) -> Result<()> {
     let service = host.service(server)?;
-    let is_running = host.local(server)?.runs;
+    let is_running = host.state_of(server)?.runs;
     if server == Server::Etcd {
         return etcd_data::require_convertible(service, is_running);
     }

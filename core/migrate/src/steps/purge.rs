@@ -23,7 +23,7 @@ pub(crate) fn check() -> Result<()> {
         fail!("etcd has not been replaced by metastore's own units: {RETIRED} is missing");
     }
     let host = Host::new(Route::OwnUnits, None);
-    if !host.local(Server::Metastore)?.runs {
+    if !host.state_of(Server::Metastore)?.runs {
         fail!("metastore-core.service is not running");
     }
     let metastore = host.service(Server::Metastore)?;

@@ -40,7 +40,8 @@ pub(super) enum HashPurpose {
     Login(Origin),
 }
 
-/// Returns the hash that belongs to a password, or `None` if the password is wrong.
+/// Hashes a new password, or verifies the password of a login. Returns the hash, or `None` if the
+/// password is wrong.
 type Work = Box<dyn FnOnce() -> Option<Bytes> + Send>;
 
 struct Job {
@@ -148,9 +149,11 @@ impl Shared {
             if let Some(next) = queue.pop(Instant::now()) {
                 return Some(next);
             }
-            let resumes = queue.lanes.iter().filter_map(|lane| lane.paused_until).min();
-            match resumes {
-                Some(at) => _ = self.changed.wait_until(&mut queue, at),
+            let first_pause_end = queue.lanes.iter().filter_map(|lane| lane.paused_until).min();
+            match first_pause_end {
+                Some(at) => {
+                    self.changed.wait_until(&mut queue, at);
+                }
                 None => self.changed.wait(&mut queue),
             }
         }

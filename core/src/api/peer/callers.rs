@@ -2,16 +2,15 @@
 //!
 //! This member keeps its own connection (a *link*) to each other member, and each process has a
 //! random *boot id*. A caller is accepted if the link to the claimed member reaches a process with
-//! the caller's boot id. `domain/src/cluster/links/` contains the rules. This file also records the
-//! URLs that callers name.
+//! the caller's boot id. `domain/src/cluster/links/` contains the rules. A caller states its
+//! member id, boot id and peer URLs in a [`Hello`].
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use metastore_domain::cluster::links::Claim;
-use metastore_domain::cluster::member::{is_among, shares_place};
+use metastore_domain::cluster::member::shares_place;
 use metastore_messages::peer::{Hello, Introduction};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -38,6 +37,7 @@ pub(super) async fn verify<'c>(
             hello.from
         )));
     };
+    // A caller that listens on a wildcard address sends no `listen_address`.
     let address = hello.listen_address.parse().unwrap_or(source);
     let reached = timeout(RESPONSE_TIMEOUT, until_reached(context, hello, address)).await;
     reached.map_err(|_late| unreached_error(context, hello))?;
@@ -52,6 +52,7 @@ async fn until_reached(context: &Context, hello: &Hello, address: IpAddr) {
         if let Some(peer) = context.peers.get(hello.from) {
             if !is_announced {
                 is_announced = true;
+                // The link may dial that address, and ends its backoff to do so at once.
                 peer.called_from(address, &hello.peer_urls);
                 peer.arrived.notify_one();
             }
@@ -70,22 +71,28 @@ pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
 
 /// Records the caller's boot id and URLs, or returns `None` if the caller cannot be a member.
 ///
-/// An unknown caller is recorded only while this member has no leader. The caller may then be a
-/// leader that was added recently, and this member can learn of that addition only from it.
+/// A caller that is not in the member list is recorded only if this member already has a link for
+/// it, or has no leader. In the second case the caller may be a leader that was added recently, and
+/// this member can learn of that addition only from it.
 fn record_claim<'c>(context: &'c Context, hello: &Hello) -> Option<OpenCall<'c>> {
     let is_in_member_list = context.replica.status.members().iter().any(|it| it.id == hello.from);
-    let may_be_new = context.peers.get(hello.from).is_some()
-        || (!context.reaches_leader() && !hello.peer_urls.is_empty());
+    let has_link = context.peers.get(hello.from).is_some();
+    let may_be_new_leader = || !context.reaches_leader() && !hello.peer_urls.is_empty();
+    let may_be_member = is_in_member_list || has_link || may_be_new_leader();
+    let claims_id_of_callee = hello.from == hello.to;
+    if claims_id_of_callee || !may_be_member {
+        return None;
+    }
     let claim = Claim { boot: hello.boot, urls: hello.peer_urls.clone() };
-    let is_plausible = hello.from != hello.to && (is_in_member_list || may_be_new);
-    if is_plausible { context.peers.claim(hello.from, claim, is_in_member_list) } else { None }
+    context.peers.claim(hello.from, claim, is_in_member_list)
 }
 
-/// Builds the error for a caller that the link has not reached. That member logs it.
+/// Builds the error for a caller that the link has not reached. The caller logs it.
 fn unreached_error(context: &Context, hello: &Hello) -> Status {
     let peer = context.peers.get(hello.from);
     let urls = peer.as_ref().map(|it| it.urls.clone()).unwrap_or_default();
-    if shares_place(&urls, &hello.peer_urls) {
+    let dials_url_of_caller = shares_place(&urls, &hello.peer_urls);
+    if dials_url_of_caller {
         let why =
             peer.and_then(|it| it.link_failure()).unwrap_or("another process responds".to_owned());
         let urls = urls.join(",");
@@ -106,58 +113,26 @@ fn unreached_error(context: &Context, hello: &Hello) -> Status {
 /// entries and vote requests. If it still answers after the caller's handshake, the caller cannot
 /// be a restart of it.
 async fn check_not_duplicate(context: &Context, hello: &Hello) -> Result<(), Status> {
+    // A boot id of 0 is unknown, and proves nothing.
     let is_other_process = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
-    let linked =
-        context.peers.get(hello.from).filter(|it| it.is_linked() && is_other_process(it.boot()));
-    let Some(peer) = linked else { return Ok(()) };
+    let Some(peer) = context.peers.get(hello.from) else { return Ok(()) };
+    if !peer.is_linked() || !is_other_process(peer.boot()) {
+        return Ok(());
+    }
     let Some(mut client) = context.peers.client(hello.from) else { return Ok(()) };
     match call_with_timeout(RESPONSE_TIMEOUT, client.meet(Introduction::default())).await {
         Ok(response) if response.member_id == hello.from && is_other_process(response.boot) => {
-            let first = peer.urls.join(",");
-            let second = hello.peer_urls.join(",");
+            let linked_urls = peer.urls.join(",");
+            let caller_urls = hello.peer_urls.join(",");
             tracing::error!(
                 member = format!("{:x}", hello.from),
-                first,
-                second,
+                first = linked_urls,
+                second = caller_urls,
                 "two processes run as the same member, and the second one is refused; stop it, and \
                  never start a copy of a data directory"
             );
-            Err(peer_errors::duplicate(&first))
+            Err(peer_errors::duplicate(&linked_urls))
         }
         _ => Ok(()),
-    }
-}
-
-/// The URLs that the latest call to the peer port has named. A member without a configured peer URL
-/// uses them to check that it runs at the address that its cluster expects
-/// (`server/cluster/relocation.rs`). Callers repeat their calls, so only the latest call is kept.
-#[derive(Debug, Clone, Default)]
-pub struct LatestCall(watch::Sender<Call>);
-
-#[derive(Debug, Default)]
-pub(super) enum Call {
-    #[default]
-    None,
-    /// A `Meet`, with the `host:port` that the caller has dialled.
-    To(String),
-    /// A `Hello`, with the peer URLs of the caller.
-    From(Vec<String>),
-}
-
-impl LatestCall {
-    pub(super) fn record(&self, call: Call) {
-        self.0.send_replace(call);
-    }
-
-    /// Returns when a call has arrived at one of the URLs `own`, or from a member at one of
-    /// `others`.
-    pub async fn wait_for(&self, own: &[String], others: &[String]) {
-        let is_expected = |call: &Call| match call {
-            Call::None => false,
-            Call::To(dialled) => is_among(dialled, own),
-            Call::From(urls) => shares_place(urls, others),
-        };
-        // This fails only without a sender, and `self` is one.
-        drop(self.0.subscribe().wait_for(is_expected).await);
     }
 }

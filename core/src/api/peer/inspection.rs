@@ -42,6 +42,7 @@ pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspectio
         max_request_bytes: settings.limits.max_request_bytes as u64,
         max_txn_ops: settings.limits.max_txn_ops as u64,
         forwarded_after: forwarded.after,
+        // This is a bitmap of the source's revisions that this member's forwarded writes caused.
         forwarded: forwarded.words.into_iter().collect(),
         unanswered_keys: forwarded.unanswered.into_iter().collect(),
         forwarded_age_ms: forwarded.age_ms,
@@ -101,7 +102,7 @@ fn login_warnings(settings: &Settings, users: &Tables) -> impl Iterator<Item = S
     let has_certificate_users = has_certificate
         && (follow.login.is_none() || users.users().any(|(_, user)| user.password.is_none()));
     let cannot_sign_tokens = settings.auth.jwt.as_ref().is_some_and(|jwt| jwt.priv_key.is_none());
-    let findings = [
+    let conditions_and_warnings = [
         (
             settings.auth.root_password.is_some() && users.user(ROOT).is_none(),
             ROOT_PASSWORD_LOCKS_OUT,
@@ -121,5 +122,5 @@ fn login_warnings(settings: &Settings, users: &Tables) -> impl Iterator<Item = S
             "METASTORE_AUTH_TOKEN has no priv-key, so no client can log in with a password there",
         ),
     ];
-    findings.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned())
+    conditions_and_warnings.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned())
 }

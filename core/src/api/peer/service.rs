@@ -29,7 +29,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::callers::{self, Call, LatestCall};
+use super::callers;
+use super::latest_call::{Call, LatestCall};
 use super::packet_streams::{self, PacketStreams};
 use super::snapshot::Transfers;
 use super::{hashes, inspection, introduction, snapshot_checks};

@@ -7,33 +7,33 @@ use metastore_settings::{PrefixQuota, QuotaSettings};
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts};
 
-use super::metrics::{self, Gauge};
+use super::metrics::{self, GaugeDefinition};
 use crate::clock;
 use crate::replica::{ListedQuota, MemberStatus, QuotaDefinition};
 
 const LABELS: [&str; 2] = ["prefix", "trial"];
-const GAUGES: [Gauge<pb::PrefixQuota>; 5] = [
-    Gauge {
+const GAUGES: [GaugeDefinition<pb::PrefixQuota>; 5] = [
+    GaugeDefinition {
         name: "metastore_prefix_quota_used_bytes",
         help: "Bytes of the live keys with the prefix.",
         value: |quota| Some(quota.used_bytes? as f64),
     },
-    Gauge {
+    GaugeDefinition {
         name: "metastore_prefix_quota_used_keys",
         help: "Live keys with the prefix.",
         value: |quota| Some(quota.used_keys? as f64),
     },
-    Gauge {
+    GaugeDefinition {
         name: "metastore_prefix_quota_limit_bytes",
         help: "The prefix's quota in bytes.",
         value: |quota| Some(quota.limit_bytes? as f64),
     },
-    Gauge {
+    GaugeDefinition {
         name: "metastore_prefix_quota_limit_keys",
         help: "The prefix's quota in keys.",
         value: |quota| Some(quota.limit_keys? as f64),
     },
-    Gauge {
+    GaugeDefinition {
         name: "metastore_prefix_quota_measured",
         help: "1 after the scan of the prefix. Until then, its quota is not enforced.",
         value: |quota| Some(quota.used_keys.is_some().into()),

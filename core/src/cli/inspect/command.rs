@@ -12,10 +12,11 @@ use metastore_settings::{USAGE_DEPTH_MAX, unescaped_key};
 
 use super::document::Document;
 use super::text::text;
+use crate::cli::execution::{run_command, warn};
 use crate::cli::output::print_result;
 use crate::cli::progress::with_progress;
-use crate::cli::restore::{SourceArguments, run_command, warn};
 use crate::cli::scratch::{default_directory, temporary_for};
+use crate::cli::source_arguments::SourceArguments;
 
 #[derive(Debug, PartialEq, Eq, Args)]
 pub(crate) struct Inspect {

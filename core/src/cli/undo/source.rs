@@ -8,8 +8,8 @@ use metastore_domain::{Fault, FaultKind};
 use metastore_settings::Settings;
 
 use super::arguments::{CommandWords, Undo};
-use crate::cli::restore::SourceArguments;
 use crate::cli::scratch;
+use crate::cli::source_arguments::SourceArguments;
 
 impl Undo {
     /// Returns the directory to which a source is copied: `--scratch`, or else the default.

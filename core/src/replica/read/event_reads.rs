@@ -37,7 +37,7 @@ impl Reader {
         hold: Option<&Hold>,
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
     ) -> Result<(Vec<Event>, i64), Unreadable> {
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             let compacted = match hold {
                 Some(hold) => hold.compacted(),
                 None => rows.state()?.compacted,
@@ -82,7 +82,7 @@ impl Reader {
         bytes_max: usize,
         wanted: &mut dyn FnMut(&EventRow<'_>) -> Wanted,
     ) -> Result<(Vec<Event>, Option<Revision>), Unreadable> {
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             let Some(LoggedSlice { logged, next }) =
                 read_slice(rows, from, last, bytes_max, wanted)?
             else {
@@ -162,7 +162,7 @@ impl Reader {
             let Some(previous) = event.previous.take() else { continue };
             let whole = rows.whole(previous);
             let whole = whole.map_err(|fault| self.compacted_or_fault(event.at.main, fault));
-            event.previous = self.report(whole).ok();
+            event.previous = self.report_fault(whole).ok();
         }
         events
     }

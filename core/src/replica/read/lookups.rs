@@ -42,18 +42,18 @@ impl Reader {
             Ok(keys.pop())
         };
         let granted_or_denied =
-            self.report(self.status.auth().check(caller, request, &first_key))?;
+            self.report_fault(self.status.auth().check(caller, request, &first_key))?;
         granted_or_denied.map_err(|denial| Rejection::Auth(denial).into())
     }
 
     /// The stored token with this hash. Only etcd's "simple" tokens are stored, and JWTs are not.
     pub fn token(&self, hash: &TokenHash) -> Result<Option<Token>, Fault> {
-        self.report(users::token(self.store.engine().newest(), hash))
+        self.report_fault(users::token(self.store.engine().newest(), hash))
     }
 
     /// The number of changes of users and roles, and a checksum of their stored rows.
     pub fn auth_digest(&self) -> Result<users::Digest, Fault> {
-        self.report(users::digest(self.store.engine().snapshot().as_ref()))
+        self.report_fault(users::digest(self.store.engine().snapshot().as_ref()))
     }
 
     /// On a standby, passes `part` of the source's next revision to `condenser`, together with the
@@ -63,18 +63,18 @@ impl Reader {
         // Large values are stored apart from their versions. Without this guard, entries of another
         // leader could replace and compact such a value during the read.
         let _kept = self.keep();
-        self.report(self.store.at_one_moment(|rows| condenser.add(rows, part)))
+        self.report_fault(self.store.at_one_moment(|rows| condenser.add(rows, part)))
     }
 
     /// The first key that a client has changed at `revision`, if the history shows one.
     pub fn key_written_at(&self, revision: i64) -> Result<Option<Bytes>, Fault> {
-        self.report(self.store.at_one_moment(|rows| key_written_at(rows, revision)))
+        self.report_fault(self.store.at_one_moment(|rows| key_written_at(rows, revision)))
     }
 
     /// The keys of the last change and of the last put; none without history. A standby
     /// compares these keys with its source, to verify that both have the same history.
     pub fn last_written_keys(&self) -> Result<Vec<Bytes>, Fault> {
-        self.report(self.store.at_one_moment(last_written_keys))
+        self.report_fault(self.store.at_one_moment(last_written_keys))
     }
 
     /// Reads one page of the keys of `scope` at `revision` for `undo`, starting at the key `from`.
@@ -113,7 +113,7 @@ impl Reader {
     /// Whether `range` has so few keys that a serving thread may read them itself.
     pub fn is_short_queue(&self, range: &KeyRange) -> Result<bool, Fault> {
         let mut cost_left = SHORT_QUEUE_COST;
-        self.report(self.store.newest().scan(range, Detail::Heads, &mut |row| {
+        self.report_fault(self.store.newest().scan(range, Detail::Heads, &mut |row| {
             cost_left = cost_left.saturating_sub(row.key.len() + COST_PER_KEY);
             if cost_left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         }))?;
@@ -123,7 +123,7 @@ impl Reader {
     /// The key of `range` with the lowest create revision. Reads every key of the range.
     pub fn first_in_queue(&self, range: &KeyRange) -> Result<Option<Place>, Fault> {
         let mut first: Option<Place> = None;
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             rows.scan(range, Detail::Heads, &mut |row| {
                 let create = row.fields().create;
                 // The keys come in ascending order, so the smallest key wins if several have the
@@ -140,7 +140,7 @@ impl Reader {
     /// The oldest keys of `range` that fit into `bytes_max`, and the revision of the read. Reads
     /// every key of the range.
     pub fn queue(&self, range: &KeyRange, bytes_max: usize) -> Result<(Queue, i64), Fault> {
-        self.report(self.store.at_one_moment(|rows| {
+        self.report_fault(self.store.at_one_moment(|rows| {
             let mut queue = Queue::default();
             rows.scan(range, Detail::Heads, &mut |row| {
                 queue.insert(row.key, row.fields().create, bytes_max);

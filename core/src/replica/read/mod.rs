@@ -7,6 +7,7 @@ mod event_reads;
 pub(super) mod log_reads;
 pub(super) mod long_events;
 mod lookups;
+mod page_counts;
 pub mod preloads;
 mod reader;
 pub(super) mod slices;

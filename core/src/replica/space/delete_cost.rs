@@ -15,6 +15,8 @@ use crate::store::Store;
 
 /// Keys of a lease that are read at once.
 const KEYS_AT_ONCE: usize = 1000;
+/// For callers of [`of_lease`] that have nothing to do before each read.
+const NO_CALLBACK: &dyn Fn() = &|| {};
 
 /// The bytes that a command needs for its deletes. For a transaction, the branch that needs more
 /// counts. Stops counting and returns `None` as soon as the bytes exceed `bytes_max`.
@@ -27,7 +29,7 @@ pub(super) fn of_command(
         Command::DeleteRange(delete) => of_range(store, &delete.range, bytes_max),
         Command::Txn(txn) => of_txn(store, txn, bytes_max),
         Command::LeaseRevoke { id, .. } => {
-            let fitting = of_lease(store, *id, bytes_max, &|| {})?;
+            let fitting = of_lease(store, *id, bytes_max, NO_CALLBACK)?;
             Ok(fitting.is_all.then_some(fitting.bytes))
         }
         Command::Follow(follow) => of_changes(store, follow.changes(), bytes_max),
@@ -57,7 +59,7 @@ fn of_changes(store: &Store, changes: &[KeyChange], bytes_max: u64) -> Result<Op
                 of_range(store, &KeyRange::spanning(first, &last), bytes_max - bytes)?
             }
             KeyChange::DeleteLeased { lease, count } => {
-                let fitting = of_lease(store, lease, bytes_max - bytes, &|| {})?;
+                let fitting = of_lease(store, lease, bytes_max - bytes, NO_CALLBACK)?;
                 // The change deletes only `count` keys of the lease, so only these have to fit.
                 (fitting.is_all || fitting.keys >= count).then_some(fitting.bytes)
             }

@@ -32,7 +32,8 @@ fn other_members(settings: &Settings) -> Vec<ListedMember> {
     listed
 }
 
-/// Asks the other listed members whether they have data.
+/// Asks the other listed members whether they have data. Each answer is keyed by the position of
+/// its member in [`other_members`].
 pub(crate) async fn ask_others(settings: &Settings) -> Siblings {
     let answers = join_all(other_members(settings).iter().map(ask)).await;
     (0..).zip(answers).collect()
@@ -90,7 +91,7 @@ pub(crate) fn name_members(opening: &Opening) -> Result<(), Fault> {
     let own = Member { id: identity.member_id, name: name.clone(), peer_urls, ..Member::default() };
     // The other members are added as learners, so that they do not count towards the quorum before
     // they have the data. The leader promotes them.
-    let announced =
+    let learners =
         other_members(settings).into_iter().map(|ListedMember { peer_urls, .. }| Member {
             id: random_id(),
             peer_urls,
@@ -100,7 +101,7 @@ pub(crate) fn name_members(opening: &Opening) -> Result<(), Fault> {
         });
     let (store, _log) = open::open_parts(opening)?;
     let mut batch = Batch::default();
-    replace_members(&mut batch, &store.recover()?.machine, announced.chain([own]).collect());
+    replace_members(&mut batch, &store.recover()?.machine, learners.chain([own]).collect());
     store.engine().write(&batch)?;
     store.engine().flush()?;
     tracing::info!(

@@ -18,6 +18,8 @@ use crate::api::worker::level_check::Unready;
 use crate::api::{AS_MEMBER, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
+/// The member's status contains what the member waits for. This value clears that text.
+const NOT_WAITING: &str = "";
 /// What messages call the features of [`LEVEL_AUTH`].
 const AUTH_FEATURES: &str = "users and roles";
 
@@ -27,8 +29,8 @@ const AUTH_FEATURES: &str = "users and roles";
 /// If some members run a release without auth, this returns at once, and creates the user after the
 /// upgrade. Those members serve every client anyway, and waiting would block the rollout.
 pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
-    let status = &worker.context.replica.status;
-    if status.is_standby() {
+    let member_status = &worker.context.replica.status;
+    if member_status.is_standby() {
         tracing::info!("METASTORE_ROOT_PASSWORD has no effect while this cluster is a standby");
         if !has_root(worker) {
             tracing::warn!("{ROOT_PASSWORD_LOCKS_OUT}");
@@ -41,20 +43,20 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
                 let why = older.explain(AUTH_FEATURES);
                 tracing::warn!("METASTORE_ROOT_PASSWORD takes effect later: {why}");
                 tokio::spawn(add_root_after_upgrade(Arc::clone(worker), password));
-                status.set_waiting("");
+                member_status.set_waiting(NOT_WAITING);
                 return;
             }
             Err(unknown) => unknown.explain(AUTH_FEATURES),
             Ok(()) => match add_root(worker, &password).await {
                 Ok(()) => break,
-                Err(status) => status.message().to_owned(),
+                Err(error) => error.message().to_owned(),
             },
         };
-        status.set_waiting(&format!("it turns auth on before it serves: {why}"));
+        member_status.set_waiting(&format!("it turns auth on before it serves: {why}"));
         sleep(RETRY).await;
     }
-    status.set_waiting("");
-    if !status.auth().is_enabled() {
+    member_status.set_waiting(NOT_WAITING);
+    if !member_status.auth().is_enabled() {
         tracing::warn!(
             "auth is off, and METASTORE_ROOT_PASSWORD has no effect because the user root exists; \
              run: etcdctl auth enable"

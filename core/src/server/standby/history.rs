@@ -65,13 +65,13 @@ impl HistoryTasks {
     }
 
     /// Brings the next comparison forward. A new connection may have reached a restored source.
-    pub(super) fn hasten(&self) {
+    pub(super) fn hasten_comparison(&self) {
         self.next_comparison.set(self.hastened_comparison.get());
     }
 
     /// Waits until the next comparison is due, performs it, and records a new result through raft.
     ///
-    /// `repeat` in `thread.rs` calls this in a loop, and sleeps for the returned duration. That is
+    /// `repeat` in `follow.rs` calls this in a loop, and sleeps for the returned duration. That is
     /// zero, because this function keeps its own schedule, or endless if comparisons are disabled.
     pub(super) async fn compare(&self, session: &Session<'_>) -> Result<Duration, Failure> {
         let interval = session.context.settings().follow.check_interval;

@@ -108,13 +108,13 @@ fn spawn(
 
     let reloads = ReloadMetrics::default();
     spawner.families.extend(reloads.families());
-    let log_level = Box::new(move |level| verbosity.set(level));
+    let set_log_level = Box::new(move |level| verbosity.set(level));
     let reloader = Reloader {
         current: settings,
-        read: read_environment,
+        read_environment,
         hangup,
         tunable_sender,
-        log_level,
+        set_log_level,
         warnings: warnings_at_start,
         warnings_sender,
         core_settings_sender,

@@ -33,6 +33,16 @@ use crate::log_throttle::LogThrottle;
 /// The longest name of a new user.
 pub(super) const NAME_BYTES_MAX: usize = 1024;
 
+/// Logins are spread over this many queues by user name, so a flood of logins delays few other
+/// users. A login waits in its queue for at most the request timeout.
+const QUEUES: usize = 16;
+static IN_FLIGHT: [Semaphore; QUEUES] =
+    [const { Semaphore::const_new(LOGINS_IN_FLIGHT_MAX) }; QUEUES];
+static EVICTION_WARNINGS: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
+/// How often a login tries to issue a token. If an earlier release has left a user with the maximum
+/// number of tokens, a concurrent login can evict the new token at once.
+const ATTEMPTS: usize = 3;
+
 /// If auth is disabled, this fails with etcd's error for that case, upon which clients continue
 /// without a token.
 pub async fn authenticate(
@@ -40,13 +50,13 @@ pub async fn authenticate(
     request: pb::AuthenticateRequest,
 ) -> Result<EncodedResponse, Status> {
     let (name, password) = truncated_credentials(request);
-    let issued_at = check_password(&call, &name, password).await?;
+    let auth_revision = check_password(&call, &name, password).await?;
     let context = &call.worker.context;
     let token = match &context.auth.jwt {
         Some(jwt) => {
-            jwt.sign(&name, issued_at, clock::unix_ms() / 1000).ok_or(status::VERIFY_ONLY)?
+            jwt.sign(&name, auth_revision, clock::unix_ms() / 1000).ok_or(status::VERIFY_ONLY)?
         }
-        None => issue_token(&call, name, issued_at).await?,
+        None => issue_token(&call, name, auth_revision).await?,
     };
     Ok(EncodedResponse::of(&pb::AuthenticateResponse { header: Some(header::now(context)), token }))
 }
@@ -98,18 +108,8 @@ async fn check_password(call: &Call, name: &str, password: String) -> Result<u64
     }
 }
 
-/// Logins are spread over this many queues by user name, so a flood of logins delays few other
-/// users. A login waits in its queue for at most the request timeout.
-const QUEUES: usize = 16;
-static IN_FLIGHT: [Semaphore; QUEUES] =
-    [const { Semaphore::const_new(LOGINS_IN_FLIGHT_MAX) }; QUEUES];
-static WARNINGS: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
-/// How often a login tries to issue a token. If an earlier release has left a user with the maximum
-/// number of tokens, a concurrent login can evict the new token at once.
-const ATTEMPTS: usize = 3;
-
 /// Generates a simple token, and waits until its hash is replicated.
-async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String, Status> {
+async fn issue_token(call: &Call, user: String, auth_revision: u64) -> Result<String, Status> {
     let queue = IN_FLIGHT.get(crc32c::crc32c(user.as_bytes()) as usize % QUEUES);
     let queue = queue.ok_or_else(status::unexpected)?;
     let permit = timeout(call.worker.context.request_timeout(), queue.acquire()).await;
@@ -122,7 +122,7 @@ async fn issue_token(call: &Call, user: String, issued_at: u64) -> Result<String
         // The task owns the permit until it ends.
         let _permit = permit;
         for _attempt in 0..ATTEMPTS {
-            if let Some(token) = try_issue_token(&worker, &record, &user, issued_at).await? {
+            if let Some(token) = try_issue_token(&worker, &record, &user, auth_revision).await? {
                 return Ok(token);
             }
         }
@@ -137,11 +137,15 @@ async fn try_issue_token(
     worker: &Worker,
     record: &CallRecord,
     user: &str,
-    issued_at: u64,
+    auth_revision: u64,
 ) -> Result<Option<String>, Status> {
     let token = simple::generate();
     let hash = simple::hash(token.as_bytes()).ok_or_else(status::unexpected)?;
-    let command = Command::Tokens(TokenChange::Issue { hash, user: user.to_owned(), issued_at });
+    let command = Command::Tokens(TokenChange::Issue {
+        hash,
+        user: user.to_owned(),
+        issued_at: auth_revision,
+    });
     let options = ProposeOptions::for_call(record, Caller::Member);
     let Response::Evictions(evictions) = worker.propose(command, options).await?.response else {
         // No token needs to be evicted.
@@ -163,7 +167,7 @@ async fn evict(worker: &Worker, user: &str, Evictions { due, has_forced_one }: E
     let evicted = &worker.context.telemetry.metrics.auth_tokens_evicted;
     // `has_forced_one` means that issuing the token has itself ended another one.
     evicted.inc_by(ended as u64 + u64::from(has_forced_one));
-    if WARNINGS.allow(clock::monotonic_ms()).is_some() {
+    if EVICTION_WARNINGS.allow(clock::monotonic_ms()).is_some() {
         tracing::warn!(
             user,
             total = evicted.get(),

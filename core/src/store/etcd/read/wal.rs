@@ -20,9 +20,11 @@ const HARD_STATE: i64 = 3;
 /// The first record of a file. It carries the checksum over from the previous file.
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
+
 /// The kind of an entry that changes the members.
 const CONF_CHANGE: i32 = 1;
-// Kinds of such a change.
+
+// The kinds of a `ConfChange`.
 const ADD_VOTER: i32 = 0;
 const REMOVE: i32 = 1;
 const ADD_LEARNER: i32 = 3;
@@ -196,7 +198,8 @@ impl Tail {
         Some(())
     }
 
-    /// Updates `added` and `removed` if `entry` changes the members.
+    /// Updates `added` and `removed` if `entry` changes the members. To bound their memory, all
+    /// changes are ignored once [`IDS_MAX`] members were added.
     fn note_members(&mut self, entry: &Entry) {
         if entry.index <= self.applied || self.added.len() >= IDS_MAX {
             return;
@@ -238,8 +241,8 @@ fn read_up_to(file: &mut dyn Read, len: u64) -> io::Result<Vec<u8>> {
 
 /// Whether `frame`, which lies at `offset`, has only zeros in one of the sectors that it touches.
 fn has_empty_sector(frame: &[u8], offset: u64) -> bool {
-    let first = (SECTOR_BYTES - offset % SECTOR_BYTES) as usize;
-    let (first, rest) = frame.split_at(first.min(frame.len()));
+    let first_sector_bytes = (SECTOR_BYTES - offset % SECTOR_BYTES) as usize;
+    let (first, rest) = frame.split_at(first_sector_bytes.min(frame.len()));
     let mut sectors = [first].into_iter().chain(rest.chunks(SECTOR_BYTES as usize));
     sectors.any(|sector| sector.iter().all(|byte| *byte == 0))
 }

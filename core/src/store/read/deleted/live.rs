@@ -33,7 +33,9 @@ impl<'r> Live<'r> {
         let Self { reads, gaps, .. } = self;
         // Most ranges have no gap at any revision. They get a plain cursor, which saves reading the
         // revision of `reads`.
-        let Some(gaps) = gaps.filter(|gaps| gaps.first(order, range, i64::MAX).is_some()) else {
+        let any_revision = i64::MAX;
+        let Some(gaps) = gaps.filter(|gaps| gaps.first(order, range, any_revision).is_some())
+        else {
             return self.open(order, range);
         };
         let revision = StateRow::read(reads)?.revision;
@@ -78,7 +80,7 @@ impl Pieces<'_> {
         while self.row().is_none()
             && let Some(rest) = self.rest.take()
         {
-            let (piece, rest) = match self.gaps.first(self.order, &rest, self.revision) {
+            let (piece, after_gap) = match self.gaps.first(self.order, &rest, self.revision) {
                 None => (Some(rest), None),
                 Some(gap) => {
                     let lower = part_below(&rest, gap.start());
@@ -86,7 +88,7 @@ impl Pieces<'_> {
                     if self.order == Order::Ascending { (lower, upper) } else { (upper, lower) }
                 }
             };
-            self.rest = rest;
+            self.rest = after_gap;
             self.piece = None;
             if let Some(piece) = piece {
                 self.open_piece(&piece)?;

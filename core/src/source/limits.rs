@@ -18,8 +18,8 @@ use super::client::{ANY_KEY, SourceClient, TIMEOUT};
 use super::raw;
 use crate::rpc::connect;
 
-/// A limit is found by sending a request that exceeds a given size. Sizes above these two bounds
-/// are not tried.
+/// A limit is found by sending a request with more than a given number of bytes or operations.
+/// Numbers above these two bounds are not tried.
 const PROBE_BYTES_MAX: usize = 32 << 20;
 const PROBE_OPERATIONS_MAX: usize = 1 << 16;
 /// An HTTP response is read up to this size. etcd's metrics take a quarter of a MiB.
@@ -66,6 +66,7 @@ impl SourceClient {
             return false;
         }
         let padded = PaddedRange { key: ANY_KEY, serializable: true, padding: vec![0; bytes] };
+        // The generated client cannot send an unknown field, so the request is sent as raw bytes.
         let send = async |channel, request: tonic::Request<Bytes>| {
             let (metadata, _extensions, framed) = request.into_parts();
             let mut body = raw::send(channel, "/etcdserverpb.KV/Range", metadata, framed).await?;
@@ -79,9 +80,9 @@ impl SourceClient {
         if operations > PROBE_OPERATIONS_MAX {
             return false;
         }
-        let compare = vec![pb::Compare { key: ANY_KEY, ..<_>::default() }; operations + 1];
+        let compare = vec![pb::Compare { key: ANY_KEY, ..Default::default() }; operations + 1];
         let send = async |channel, request| KvClient::new(channel).txn(request).await;
-        self.call(TIMEOUT, pb::TxnRequest { compare, ..<_>::default() }, send).await.is_ok()
+        self.call(TIMEOUT, pb::TxnRequest { compare, ..Default::default() }, send).await.is_ok()
     }
 
     /// Whether the source serves the v2 API, and either lists keys there or refuses the list
@@ -96,8 +97,9 @@ impl SourceClient {
     /// Fetches `path` with an HTTP GET. Returns `None` after any failure or a timeout.
     async fn fetch_page(&self, path: &'static str) -> Option<Response<String>> {
         let reading = async {
-            let mut connection = JoinSet::new();
-            let (head, mut body) = self.send_get(path, &mut connection).await?.into_parts();
+            // Dropping this set ends the task that drives an HTTP/1 connection.
+            let mut tasks = JoinSet::new();
+            let (head, mut body) = self.send_get(path, &mut tasks).await?.into_parts();
             let mut text = Vec::new();
             while text.len() < PAGE_BYTES_MAX
                 && let Some(frame) = body.frame().await

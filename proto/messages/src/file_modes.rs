@@ -44,7 +44,8 @@ pub fn open_umask() {
     umask(Mode::from_raw_mode(0o022));
 }
 
-/// Gives a new socket the mode that it would have without [`restrict_umask`].
+/// Gives a new socket the mode that it would have without [`restrict_umask`]. As in etcd, the
+/// umask with which the process was started then determines who can connect.
 pub fn follow_inherited_umask(socket: &Path) -> io::Result<()> {
     let Some(inherited) = INHERITED.get() else { return Ok(()) };
     fs::set_permissions(socket, Permissions::from_mode(0o777 & !inherited))
@@ -58,14 +59,14 @@ pub fn is_private_to_another_user(directory: &Path) -> bool {
 }
 
 /// If this process runs as root, creates a missing directory and gives it to an ordinary user. That
-/// user is the owner of the parent directory or, if root owns the parent, the owner of `like`. Does
-/// nothing if root owns both, or if the parent is not a directory.
-pub fn create_for_owner(directory: &Path, like: &Path) -> io::Result<()> {
+/// user is the owner of the parent directory or, if root owns the parent, the owner of
+/// `fallback`. Does nothing if root owns both, or if the parent is not a directory.
+pub fn create_for_owner(directory: &Path, fallback: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent() else { return Ok(()) };
     if !parent.is_dir() || !geteuid().is_root() || directory.exists() {
         return Ok(());
     }
-    let mut owners = [parent, like].into_iter().filter_map(|it| it.metadata().ok());
+    let mut owners = [parent, fallback].into_iter().filter_map(|it| it.metadata().ok());
     let Some(owner) = owners.find(|it| it.uid() != 0) else { return Ok(()) };
     fs::DirBuilder::new().mode(0o700).create(directory)?;
     std::os::unix::fs::lchown(directory, Some(owner.uid()), Some(owner.gid()))
@@ -78,7 +79,8 @@ pub fn deny(path: &Path, bits: u32) -> io::Result<()> {
 }
 
 /// Removes all permissions of other users from a file, or from a directory and its contents. Leaves
-/// symbolic links and their targets alone. Continues after an error, and returns the first one.
+/// symbolic links and their targets alone. If an entry fails, the others are still processed, and
+/// the first error is returned. If a directory cannot be listed, its remaining entries are skipped.
 pub fn deny_others_below(path: &Path) -> io::Result<()> {
     ignore_not_found(deny_others_below_existing(path))
 }

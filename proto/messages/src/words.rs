@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Three digits and a binary unit, rounded down: `1.24 GiB`.
+/// At least three digits and a binary unit, rounded down: `1.24 GiB`, `1023 KiB`. Below 1 KiB, the
+/// exact number: `12 B`.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if count < 1024 {
@@ -11,7 +12,7 @@ pub fn bytes(count: u64) -> String {
     let mut unit = "B";
     let mut hundredths = u128::from(count) * 100;
     for larger in UNITS {
-        if hundredths < 102_400 {
+        if hundredths < 1024 * 100 {
             break;
         }
         unit = larger;

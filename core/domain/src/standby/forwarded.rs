@@ -1,5 +1,5 @@
-//! Records which of the source's recent revisions a member of a standby has caused, by forwarding a
-//! client's write to the source.
+//! A member of a standby forwards its clients' writes to the source. This module records which of
+//! the source's recent revisions those writes have created.
 //!
 //! Before a take-over, the records of all members are merged. A revision that no member has caused
 //! comes from an expired lease, or from a client that still writes directly to the source.
@@ -61,6 +61,7 @@ const fn bit_of(revision: i64) -> u64 {
 }
 
 impl Forwarded {
+    /// Adds a sample of the source's revision, and drops the samples that are no longer needed.
     pub fn note_source_revision(&mut self, now_ms: i64, revision: i64) {
         self.samples.push_back(Sample { at_ms: now_ms, revision, unanswered: BTreeSet::new() });
         // The newest sample before the window stays, and marks its beginning.
@@ -68,17 +69,16 @@ impl Forwarded {
             sample.at_ms <= now_ms - WINDOW_MS
                 || sample.revision < revision.saturating_sub(REVISIONS_MAX)
         };
-        while self.samples.get(1).is_some_and(is_before_window)
-            || self.unanswered_count() >= UNANSWERED_MAX
-        {
+        while self.samples.get(1).is_some_and(is_before_window) || self.has_too_many_unanswered() {
             self.samples.pop_front();
         }
     }
 
-    fn unanswered_count(&self) -> usize {
-        self.samples.iter().map(|sample| sample.unanswered.len()).sum()
+    fn has_too_many_unanswered(&self) -> bool {
+        self.samples.iter().map(|sample| sample.unanswered.len()).sum::<usize>() >= UNANSWERED_MAX
     }
 
+    /// Records that a forwarded write has created `revision` at the source.
     pub fn note_write(&mut self, revision: i64) {
         *self.words.entry(word_of(revision)).or_default() |= bit_of(revision);
         if self.words.len() > WORDS_MAX {
@@ -86,6 +86,7 @@ impl Forwarded {
         }
     }
 
+    /// Records a forwarded write to which the source has not responded, so its revision is unknown.
     pub fn note_unanswered(&mut self, key_hash: u32) {
         if let Some(newest) = self.samples.back_mut()
             && newest.unanswered.len() < UNANSWERED_MAX
@@ -117,13 +118,11 @@ impl Record {
     /// Combines two records. The result covers only the period that both cover, except that a
     /// member that has never reached the source does not restrict the period.
     pub fn merge(mut self, other: Self) -> Self {
-        if other.after != NEVER_REACHED {
-            self.age_ms = if self.after == NEVER_REACHED {
-                other.age_ms
-            } else {
-                self.age_ms.min(other.age_ms)
-            };
-        }
+        self.age_ms = match (self.after, other.after) {
+            (_, NEVER_REACHED) => self.age_ms,
+            (NEVER_REACHED, _) => other.age_ms,
+            _ => self.age_ms.min(other.age_ms),
+        };
         self.after = self.after.max(other.after);
         for (word, bits) in other.words {
             *self.words.entry(word).or_default() |= bits;

@@ -51,9 +51,11 @@ impl Validation {
     /// The errors in the settings alone. Errors that depend on the contents of the data directory
     /// are left out, because the data may not be in place yet.
     pub(crate) fn errors_of_settings(&self) -> impl Iterator<Item = &Finding> {
-        self.errors.iter().filter(|error| {
-            error.variable != DATA_DIR && error.variable != "METASTORE_INITIAL_CLUSTER_STATE"
-        })
+        // The cluster state is blamed if the data directory is empty and there is nobody to join.
+        const DEPEND_ON_DATA: [&str; 2] = [DATA_DIR, "METASTORE_INITIAL_CLUSTER_STATE"];
+        self.errors
+            .iter()
+            .filter(|error| !DEPEND_ON_DATA.iter().any(|name| error.variable == *name))
     }
 
     pub(crate) fn errors_of_data(&self) -> impl Iterator<Item = &Finding> {
@@ -112,7 +114,9 @@ impl Service {
         let Review { settings, errors, warnings } =
             input.review(|path| read_file(&invocation.directory.join(path)));
         let affects_data_dir = |error: &&Finding| {
-            ["METASTORE_CONFIG_FILE", "METASTORE_ENV_FILE", DATA_DIR].contains(&&*error.variable)
+            ["METASTORE_CONFIG_FILE", "METASTORE_ENV_FILE", DATA_DIR]
+                .iter()
+                .any(|name| error.variable == *name)
         };
         if let Some(error) = errors.iter().find(affects_data_dir) {
             fail!("cannot determine the data directory of {label}: {error}");
@@ -140,7 +144,8 @@ impl Service {
         let path = self.absolute(self.settings.etcd_wal_dir.as_ref()?);
         // An explicit `member/wal` counts as the default, because it moves together with `member`.
         // Only the data directory is resolved, since `member` may already have been renamed.
-        let data = path.ancestors().nth(2).and_then(|data| data.canonicalize().ok());
+        let above_member = path.parent().and_then(Path::parent);
+        let data = above_member.and_then(|data| data.canonicalize().ok());
         let is_usual = path.ends_with("member/wal") && data.as_ref() == Some(&self.data);
         (!is_usual).then_some(path)
     }
@@ -184,12 +189,13 @@ impl Service {
         Ok(())
     }
 
-    /// Makes this service's user the owner of `path`, and of all below it.
+    /// Makes this service's user the owner of `path`, and of all below it. For a Pod, that is the
+    /// owner of the data directory.
     pub(crate) fn take_ownership(&self, path: &Path) -> Result<()> {
-        let owner = match &self.unit {
+        let owner_argument = match &self.unit {
             Some(unit) => format!("{}:{}", unit.user, output_of("id", &["-g", &unit.user])?.trim()),
             None => format!("--reference={}", self.data.display()),
         };
-        output(programs::command("chown", &["-R", &owner])?.arg(path)).map(drop)
+        output(programs::command("chown", &["-R", &owner_argument])?.arg(path)).map(drop)
     }
 }

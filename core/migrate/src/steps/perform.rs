@@ -2,6 +2,9 @@
 //!
 //! `Direction::In` moves from etcd to metastore, and `Direction::Out` moves back. The *converter*
 //! is the one member whose data is converted or exported.
+//!
+//! The *record* is this host's file with the progress of the migration. An action that only adds
+//! details to it does so in memory, and the `Action::Record` that follows saves them.
 
 use std::path::Path;
 
@@ -15,7 +18,7 @@ use crate::host::programs::{self, Progress, wait_until};
 use crate::host::{Host, manifest, pods, records};
 use crate::output::say;
 use crate::rules::{
-    Action, Direction, EXPORT_FILE, Hosts, Order, Record, Refusal, Route, Server, Step,
+    Action, Direction, EXPORT_FILE, Hosts, Order, Record, Refusal, Route, Server, Stage, Step,
 };
 
 pub(super) struct Performer<'p> {
@@ -28,25 +31,12 @@ pub(super) struct Performer<'p> {
 impl Performer<'_> {
     pub(super) fn perform(&mut self, action: Action) -> Result<()> {
         match action {
-            Action::Record(stage) => {
-                let Some(record) = &mut self.record else { return Ok(()) };
-                record.set_stage(stage);
-                records::save(record)
-            }
+            Action::Record(stage) => self.save_stage(stage),
             Action::RecordHalt => {
-                let Some(record) = &mut self.record else { return Ok(()) };
-                record.is_halted = true;
-                // `undo stop` must succeed even on a full disk, so a failure is only reported.
-                if let Err(failure) = records::save(record) {
-                    say(&format!("metastore is stopped, but: {}", failure.reason));
-                }
+                self.save_halt();
                 Ok(())
             }
-            Action::Rehearse(direction) => {
-                let details = self.record.take().map(|record| record.details).unwrap_or_default();
-                let prepared = rehearsal::rehearse(self.host, direction, self.request, details)?;
-                records::save(&prepared)
-            }
+            Action::Rehearse(direction) => self.rehearse(direction),
             Action::CheckDirectory(server) => checks::require_data_in_use(self.host, server),
             Action::Stop(server) => self.stop(server),
             Action::Start(server) => self.start(server),
@@ -54,22 +44,53 @@ impl Performer<'_> {
             Action::Convert(Direction::Out) => self.export(),
             Action::RestoreExport => self.restore_export(),
             Action::SetExportAside => set_export_aside(),
-            Action::Switch(Direction::In) => switch::to_metastore(self.host, self.record()?),
+            Action::Switch(Direction::In) => {
+                switch::to_metastore(self.host, self.required_record()?)
+            }
             Action::Switch(Direction::Out) => switch::to_etcd(self.host),
             Action::RequireUnusedEtcd => self.require_unused_etcd(),
-            Action::SwitchBack => switch::back_to_metastore(self.host, self.record()?),
-            Action::Revert => switch::undo_move_in(self.host),
+            Action::BackToMetastore => {
+                switch::back_to_metastore(self.host, self.required_record()?)
+            }
+            Action::UndoMoveIn => switch::undo_move_in(self.host),
             Action::StopApiServer => pods::stop(manifest::API_SERVER),
             Action::StartApiServer => kubeadm::start_api_server(self.host),
         }
     }
 
-    fn record(&self) -> Result<&Record> {
+    /// Saves `stage` in the record, if this host has one.
+    fn save_stage(&mut self, stage: Stage) -> Result<()> {
+        let Some(record) = &mut self.record else { return Ok(()) };
+        record.set_stage(stage);
+        records::save(record)
+    }
+
+    /// Saves in the record, if this host has one, that `undo stop` has run. That command must
+    /// succeed even on a full disk, so a failure is only reported.
+    fn save_halt(&mut self) {
+        let Some(record) = &mut self.record else { return };
+        record.is_halted = true;
+        if let Err(failure) = records::save(record) {
+            say(&format!("metastore is stopped, but: {}", failure.reason));
+        }
+    }
+
+    /// Checks that the later steps can succeed, and saves a new record with the details of the old
+    /// one. This is the last action of its step, so the new record is not kept in memory.
+    fn rehearse(&mut self, direction: Direction) -> Result<()> {
+        let details = self.record.take().map(|record| record.details).unwrap_or_default();
+        let prepared = rehearsal::rehearse(self.host, direction, self.request, details)?;
+        records::save(&prepared)
+    }
+
+    fn required_record(&self) -> Result<&Record> {
         self.record.as_ref().ok_or_else(|| Refusal::new("this host is not prepared"))
     }
 
+    /// Fails if etcd may have accepted writes since its data was restored, because a return to
+    /// metastore would lose them. The refusal advises starting etcd again.
     fn require_unused_etcd(&self) -> Result<()> {
-        if has_etcd_served(self.host, self.record()?) {
+        if has_etcd_served(self.host, self.required_record()?) {
             let refusal = Refusal::new("etcd has had a quorum meanwhile, and may have new writes");
             return Err(refusal.then(Step::Start(Direction::Out), Hosts::This));
         }
@@ -82,18 +103,8 @@ impl Performer<'_> {
         }
         let was_running = self.host.state_of(server)?.runs;
         if let Err(failure) = self.host.stop(server) {
-            // A permanent stop writes files, which fails on a full or read-only disk. An undo must
-            // stop metastore anyway, so it tries a stop that writes nothing.
-            if self.request.step != Step::UndoStop {
-                return Err(failure);
-            }
-            let is_stopped = self.host.stop_metastore_until_next_boot()?;
-            if is_stopped {
-                fail!(
-                    "metastore is stopped, but may start at the next boot: {}. Correct that, and \
-                     repeat the command",
-                    failure.reason
-                );
+            if self.request.step == Step::UndoStop {
+                return self.stop_until_next_boot(failure);
             }
             return Err(failure);
         }
@@ -103,13 +114,30 @@ impl Performer<'_> {
         Ok(())
     }
 
+    /// Tries a stop that writes nothing, after a permanent stop has ended with `failure`. A
+    /// permanent stop writes files, which fails on a full or read-only disk, but an undo must stop
+    /// metastore anyway. The result is always an error, so that the operator repeats the command.
+    fn stop_until_next_boot(&self, failure: Refusal) -> Result<()> {
+        let is_stopped = self.host.stop_metastore_until_next_boot()?;
+        if is_stopped {
+            fail!(
+                "metastore is stopped, but may start at the next boot: {}. Correct that, and \
+                 repeat the command",
+                failure.reason
+            );
+        }
+        Err(failure)
+    }
+
     fn start(&self, server: Server) -> Result<()> {
-        let record = self.record()?;
+        let record = self.required_record()?;
         if self.host.route == Route::Kubeadm && server == Server::Etcd {
             kubeadm::regenerate_etcd_manifest(self.host, record)?;
         }
         self.host.start(server)?;
         say(&format!("Started {server}."));
+        // The record lists the members of the new cluster (`targets`) and of the old one
+        // (`sources`), each with the name that this host has there.
         if server == record.direction.target() {
             health::wait_for_start(self.host, server, &record.targets, &record.target_name)
         } else {
@@ -124,6 +152,7 @@ impl Performer<'_> {
         let metastore = self.host.service(Server::Metastore)?;
         let mut member = etcd.member_directory();
         if self.host.route != Route::OwnUnits {
+            // metastore replaces etcd here, and refuses a data directory that contains `member`.
             switch::rename_member(etcd)?;
             member = etcd.data.join(OLD_MEMBER);
         }
@@ -169,7 +198,7 @@ impl Performer<'_> {
     /// compares the restored cluster id with the ids of the etcd members that already run. That id
     /// is derived from the checksum, so equal ids prove that the files are equal.
     fn restore_export(&mut self) -> Result<()> {
-        let record = self.record()?;
+        let record = self.required_record()?;
         let etcd = self.host.service(Server::Etcd)?;
         let converter = Order::of(&record.sources).converter;
         let file = Path::new(EXPORT_FILE);
@@ -187,6 +216,7 @@ impl Performer<'_> {
                  prepared with different members; move the file away, and repeat the command"
             );
         }
+        // By this inode, `move-out cancel` later recognizes the store that is set aside.
         let inode = switch::identity_inode(&self.host.service(Server::Metastore)?.data);
         if let Some(record) = &mut self.record {
             record.details.restored_index = Some(restored.last_index);
@@ -218,9 +248,12 @@ impl Performer<'_> {
 fn set_export_aside() -> Result<()> {
     let file = Path::new(EXPORT_FILE);
     if file.exists() {
-        let unique =
-            tempfile::Builder::new().prefix("metastore.db.cancelled.").tempfile_in("/var/lib");
-        let (_file, path) = unique.on("write to", "/var/lib")?.keep().on("write to", "/var/lib")?;
+        let directory = "/var/lib";
+        // An empty file claims a unique name, and the rename replaces that file.
+        let placeholder =
+            tempfile::Builder::new().prefix("metastore.db.cancelled.").tempfile_in(directory);
+        let placeholder = placeholder.on("write to", directory)?;
+        let (_file, path) = placeholder.keep().on("write to", directory)?;
         files::rename(file, &path)?;
         say(&format!("The exported snapshot is now {}.", path.display()));
     }

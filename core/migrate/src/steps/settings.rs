@@ -37,28 +37,46 @@ fn chosen_values(service: &Service) -> Values {
     settings.map(|setting| (setting.variable.name, setting.text().to_owned())).collect()
 }
 
-/// Appends etcd's settings to metastore's settings file. A value that is already in the file is
-/// kept. The exception is `actual`: these values were read from the running cluster, and override
-/// both etcd's settings and the file.
-pub(super) fn copy(etcd: &Service, metastore: &Service, actual: Values) -> Result<()> {
-    let present = chosen_values(metastore);
-    let mut added = chosen_values(etcd);
-    added.insert(CLUSTER_STATE, "existing".to_owned());
-    added.retain(|name, _value| {
+/// Returns those settings of etcd that also apply to metastore.
+fn transferable_values(etcd: &Service) -> Values {
+    let mut values = chosen_values(etcd);
+    // With this value, metastore never starts a new cluster with an empty store.
+    values.insert(CLUSTER_STATE, "existing".to_owned());
+    values.retain(|name, _value| {
         let short = name.trim_start_matches("METASTORE_");
-        let is_left_out = LEFT_OUT.contains(&short) || short.starts_with("DEFAULT_");
-        !is_left_out && !actual.contains_key(name)
+        // The `DEFAULT_` variables belong to the image or the unit that sets them.
+        !LEFT_OUT.contains(&short) && !short.starts_with("DEFAULT_")
     });
-    // The settings that the file already contains are kept, and differences are reported. A value
-    // that names the copy of a file is expected to differ.
-    for (name, kept) in &present {
-        let Some(etcds_value) = added.remove(name) else { continue };
-        if *kept != etcds_value && !kept.contains(COPIES_DIR) {
+    values
+}
+
+/// Removes from `of_etcd` the settings that metastore already has, and reports those whose values
+/// differ.
+fn remove_existing(of_etcd: &mut Values, of_metastore: &Values) {
+    for (name, existing) in of_metastore {
+        let Some(etcds_value) = of_etcd.remove(name) else { continue };
+        let names_copied_file = existing.contains(COPIES_DIR);
+        let is_as_expected = *existing == etcds_value || names_copied_file;
+        if !is_as_expected {
             say(&format!("{name} remains as it is in {SETTINGS_FILE}, although etcd's differs."));
         }
     }
-    added.extend(actual.into_iter().filter(|(name, value)| present.get(name) != Some(value)));
-    // Each value is written on one line, in single quotes.
+}
+
+/// Appends etcd's settings to metastore's settings file. A value that is already in the file is
+/// kept. The exception is `of_cluster`: these values were read from the running cluster, and
+/// override both etcd's settings and the file.
+pub(super) fn copy(etcd: &Service, metastore: &Service, of_cluster: Values) -> Result<()> {
+    let of_metastore = chosen_values(metastore);
+    let mut of_etcd = transferable_values(etcd);
+    of_etcd.retain(|name, _value| !of_cluster.contains_key(name));
+    remove_existing(&mut of_etcd, &of_metastore);
+    let overrides =
+        of_cluster.into_iter().filter(|(name, value)| of_metastore.get(name) != Some(value));
+    let mut added: Values = of_etcd.into_iter().chain(overrides).collect();
+
+    // Each value is written on one line in single quotes, so it can contain neither a quote nor a
+    // line break.
     if let Some((name, _value)) = added.iter().find(|(_name, value)| value.contains(['\'', '\n'])) {
         fail!("cannot copy {name}; add it to {SETTINGS_FILE}");
     }
@@ -79,10 +97,17 @@ fn with_values(old: &str, added: &Values) -> String {
         let line = line.trim_start().trim_start_matches("export ");
         line.split_once('=').is_some_and(|(name, _value)| added.contains_key(name.trim()))
     };
-    let kept =
-        old.lines().map(|line| format!("{}{line}\n", if is_replaced(line) { "#" } else { "" }));
-    let new = added.iter().map(|(name, value)| format!("{name}='{value}'\n"));
-    kept.chain(["\n# From etcd.service.\n".to_owned()]).chain(new).collect()
+    let mut text = String::new();
+    for line in old.lines() {
+        if is_replaced(line) {
+            text.push('#');
+        }
+        text.push_str(line);
+        text.push('\n');
+    }
+    text.push_str("\n# From etcd.service.\n");
+    text.extend(added.iter().map(|(name, value)| format!("{name}='{value}'\n")));
+    text
 }
 
 /// A file that a setting names.
@@ -90,6 +115,9 @@ struct NamedFile {
     path: String,
     /// The file name for its copy in [`COPIES_DIR`].
     copy_name: String,
+    /// The option that names the file, if the setting's value is a list of `option=value` pairs.
+    /// With `None`, the whole value is the path.
+    option: Option<String>,
 }
 
 /// Returns the files that the setting `name` names in its `value`.
@@ -101,15 +129,15 @@ fn files_of(name: &str, value: &str) -> Vec<NamedFile> {
             .map(|(option, path)| NamedFile {
                 path: path.to_owned(),
                 copy_name: format!("jwt-{option}"),
+                option: Some(option.to_owned()),
             })
             .collect();
     }
-    let copy_name = name.trim_start_matches("METASTORE_").to_lowercase().replace('_', "-");
-    if name.ends_with("_FILE") {
-        vec![NamedFile { path: value.to_owned(), copy_name }]
-    } else {
-        Vec::new()
+    if !name.ends_with("_FILE") {
+        return Vec::new();
     }
+    let copy_name = name.trim_start_matches("METASTORE_").to_lowercase().replace('_', "-");
+    vec![NamedFile { path: value.to_owned(), copy_name, option: None }]
 }
 
 /// Whether metastore can use `path` as it is: the path is absolute, is outside etcd's data
@@ -130,8 +158,8 @@ fn stays_readable(etcd: &Service, path: &str) -> bool {
 /// of the originals could leave a certificate with a key that does not match.
 fn copy_files(etcd: &Service, added: &mut Values) -> Result<()> {
     let named: Vec<_> = added.iter().flat_map(|(name, value)| files_of(name, value)).collect();
-    if let Some(NamedFile { path, .. }) = named.iter().find(|it| !etcd.absolute(&it.path).is_file())
-    {
+    let missing = named.iter().find(|file| !etcd.absolute(&file.path).is_file());
+    if let Some(NamedFile { path, .. }) = missing {
         fail!("{} names {path}, which is missing", etcd.label);
     }
     if named.iter().all(|file| stays_readable(etcd, &file.path)) {
@@ -139,15 +167,14 @@ fn copy_files(etcd: &Service, added: &mut Values) -> Result<()> {
     }
     output_of("install", &["-d", "-m", "750", "-g", "metastore", COPIES_DIR])?;
     for (name, value) in added {
-        for NamedFile { path, copy_name } in files_of(name, value) {
+        for NamedFile { path, copy_name, option } in files_of(name, value) {
             let target = format!("{COPIES_DIR}/{copy_name}");
             let options = ["--backup=numbered", "-m", "640", "-g", "metastore"];
             programs::output(
                 programs::command("install", &options)?.arg(etcd.absolute(&path)).arg(&target),
             )?;
             say(&format!("Copied {path} to {target}. Renew that file from now on."));
-            // The path of a JWT key is only one option within the value of its setting.
-            *value = match copy_name.strip_prefix("jwt-") {
+            *value = match option {
                 Some(option) => {
                     value.replace(&format!("{option}={path}"), &format!("{option}={target}"))
                 }

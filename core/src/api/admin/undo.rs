@@ -39,22 +39,15 @@ impl pb::undo_server::Undo for AdminService {
         worker.linearize().await?;
         let scope = Scope { prefix, segment };
         let reader = worker.context.replica.reader.clone();
-        let page = on_pool(move || match reader.undo_page(&scope, from, revision) {
+        let reading = on_pool(move || match reader.undo_page(&scope, from, revision) {
             Err(Unreadable::Rejected(_)) => Ok(None),
             read => read.map(Some),
         });
-        let page = page.await?;
-        let is_unreadable = page.is_none();
-        let page = page.unwrap_or_default();
-        let key = |Key { key, value, create, modified, has_lease }| pb::UndoKey {
-            key,
-            value,
-            create_revision: create,
-            mod_revision: modified,
-            has_lease,
-        };
+        let found = reading.await?;
+        let is_unreadable = found.is_none();
+        let page = found.unwrap_or_default();
         Ok(Response::new(pb::UndoReadResponse {
-            keys: page.keys.into_iter().map(key).collect(),
+            keys: page.keys.into_iter().map(key_message).collect(),
             next: page.next,
             is_unreadable,
             revision: self.status.visible_revision(),
@@ -113,6 +106,7 @@ impl pb::undo_server::Undo for AdminService {
         Ok(Response::new(pb::UndoCheckResponse { deleted: deleted.await? }))
     }
 
+    /// Returns one page of the deletions that the history contains under a prefix.
     async fn list_deletions(
         &self,
         request: Request<pb::ListDeletionsRequest>,
@@ -125,8 +119,8 @@ impl pb::undo_server::Undo for AdminService {
         let reader = worker.context.replica.reader.clone();
         let read = move || reader.deletions(&Scope { prefix, segment }, from.unwrap_or_default());
         let (page, compacted_revision) = on_pool(read).await?;
-        let marks = self.status.marks();
-        let deletions = page.deletions.into_iter().map(|it| deletion(it, &marks));
+        let time_marks = self.status.marks();
+        let deletions = page.deletions.into_iter().map(|it| deletion_message(it, &time_marks));
         Ok(Response::new(pb::ListDeletionsResponse {
             deletions: deletions.collect(),
             next: page
@@ -140,21 +134,28 @@ impl pb::undo_server::Undo for AdminService {
     }
 }
 
-fn deletion(deletion: Deletion, marks: &[(i64, i64)]) -> pb::Deletion {
+fn key_message(Key { key, value, create, modified, has_lease }: Key) -> pb::UndoKey {
+    pb::UndoKey { key, value, create_revision: create, mod_revision: modified, has_lease }
+}
+
+/// Converts a deletion, and estimates its time from `time_marks`, which record the newest revision
+/// at intervals.
+fn deletion_message(deletion: Deletion, time_marks: &[(i64, i64)]) -> pb::Deletion {
     let Deletion { key, revision, kind, has_lease } = deletion;
     let kind = match kind {
         DeletionKind::Deleted => pb::deletion::Kind::Deleted,
         DeletionKind::Marked => pb::deletion::Kind::Marked,
         DeletionKind::Finalized => pb::deletion::Kind::Finalized,
     };
-    let mark_ms = marks::time_before(marks, revision);
+    let mark_ms = marks::time_before(time_marks, revision);
     pb::Deletion { key, revision, kind: kind.into(), has_lease, mark_ms }
 }
 
 fn check_writes(request: &pb::UndoWriteRequest, bytes_max: usize) -> Result<(), Status> {
     let is_outside = |it: &pb::UndoWrite| !it.key.starts_with(&request.prefix);
     let writes = &request.writes;
-    if request.prefix.is_empty() || writes.len() > BATCH_KEYS || writes.iter().any(is_outside) {
+    let is_within_prefix = !request.prefix.is_empty() && !writes.iter().any(is_outside);
+    if !is_within_prefix || writes.len() > BATCH_KEYS {
         let text = format!("send a prefix, and at most {BATCH_KEYS} writes of keys that have it");
         return Err(Status::invalid_argument(text));
     }
@@ -203,7 +204,8 @@ async fn propose_writes(
     worker: &Worker,
     writes: Vec<pb::UndoWrite>,
 ) -> (pb::UndoWriteResponse, Result<(), RequestError>) {
-    // `admit` and `propose` store an error here, and return `None` for that write.
+    // `admit` and `propose` store an error here, and return `None` for that write. Only the first
+    // error is kept.
     let first_error = &OnceLock::new();
     let note_error = |error: RequestError| drop(first_error.set(error));
     // Each write first reserves space in the quotas of its prefixes. This is done for one write at

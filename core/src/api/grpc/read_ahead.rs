@@ -24,37 +24,46 @@ use crate::api::status::{self, StaticStatus};
 const PIECE_BYTES: usize = 16 << 10;
 /// This many unread bytes are covered by the fixed charge of the stream. Only further bytes are
 /// charged to the memory budget.
-const UNCOUNTED_BYTES: usize = 1 << 10;
+const PREPAID_BYTES: usize = 1 << 10;
 
+/// The body of a request, from which the handler takes the pieces that a separate task has read.
 pub struct ReadAhead {
     queue: Arc<Mutex<Queue>>,
     window: FlowControl,
-    reader: AbortHandle,
+    read_task: AbortHandle,
 }
 
+/// The unread bytes. The read task adds them, and the handler takes them.
 struct Queue {
     pieces: VecDeque<Vec<u8>>,
+    /// The total length of `pieces`.
     bytes: usize,
+    /// The part of the memory budget that is charged for the bytes beyond [`PREPAID_BYTES`].
     share: Share,
     /// How the body has ended, or `None` while it is open.
     end: Option<Result<(), StaticStatus>>,
-    handler: Option<Waker>,
+    /// Wakes the handler, if it waits for a piece.
+    waker: Option<Waker>,
 }
 
 impl ReadAhead {
-    /// Spawns the task that reads `stream`. `share` is charged for the queued bytes, and must be an
-    /// empty share of the kind `Streams`.
+    /// Spawns the task that reads `body`.
+    ///
+    /// `share` is charged for bytes while they are queued, and must be an empty share of the kind
+    /// `Streams`. If the connection counts against the budget for unauthenticated callers,
+    /// `call_memory` is also charged for every byte that arrives.
     pub(super) fn start(
-        mut stream: Http2Body,
-        memory: Option<Arc<CallMemory>>,
+        mut body: Http2Body,
+        call_memory: Option<Arc<CallMemory>>,
         share: Share,
     ) -> Self {
-        let queue = Queue { pieces: VecDeque::new(), bytes: 0, share, end: None, handler: None };
+        let queue = Queue { pieces: VecDeque::new(), bytes: 0, share, end: None, waker: None };
         let queue = Arc::new(Mutex::new(queue));
-        let window = stream.stream.flow_control().clone();
-        let filled = Arc::clone(&queue);
-        let reading = poll_fn(move |cx| filled.lock().fill(&mut stream, memory.as_deref(), cx));
-        Self { queue, window, reader: tokio::spawn(reading).abort_handle() }
+        let window = body.stream.flow_control().clone();
+        let task_queue = Arc::clone(&queue);
+        let reading =
+            poll_fn(move |cx| task_queue.lock().fill(&mut body, call_memory.as_deref(), cx));
+        Self { queue, window, read_task: tokio::spawn(reading).abort_handle() }
     }
 
     /// Returns the next piece, and releases its part of the flow-control window.
@@ -62,18 +71,19 @@ impl ReadAhead {
         let mut queue = self.queue.lock();
         if let Some(piece) = queue.pieces.pop_front() {
             queue.bytes -= piece.len();
-            let counted = queue.bytes.saturating_sub(UNCOUNTED_BYTES);
-            queue.share.resize(counted);
+            let charged = queue.bytes.saturating_sub(PREPAID_BYTES);
+            queue.share.resize(charged);
             release(&mut self.window, piece.len());
             return Poll::Ready(Some(Ok(piece.into())));
         }
-        let Some(end) = queue.end else {
-            queue.handler = Some(cx.waker().clone());
-            return Poll::Pending;
-        };
+        let end = queue.end;
         match end {
-            Ok(()) => Poll::Ready(None),
-            Err(error) => Poll::Ready(Some(Err(error))),
+            Some(Ok(())) => Poll::Ready(None),
+            Some(Err(error)) => Poll::Ready(Some(Err(error))),
+            None => {
+                queue.waker = Some(cx.waker().clone());
+                Poll::Pending
+            }
         }
     }
 
@@ -84,7 +94,7 @@ impl ReadAhead {
 
 impl Drop for ReadAhead {
     fn drop(&mut self) {
-        self.reader.abort();
+        self.read_task.abort();
     }
 }
 
@@ -93,41 +103,47 @@ impl Queue {
     /// ended.
     fn fill(
         &mut self,
-        stream: &mut Http2Body,
-        memory: Option<&CallMemory>,
+        body: &mut Http2Body,
+        call_memory: Option<&CallMemory>,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         while self.end.is_none()
-            && let Poll::Ready(next) = stream.poll_frame(cx)
+            && let Poll::Ready(next) = body.poll_frame(cx)
         {
             match next {
                 Some(Ok(frame)) => {
-                    if let Err(refusal) = self.push(&frame, memory) {
+                    if let Err(refusal) = self.push(&frame, call_memory) {
                         self.end = Some(Err(refusal));
                     }
                 }
                 Some(Err(broken)) => self.end = Some(Err(broken)),
                 None => self.end = Some(Ok(())),
             }
-            if let Some(handler) = self.handler.take() {
-                handler.wake();
+            if let Some(waker) = self.waker.take() {
+                waker.wake();
             }
         }
         if self.end.is_some() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    fn push(&mut self, frame: &[u8], memory: Option<&CallMemory>) -> Result<(), StaticStatus> {
-        if let Some(memory) = memory {
-            memory.charge_received(frame.len())?;
+    /// Charges the share for a queue of `bytes` in total. Returns `false` if memory is lacking.
+    fn try_charge(&mut self, bytes: usize) -> bool {
+        let uncharged = bytes.saturating_sub(PREPAID_BYTES + self.share.bytes());
+        if uncharged == 0 || self.share.grow(uncharged) {
+            return true;
+        }
+        // A queue of up to one piece may exceed the memory limit for all streams together, so that
+        // a burst of lease renewals does not end its stream because others have used up the memory.
+        bytes <= PIECE_BYTES && self.share.grow_essential(uncharged)
+    }
+
+    /// Appends a frame to the last piece if it fits there, and otherwise begins a new piece.
+    fn push(&mut self, frame: &[u8], call_memory: Option<&CallMemory>) -> Result<(), StaticStatus> {
+        if let Some(call_memory) = call_memory {
+            call_memory.charge_received(frame.len())?;
         }
         let bytes = self.bytes + frame.len();
-        let missing = bytes.saturating_sub(UNCOUNTED_BYTES + self.share.bytes());
-        // Up to one piece may exceed the cap on all streams, so that a burst of lease renewals does
-        // not end its stream because other streams have used up the memory.
-        let fits = missing == 0
-            || self.share.grow(missing)
-            || (bytes <= PIECE_BYTES && self.share.grow_essential(missing));
-        if !fits {
+        if !self.try_charge(bytes) {
             return Err(status::TOO_MANY_STREAMS);
         }
         self.bytes = bytes;

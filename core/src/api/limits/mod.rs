@@ -18,6 +18,7 @@ mod permits;
 mod rates;
 mod rules;
 mod unauthenticated;
+mod wait_list;
 
 pub use admission::{Admission, Reservation, TooMany};
 pub use busiest::{Busiest, ClientUse};
@@ -28,7 +29,8 @@ pub use memory::{
     STALL_TIMEOUT, Share, StallTimer, Supply, Turn, connection_bytes, guarded,
 };
 pub use names::{Address, ClientName};
-pub use permits::{Permit, Permits, Priority};
+pub use permits::{Permit, Permits};
 pub use rates::{AdmissionRequest, Rates};
 pub use rules::{READING_TXN, RuleUse};
 pub use unauthenticated::{Charge, ConnectionMemory, UnauthenticatedBudget};
+pub use wait_list::Priority;

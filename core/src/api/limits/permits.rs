@@ -6,9 +6,15 @@
 //! thousands of others. Calls that get no permit join their client's wait list. Free permits go to
 //! the clients round-robin.
 //!
-//! Small and large writes wait in separate lanes. The small ones are served first. Each lane gets a
-//! few permits in any case, so neither starves. While small writes are in the proposal queue, large
-//! writes get only a small part of the permits.
+//! Small and large writes wait in separate *lanes*. The small ones are served first. Each lane is
+//! guaranteed a few permits, so neither starves. While small writes are in the proposal queue,
+//! large writes get only a small part of the permits.
+//!
+//! A large command needs several permits at once. If its turn has come but too few are free, the
+//! permits that become free are *reserved* for it, because smaller commands would take them first.
+//!
+//! A write holds its permits until it is committed. If that takes longer, because the other members
+//! are distant or the disk is slow, the limits are raised (`capacity.rs`).
 //!
 //! Revocations of leases, compactions and alarms are urgent. They obey their client's limit of
 //! permits too, but they go to the front of its wait list, and are not refused in advance when
@@ -30,13 +36,14 @@ use super::capacity::{
 };
 use super::clients::Client;
 use super::lanes::{ByLane, Lane};
+use super::wait_list::{Priority, WaitList, WaitingCall};
 use crate::replica::inbox::{BYTES_MAX, INPUTS_MAX};
 
 /// The base number of permits: one for each command that fits into the proposal queue of a member
 /// with little memory.
 const PERMITS: usize = INPUTS_MAX;
-/// The most permits of one client, before scaling for distant members. More writes in one group
-/// commit would not raise the throughput.
+/// The base limit on the permits of one client. More writes in one group commit would not raise the
+/// throughput.
 const CLIENT_MAX: usize = PERMITS / 5;
 /// A large command takes one more permit for each part of this size. So all commands together never
 /// exceed the bytes of the queue.
@@ -47,18 +54,18 @@ const LISTS_CHECKED_MAX: usize = 8;
 /// The permits that are taken, and the calls that wait for one.
 #[derive(Debug)]
 pub struct Permits {
-    /// Multiplies [`PERMITS`] and [`CLIENT_MAX`].
-    scale: AtomicUsize,
+    /// The factor by which [`PERMITS`] and [`CLIENT_MAX`] are raised for distant members.
+    factor: AtomicUsize,
     /// The limit on the permits of large writes while small writes hold permits too. It is
     /// [`LARGE_BESIDE_SMALL`], multiplied for distant members and slow disks. Raising it takes no
     /// further memory, because the total still applies.
     large_beside_small: AtomicUsize,
-    /// The estimate of the part of a sync's duration that does not depend on its bytes.
-    sync_estimate: Mutex<Duration>,
+    /// An estimate of how long a sync of the log takes, not counting the time to write its bytes.
+    sync_overhead: Mutex<Duration>,
     lanes: ByLane<Counts>,
-    /// While this is set, freed permits are reserved for the first waiting call. Otherwise small
-    /// commands, which need a single permit each, would starve a large command.
+    /// Whether free permits are reserved for the first waiting call, so that no new call gets any.
     is_reserved: AtomicBool,
+    /// The wait lists of each lane. The client whose turn is next comes first.
     lists: Mutex<ByLane<VecDeque<WaitList>>>,
 }
 
@@ -71,35 +78,10 @@ struct Counts {
     /// Calls that got a permit in this second.
     served: AtomicUsize,
     /// A call got its permit without waiting in this second, so the store could have served more.
-    had_space: AtomicBool,
+    had_spare_capacity: AtomicBool,
     /// The calls that the store serves in a second; 0: not known.
     throughput: AtomicUsize,
 }
-
-/// The calls of one client that wait in a lane.
-#[derive(Debug)]
-struct WaitList {
-    client: Arc<Client>,
-    /// Urgent calls are served before `others`.
-    urgent: Calls,
-    others: Calls,
-}
-
-#[derive(Debug)]
-struct WaitingCall {
-    /// The number of permits that the call needs.
-    count: usize,
-    sender: oneshot::Sender<Permit>,
-}
-
-/// Urgent calls go to the front of their client's wait list.
-#[derive(Debug, Clone, Copy)]
-pub enum Priority {
-    Urgent,
-    Normal,
-}
-
-type Calls = VecDeque<WaitingCall>;
 
 /// Who may have the permits that become free next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,37 +89,6 @@ enum NextPermits {
     Unreserved,
     /// They are kept for the first waiting call of a lane.
     Reserved,
-}
-
-impl WaitList {
-    fn new(client: &Arc<Client>) -> Self {
-        Self { client: Arc::clone(client), urgent: Calls::new(), others: Calls::new() }
-    }
-
-    fn len(&self) -> usize {
-        self.urgent.len() + self.others.len()
-    }
-
-    /// The queue that is served next: `urgent`, or `others` if no urgent call waits.
-    fn next_queue(&mut self) -> &mut Calls {
-        if self.urgent.is_empty() { &mut self.others } else { &mut self.urgent }
-    }
-
-    /// Removes abandoned calls from the front of the list, or from the whole list if more than half
-    /// of its calls are abandoned. Returns the number removed.
-    fn remove_abandoned(&mut self, lane: Lane) -> usize {
-        let before = self.len();
-        let are_most_gone = before > 2 * self.client.waiting_for_permit.of(lane).load(Relaxed);
-        for calls in [&mut self.urgent, &mut self.others] {
-            if are_most_gone {
-                calls.retain(|call| !call.sender.is_closed());
-            } else {
-                let gone = calls.iter().take_while(|call| call.sender.is_closed()).count();
-                calls.drain(..gone);
-            }
-        }
-        before - self.len()
-    }
 }
 
 /// The permits of one command. They are free again when this is dropped.
@@ -152,9 +103,9 @@ pub struct Permit {
 impl Default for Permits {
     fn default() -> Self {
         Self {
-            scale: AtomicUsize::new(1),
+            factor: AtomicUsize::new(1),
             large_beside_small: AtomicUsize::new(LARGE_BESIDE_SMALL),
-            sync_estimate: Mutex::default(),
+            sync_overhead: Mutex::default(),
             lanes: ByLane::default(),
             is_reserved: AtomicBool::new(false),
             lists: Mutex::default(),
@@ -165,30 +116,35 @@ impl Default for Permits {
 impl Permits {
     /// Takes a permit for a command that has this number of bytes, if the client may have one now.
     /// A call does not overtake the waiting calls of its client in its lane.
-    pub fn take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
+    pub fn try_take(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
         if client.waiting_for_permit.of(Lane::of(bytes)).load(Relaxed) > 0 {
             return None;
         }
-        self.take_urgent(client, bytes)
+        self.try_take_out_of_turn(client, bytes)
     }
 
-    /// Like [`Self::take`], but an urgent call may overtake the waiting calls of its client.
-    pub fn take_urgent(self: &Arc<Self>, client: &Arc<Client>, bytes: usize) -> Option<Permit> {
+    /// Like [`Self::try_take`], but may overtake the waiting calls of the client, as an urgent call
+    /// does.
+    pub fn try_take_out_of_turn(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        bytes: usize,
+    ) -> Option<Permit> {
         let lane = Lane::of(bytes);
         if self.is_reserved.load(Relaxed) {
             return None;
         }
-        let permit = self.try_take(client, lane, permits_for(bytes))?;
+        let permit = self.take_within_limits(client, lane, permits_for(bytes))?;
         let counts = self.lanes.of(lane);
         if counts.waiting.load(Relaxed) == 0 {
-            counts.had_space.store(true, Relaxed);
+            counts.had_spare_capacity.store(true, Relaxed);
         }
         Some(permit)
     }
 
     /// Waits up to `max_wait` for a permit. The call is refused at once if the expected wait is
     /// longer.
-    pub async fn wait(
+    pub async fn wait_or_refuse(
         self: &Arc<Self>,
         client: &Arc<Client>,
         bytes: usize,
@@ -199,7 +155,8 @@ impl Permits {
             client.refused.fetch_add(1, Relaxed);
             return Err(TooMany { again_after: expected - max_wait });
         }
-        let Some(permit) = self.acquire(client, bytes, Priority::Normal, max_wait).await else {
+        let Some(permit) = self.wait_in_list(client, bytes, Priority::Normal, max_wait).await
+        else {
             client.refused.fetch_add(1, Relaxed);
             return Err(TooMany { again_after: max_wait });
         };
@@ -208,7 +165,7 @@ impl Permits {
 
     /// Joins the client's wait list, however long it is. Returns `None` if the call gets no permit
     /// within `max_wait`.
-    pub async fn acquire(
+    pub async fn wait_in_list(
         self: &Arc<Self>,
         client: &Arc<Client>,
         bytes: usize,
@@ -224,34 +181,36 @@ impl Permits {
         timeout(max_wait, receiver).await.ok().and_then(Result::ok)
     }
 
-    /// Sets the number of permits for other members that are up to `round_trip` away, and for
-    /// commits whose newest sync took `sync`. The proposal queue has space for `scale_max` times
-    /// the usual number.
-    pub fn follow_latency(
+    /// Adapts the limits to the time that a commit takes. `round_trip` is the round trip to the
+    /// most distant voter, and `sync` is the duration of the newest sync. The proposal queue has
+    /// space for `factor_max` times [`PERMITS`].
+    pub fn adapt_to_latency(
         &self,
         round_trip: Duration,
         sync: Duration,
         is_leader: bool,
-        scale_max: usize,
+        factor_max: usize,
     ) {
-        self.scale.store(scale(round_trip, is_leader, scale_max), Relaxed);
-        // This factor is not capped at `scale_max`, because it takes no further memory.
-        let distance_scale = scale(round_trip, is_leader, PERMITS);
-        let mut estimate = self.sync_estimate.lock();
-        *estimate = sync_without_bytes(*estimate, sync, self.taken(Lane::Large) * PERMIT_BYTES);
-        self.large_beside_small.store(large_beside_small(distance_scale, *estimate), Relaxed);
+        // The limit on large writes takes no further memory, so `factor_max` does not apply to it.
+        const LARGE_FACTOR_MAX: usize = PERMITS;
+        self.factor.store(scale(round_trip, is_leader, factor_max), Relaxed);
+        let large_factor = scale(round_trip, is_leader, LARGE_FACTOR_MAX);
+        let mut overhead = self.sync_overhead.lock();
+        let large_bytes = self.taken(Lane::Large) * PERMIT_BYTES;
+        *overhead = sync_without_bytes(*overhead, sync, large_bytes);
+        self.large_beside_small.store(large_beside_small(large_factor, *overhead), Relaxed);
     }
 
     /// Measures how many calls the store serves per second. After a second with spare capacity, the
     /// throughput counts as unknown. To be called each second.
-    pub fn count_second(&self) {
+    pub fn measure_throughput(&self) {
         for counts in Lane::ALL.map(|lane| self.lanes.of(lane)) {
             let served = counts.served.swap(0, Relaxed);
-            let had_space = counts.had_space.swap(false, Relaxed);
+            let had_spare_capacity = counts.had_spare_capacity.swap(false, Relaxed);
             // One second with a slow sync says little about the next, so while the lane stays full,
             // the estimate falls by at most a quarter in each second.
             let peak = served.max(counts.throughput.load(Relaxed) / 4 * 3);
-            counts.throughput.store(if had_space { 0 } else { peak }, Relaxed);
+            counts.throughput.store(if had_spare_capacity { 0 } else { peak }, Relaxed);
         }
     }
 
@@ -266,17 +225,22 @@ impl Permits {
         // In each round, one call of each client gets its permit. The call needs a round for
         // each waiting call of its client, and one for itself.
         let rounds = 1 + client.waiting_for_permit.of(lane).load(Relaxed);
-        let calls_ahead = rounds * self.lists.lock().of(lane).len();
-        let waiting = self.waiting(lane).min(calls_ahead) as f64;
+        let waiting_clients = self.lists.lock().of(lane).len();
+        let calls_ahead = self.waiting(lane).min(rounds * waiting_clients);
         match self.lanes.of(lane).throughput.load(Relaxed) {
             // The throughput is not known, or the disk has stalled.
             0 => Duration::ZERO,
-            throughput => Duration::from_secs_f64(waiting / throughput as f64),
+            throughput => Duration::from_secs_f64(calls_ahead as f64 / throughput as f64),
         }
     }
 
     fn taken(&self, lane: Lane) -> usize {
         self.lanes.of(lane).taken.load(Relaxed)
+    }
+
+    /// Whether a lane holds fewer permits than it is guaranteed.
+    fn is_below_minimum(&self, lane: Lane) -> bool {
+        self.taken(lane) < LANE_MIN
     }
 
     /// Whether this is the large lane and it must take no further command, so that small writes do
@@ -289,13 +253,15 @@ impl Permits {
     }
 
     /// Takes `count` permits without checking any limit.
-    fn hold(self: &Arc<Self>, client: &Arc<Client>, lane: Lane, count: usize) -> Permit {
+    fn take_unchecked(self: &Arc<Self>, client: &Arc<Client>, lane: Lane, count: usize) -> Permit {
         self.lanes.of(lane).taken.fetch_add(count, Relaxed);
         client.permits.fetch_add(count, Relaxed);
         Permit { permits: Arc::clone(self), client: Arc::clone(client), lane, count }
     }
 
-    fn try_take(
+    /// Takes `count` permits, unless that would exceed the limit of the lane, the limit of the
+    /// client, or the number of all permits.
+    fn take_within_limits(
         self: &Arc<Self>,
         client: &Arc<Client>,
         lane: Lane,
@@ -304,18 +270,20 @@ impl Permits {
         if self.yields_to_small(lane) {
             return None;
         }
-        // A lane below its guaranteed minimum is exempt from the limit per client.
-        let is_below_lane_min = self.taken(lane) < LANE_MIN;
+        let is_exempt_from_client_limit = self.is_below_minimum(lane);
         // The permits are taken before the check, so that concurrent checks include them.
-        let permit = self.hold(client, lane, count);
+        let permit = self.take_unchecked(client, lane, count);
         let taken = self.taken(Lane::Small) + self.taken(Lane::Large);
-        let held = client.permits.load(Relaxed);
-        let scale = self.scale.load(Relaxed);
-        let fits = (PERMITS * scale)
-            .checked_sub(taken)
-            .is_some_and(|free| is_below_lane_min || held <= free.min(CLIENT_MAX * scale));
-        // A command that exceeds the limits by itself is admitted if it is alone in the queue.
-        if fits || taken == count {
+        let held_by_client = client.permits.load(Relaxed);
+        let factor = self.factor.load(Relaxed);
+        let total = PERMITS * factor;
+        let free = total.saturating_sub(taken);
+        let client_limit = free.min(CLIENT_MAX * factor);
+        let is_within_client_limit = is_exempt_from_client_limit || held_by_client <= client_limit;
+        let fits = taken <= total && is_within_client_limit;
+        // Without this exception, a command that exceeds the limits by itself could never run.
+        let is_alone_in_queue = taken == count;
+        if fits || is_alone_in_queue {
             self.lanes.of(lane).served.fetch_add(1, Relaxed);
             return Some(permit);
         }
@@ -329,18 +297,14 @@ impl Permits {
         let lists = lists.of_mut(lane);
         let waiting = &self.lanes.of(lane).waiting;
         waiting.fetch_add(1, Relaxed);
-        let known = lists.iter().position(|list| Arc::ptr_eq(&list.client, client));
-        let at = known.unwrap_or(lists.len());
-        if known.is_none() {
-            lists.push_back(WaitList::new(client));
-        }
-        if let Some(list) = lists.get_mut(at) {
+        if let Some(list) = lists.iter_mut().find(|list| Arc::ptr_eq(&list.client, client)) {
             waiting.fetch_sub(list.remove_abandoned(lane), Relaxed);
-            match priority {
-                Priority::Urgent => list.urgent.push_back(call),
-                Priority::Normal => list.others.push_back(call),
-            }
+            list.push(priority, call);
+            return;
         }
+        let mut list = WaitList::new(client);
+        list.push(priority, call);
+        lists.push_back(list);
     }
 
     /// Gives permits to calls that wait: to small writes first, unless large writes hold too few.
@@ -353,19 +317,19 @@ impl Permits {
         }
         let mut unwanted = Vec::new();
         let mut lists = self.lists.lock();
-        let mut order = [Lane::Small, Lane::Large];
-        if self.taken(Lane::Large) < LANE_MIN {
-            order.reverse();
-        }
-        let mut is_reserved = false;
+        let order = if self.is_below_minimum(Lane::Large) {
+            [Lane::Large, Lane::Small]
+        } else {
+            [Lane::Small, Lane::Large]
+        };
+        let mut next_permits = NextPermits::Unreserved;
         for lane in order {
-            let next_permits = self.grant_in(lane, lists.of_mut(lane), &mut unwanted);
+            next_permits = self.grant_in_lane(lane, lists.of_mut(lane), &mut unwanted);
             if next_permits == NextPermits::Reserved {
-                is_reserved = true;
                 break;
             }
         }
-        self.is_reserved.store(is_reserved, Relaxed);
+        self.is_reserved.store(next_permits == NextPermits::Reserved, Relaxed);
         drop(lists);
         // After the unlock: dropping a permit calls `grant_to_waiting`, which locks `lists`.
         drop(unwanted);
@@ -373,7 +337,7 @@ impl Permits {
 
     /// Gives permits to the calls of a lane, one client after the other. Permits whose call has
     /// given up are added to `unwanted`.
-    fn grant_in(
+    fn grant_in_lane(
         self: &Arc<Self>,
         lane: Lane,
         lists: &mut VecDeque<WaitList>,
@@ -387,30 +351,35 @@ impl Permits {
             }
             let Some(mut list) = lists.pop_front() else { break };
             waiting.fetch_sub(list.remove_abandoned(lane), Relaxed);
-            let Some(count) = list.next_queue().front().map(|call| call.count) else { continue };
-            if let Some(permit) = self.try_take(&list.client, lane, count) {
-                if let Some(call) = list.next_queue().pop_front() {
-                    waiting.fetch_sub(1, Relaxed);
-                    // The call may have given up a moment ago.
-                    if let Err(permit) = call.sender.send(permit) {
-                        unwanted.push(permit);
-                    }
+            let Some(count) = list.permits_for_next_call() else { continue };
+
+            if let Some(permit) = self.take_within_limits(&list.client, lane, count) {
+                waiting.fetch_sub(1, Relaxed);
+                // The call may have given up a moment ago.
+                if let Err(permit) = list.send_to_next_call(permit) {
+                    unwanted.push(permit);
                 }
-            } else if list.client.permits.load(Relaxed) == 0 || self.taken(lane) < LANE_MIN {
-                // The client holds no permits, or the lane is below its minimum. The call therefore
-                // keeps its turn, and smaller commands must not take the permits first.
+                if !list.is_empty() {
+                    lists.push_back(list);
+                }
+            } else if self.keeps_turn(&list.client, lane) {
                 lists.push_front(list);
                 return NextPermits::Reserved;
-            } else if lists.is_empty() {
-                // No other client waits, so another round would only repeat this check.
+            } else {
                 lists.push_back(list);
-                break;
-            }
-            if !list.next_queue().is_empty() {
-                lists.push_back(list);
+                // If no other client waits, another round would only repeat this check.
+                if lists.len() == 1 {
+                    break;
+                }
             }
         }
         NextPermits::Unreserved
+    }
+
+    /// Whether a waiting call for which too few permits are free keeps its turn, so that the next
+    /// permits are reserved for it. That is so if its client or its lane would starve otherwise.
+    fn keeps_turn(&self, client: &Client, lane: Lane) -> bool {
+        client.permits.load(Relaxed) == 0 || self.is_below_minimum(lane)
     }
 }
 

@@ -7,7 +7,7 @@
 //! Addresses are never stored on disk, because a copy of the data directory would then dial the
 //! original cluster.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use metastore_messages::peer::Introduction;
@@ -17,12 +17,13 @@ use tonic::Status;
 use super::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial_at};
 use super::peer::Peer;
 use crate::rpc::connect::authority;
-use crate::rpc::names::{self, DialError};
+use crate::rpc::names;
 
 /// How long the host name is tried before the address is tried too, as in RFC 8305. This is also
 /// the pause between attempts at the address.
 const HEAD_START: Duration = Duration::from_millis(250);
 
+/// A connection, and the introduction with which the process at its other end names itself.
 type Reached = (Dialled, Introduction);
 
 /// Connects to `peer` at `url`, and returns the connection with the introduction of the process
@@ -30,7 +31,7 @@ type Reached = (Dialled, Introduction);
 /// reason. The attempt restarts whenever the peer is seen at a new address.
 pub(crate) async fn reach(peer: &Peer, url: &str) -> Result<Reached, Status> {
     if !has_host_name(url) {
-        return meet(dial_at(url, None).await).await;
+        return dial_and_meet(url, None).await;
     }
     let mut seen_at = peer.seen_at.subscribe();
     let (dialled, introduction) = loop {
@@ -42,6 +43,7 @@ pub(crate) async fn reach(peer: &Peer, url: &str) -> Result<Reached, Status> {
     if introduction.member_id == peer.id
         && let Some(address) = dialled.address
     {
+        // Other callers use this address too, until the next successful DNS lookup.
         names::learn(authority(url), address);
         peer.record_reached(address.ip());
     }
@@ -54,11 +56,11 @@ async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
     let is_peer = |(_, introduction): &Reached| introduction.member_id == peer.id;
     let by_address = || async move {
         let address = (*peer.seen_at.borrow())?;
-        meet(dial_at(url, Some(address)).await).await.ok().filter(is_peer)
+        dial_and_meet(url, Some(address)).await.ok().filter(is_peer)
     };
     // The address is tried during the DNS lookup, which takes many seconds if the name servers drop
     // packets.
-    let meanwhile = async {
+    let retry_address = async {
         loop {
             sleep(HEAD_START).await;
             if let Some(reached) = by_address().await {
@@ -67,8 +69,8 @@ async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
         }
     };
     let named = tokio::select! {
-        named = async { meet(dial_at(url, None).await).await } => named,
-        reached = meanwhile => return Ok(reached),
+        named = dial_and_meet(url, None) => named,
+        reached = retry_address => return Ok(reached),
     };
     if named.as_ref().is_ok_and(is_peer) {
         return named;
@@ -79,10 +81,10 @@ async fn race(peer: &Peer, url: &str) -> Result<Reached, Status> {
     }
 }
 
-/// Asks for the introduction on a new connection. This proves that the process responds, because a
-/// hung host still accepts connections.
-async fn meet(dialled: Result<Dialled, DialError>) -> Result<Reached, Status> {
-    let mut dialled = dialled?;
+/// Connects to `url`, at `address` if one is given, and asks for the introduction. This proves that
+/// the process responds, because a hung host still accepts connections.
+async fn dial_and_meet(url: &str, address: Option<IpAddr>) -> Result<Reached, Status> {
+    let mut dialled = dial_at(url, address).await?;
     let call = dialled.client.meet(Introduction::default());
     let introduction = call_with_timeout(RESPONSE_TIMEOUT, call).await?;
     Ok((dialled, introduction))

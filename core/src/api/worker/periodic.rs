@@ -44,7 +44,7 @@ impl Context {
             peer_port_was_open = warning.is_some();
             rates.tidy();
             memory.tick();
-            permits.count_second();
+            permits.measure_throughput();
             self.adapt_permits_to_latency();
             busiest.sample(rates);
         }
@@ -57,7 +57,7 @@ impl Context {
         // The capacity of the proposal queue limits the factor by which the permits may grow.
         let factor_max = inbox.scale();
         let permits = &self.admission.permits;
-        permits.follow_latency(
+        permits.adapt_to_latency(
             self.longest_round_trip(),
             self.quorum_sync(),
             is_leader,

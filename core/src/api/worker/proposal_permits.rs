@@ -36,7 +36,7 @@ impl Worker {
         if is_urgent {
             return self.urgent_permit(call, bytes).await;
         }
-        if let Some(permit) = permits.take(client, bytes) {
+        if let Some(permit) = permits.try_take(client, bytes) {
             return Ok(permit);
         }
         // The waits for a rate limit and for a permit share one time limit, so the time that the
@@ -46,7 +46,7 @@ impl Worker {
         if let Some(deadline) = call.deadline {
             max_wait = max_wait.min(deadline.duration_since(Instant::now()));
         }
-        let permit = Box::pin(permits.wait(client, bytes, max_wait)).await;
+        let permit = Box::pin(permits.wait_or_refuse(client, bytes, max_wait)).await;
         call.pass(Stage::Admitted);
         permit.map_err(status::too_many)
     }
@@ -56,11 +56,12 @@ impl Worker {
     async fn urgent_permit(&self, call: &CallRecord, bytes: usize) -> Result<Permit, Status> {
         let permits = &self.context.admission.permits;
         let client = &call.connection.client;
-        if let Some(permit) = permits.take_urgent(client, bytes) {
+        if let Some(permit) = permits.try_take_out_of_turn(client, bytes) {
             return Ok(permit);
         }
         let max_wait = self.context.request_timeout();
-        let permit = Box::pin(permits.acquire(client, bytes, Priority::Urgent, max_wait)).await;
+        let permit =
+            Box::pin(permits.wait_in_list(client, bytes, Priority::Urgent, max_wait)).await;
         call.pass(if permit.is_some() { Stage::Admitted } else { Stage::NoOutcome });
         permit.ok_or_else(|| status::unavailable(Unavailable::TimedOut))
     }

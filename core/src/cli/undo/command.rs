@@ -1,11 +1,12 @@
-//! Runs `undo`: compares the keys with a prefix in an earlier state (`then`) with the present keys
-//! (`now`), and with `--apply` writes the difference to the running core. The earlier state comes
-//! from the store's own history, or from a *copy*, such as a backup or a snapshot.
+//! Runs `undo`. It compares the *earlier* state of the keys under a prefix with their *present*
+//! state. With `--apply`, it writes the difference to the running core, waits, and confirms that no
+//! client has deleted the restored keys again.
+//!
+//! The earlier state comes from the store's own history, or from a *copy*, such as a backup or a
+//! snapshot. Messages call that copy "the source".
 
 use std::cell::Cell;
-use std::cmp::Ordering;
-use std::collections::VecDeque;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::Duration;
@@ -13,21 +14,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_core::restore::{PastCopy, Progress, Stage};
 use metastore_domain::Fault;
-use metastore_domain::undo::{self, Key, Page};
+use metastore_domain::undo::{self, Page};
 use metastore_messages::admin::UndoWriteRequest;
 use metastore_settings::Settings;
 
 use super::arguments::{NAME, Undo};
 use super::listing::Listing;
+use super::pairs::{PageReader, visit_pairs};
 use super::plan::Plan;
 use super::report::Report;
-use super::running::{PageRead, Running, State};
+use super::running::{PageRead, RunningCore, State};
 use super::source::{own_backups, with_chart_advice};
 use super::write::{Puts, write};
 use crate::cli::admin_call;
 use crate::cli::execution::{run_command, warn};
 use crate::cli::output::print_result;
 use crate::cli::progress::with_progress;
+
+/// In a read, this revision stands for the newest one.
+const NEWEST_REVISION: i64 = 0;
 
 const UNCONFIRMED: &str = "the running core is of an earlier release, and cannot check that the keys \
     stay; run the command again without --apply to see whether they were deleted again";
@@ -41,7 +46,7 @@ impl Undo {
                 return print_result(&listing, self.json, Listing::text);
             }
             let settings = admin_call::required_settings()?;
-            let core = Running { socket: &settings.admin.socket, scope };
+            let core = RunningCore { socket: &settings.admin.socket, scope };
             let report = with_progress(|progress| self.run(&settings, &core, progress))?;
             print_result(&report, self.json, Report::text)?;
             match report.failure() {
@@ -54,7 +59,7 @@ impl Undo {
     fn run(
         &self,
         settings: &Settings,
-        core: &Running<'_>,
+        core: &RunningCore<'_>,
         progress: &dyn Fn(Progress),
     ) -> Result<Report, Fault> {
         // Core is asked first, so that the command fails before a long download if core does not
@@ -69,17 +74,14 @@ impl Undo {
         let mut report = Report::new(&core.scope.prefix, self.selection(), self.limit as usize);
         report.applied = self.apply;
         report.revision = state.revision;
-        let scratch_directory = match &self.scratch {
-            None if !self.is_from_copy() => settings.member.data_dir.clone(),
-            _ => self.copy_directory()?,
-        };
+        let scratch_directory = self.scratch_directory(settings)?;
         let plan = if self.is_from_copy() {
             let copy = self.open_copy(settings, state, progress)?;
             report.to_revision = copy.revision;
             let read_earlier = |from| copy.page(core.scope, from);
             self.compare(core, &read_earlier, &scratch_directory, &mut report, progress)?
         } else {
-            let revision = self.to_revision.unwrap_or_default();
+            let revision = self.to_revision.unwrap_or(NEWEST_REVISION);
             report.to_revision = revision;
             let read_earlier = |from| match core.read_page(from, revision)? {
                 PageRead::Found(page) => Ok(page),
@@ -93,6 +95,23 @@ impl Undo {
 
         // Without `--apply` there is no plan, and the report is complete.
         let Some(plan) = plan else { return Ok(report) };
+        self.refuse_harmful_writes(&report, state)?;
+        self.write_and_confirm(core, plan, &scratch_directory, &mut report, progress)?;
+        Ok(report)
+    }
+
+    /// The directory for scratch files, such as the plan. Unless `--scratch` names one, an undo
+    /// from the history uses the data directory.
+    fn scratch_directory(&self, settings: &Settings) -> Result<PathBuf, Fault> {
+        if self.scratch.is_some() || self.is_from_copy() {
+            self.copy_directory()
+        } else {
+            Ok(settings.member.data_dir.clone())
+        }
+    }
+
+    /// Fails if the copy is probably the wrong one, or if the undo could not be completed.
+    fn refuse_harmful_writes(&self, report: &Report, state: State) -> Result<(), Fault> {
         if self.is_from_copy() && report.would_empty_selection() {
             return Err(Fault::setting(
                 "the source contains none of these keys, so nothing was written; check that it is \
@@ -106,13 +125,13 @@ impl Undo {
                 "an alarm refuses puts, so nothing was written; see `etcdctl alarm list`",
             ));
         }
-        self.write_and_confirm(core, plan, &scratch_directory, &mut report, progress)?;
-        Ok(report)
+        Ok(())
     }
 
+    /// Sends the writes of `plan`. After `--wait`, checks whether a restored key was deleted again.
     fn write_and_confirm(
         &self,
-        core: &Running<'_>,
+        core: &RunningCore<'_>,
         mut plan: Plan,
         directory: &Path,
         report: &mut Report,
@@ -140,9 +159,8 @@ impl Undo {
         // another create revision.
         sleep(wait);
         puts.check(core, report).map_err(|mut fault| {
-            fault
-                .detail
-                .insert_str(0, "all keys were written, but the check that they stay has failed: ");
+            let context = "all keys were written, but the check that they stay has failed: ";
+            fault.detail.insert_str(0, context);
             fault.with_remedy("run the command again without --apply")
         })
     }
@@ -150,8 +168,8 @@ impl Undo {
     /// Adds the difference to `report`. With `--apply`, returns its writes.
     fn compare(
         &self,
-        core: &Running<'_>,
-        read_earlier: Pages<'_>,
+        core: &RunningCore<'_>,
+        read_earlier: PageReader<'_>,
         directory: &Path,
         report: &mut Report,
         progress: &dyn Fn(Progress),
@@ -169,11 +187,11 @@ impl Undo {
             Ok(page)
         };
 
-        visit_pairs(&core.scope.prefix, &earlier_pages, &present_pages, |then, now| {
-            if let Some(then) = &then {
-                report.add_object(then, now.as_ref());
+        visit_pairs(&core.scope.prefix, &earlier_pages, &present_pages, |earlier, present| {
+            if let Some(earlier) = &earlier {
+                report.note_kubernetes_object(earlier, present.as_ref());
             }
-            let Some(finding) = undo::compare(then, now, self.selection()) else {
+            let Some(finding) = undo::compare(earlier, present, self.selection()) else {
                 report.unchanged += 1;
                 return Ok(());
             };
@@ -199,8 +217,8 @@ impl Undo {
         state: State,
         progress: &dyn Fn(Progress),
     ) -> Result<PastCopy, Fault> {
-        let (source, temporary) = self.source(own_backups(settings, state.cluster_id))?;
-        let mut past = PastCopy::of(&source, temporary, progress)
+        let (source, copy_location) = self.source(own_backups(settings, state.cluster_id))?;
+        let mut past = PastCopy::of(&source, copy_location, progress)
             .map_err(|fault| self.with_advice_to_use_from(fault))?;
         let copy = &mut past.copy;
         let own = state.cluster_id;
@@ -221,7 +239,8 @@ impl Undo {
     /// Builds the error for a revision that the running store cannot read, because it is either in
     /// the future or compacted.
     fn unreadable_revision_error(&self, revision: i64, settings: &Settings, state: State) -> Fault {
-        if revision >= state.compacted {
+        let is_compacted = revision < state.compacted;
+        if !is_compacted {
             let newest = state.revision;
             return Fault::setting(format!(
                 "revision {revision} is after the newest one, {newest}"
@@ -241,8 +260,7 @@ impl Undo {
 
 /// Reads a page of the newest state. The pages need not show the same revision, because each write
 /// later checks that its key has not changed since.
-fn read_present_page(core: &Running<'_>, from: Bytes) -> Result<Page, Fault> {
-    const NEWEST_REVISION: i64 = 0;
+fn read_present_page(core: &RunningCore<'_>, from: Bytes) -> Result<Page, Fault> {
     match core.read_page(from, NEWEST_REVISION)? {
         PageRead::Found(page) => Ok(page),
         PageRead::Unreadable(_) => {
@@ -262,56 +280,5 @@ impl ReadProgress<'_> {
         let page_bytes: usize = page.keys.iter().map(|it| it.key.len() + it.value.len()).sum();
         self.bytes.set(self.bytes.get() + page_bytes as u64);
         (self.progress)(Progress { stage: Stage::Comparing, done: self.bytes.get(), total: 0 });
-    }
-}
-
-/// Reads the page that begins at a key.
-pub(super) type Pages<'p> = &'p dyn Fn(Bytes) -> Result<Page, Fault>;
-
-/// Iterates over the keys of one state.
-struct Cursor<'p> {
-    pages: Pages<'p>,
-    keys: VecDeque<Key>,
-    /// The key at which the next page begins, or `None` after the last page.
-    next: Option<Bytes>,
-}
-
-impl Cursor<'_> {
-    /// Returns the next key without removing it, and reads another page if necessary.
-    fn peek_key(&mut self) -> Result<Option<&Bytes>, Fault> {
-        while self.keys.is_empty()
-            && let Some(from) = self.next.take()
-        {
-            let Page { keys, next, .. } = (self.pages)(from)?;
-            self.keys = keys.into();
-            self.next = next;
-        }
-        Ok(self.keys.front().map(|it| &it.key))
-    }
-}
-
-/// Merges two states in key order, starting at `first`. For each key, `visit` gets the earlier and
-/// the present version, or `None` where the key does not exist. Only one page of each state is in
-/// memory.
-fn visit_pairs(
-    first: &Bytes,
-    earlier: Pages<'_>,
-    present: Pages<'_>,
-    mut visit: impl FnMut(Option<Key>, Option<Key>) -> Result<(), Fault>,
-) -> Result<(), Fault> {
-    let mut then = Cursor { pages: earlier, keys: VecDeque::new(), next: Some(first.clone()) };
-    let mut now = Cursor { pages: present, keys: VecDeque::new(), next: Some(first.clone()) };
-    loop {
-        let order = match (then.peek_key()?, now.peek_key()?) {
-            (None, None) => return Ok(()),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some(then), Some(now)) => then.cmp(now),
-        };
-        match order {
-            Ordering::Less => visit(then.keys.pop_front(), None)?,
-            Ordering::Equal => visit(then.keys.pop_front(), now.keys.pop_front())?,
-            Ordering::Greater => visit(None, now.keys.pop_front())?,
-        }
     }
 }

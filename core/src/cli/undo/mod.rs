@@ -12,6 +12,7 @@ mod arguments;
 mod command;
 mod list;
 mod listing;
+mod pairs;
 mod plan;
 mod report;
 mod running;

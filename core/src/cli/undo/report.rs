@@ -140,7 +140,7 @@ impl Report {
 
     /// Records whether a key belongs to Kubernetes, and whether Kubernetes was or is deleting its
     /// object. `then` is the key in the earlier state, and `now` is the current key, if it exists.
-    pub(super) fn add_object(&mut self, then: &Key, now: Option<&Key>) {
+    pub(super) fn note_kubernetes_object(&mut self, then: &Key, now: Option<&Key>) {
         let object = Object::of(&then.value);
         if now.is_none_or(|now| now.value != then.value) {
             self.is_kubernetes |= object.is_some() || then.key.starts_with(KUBERNETES_PREFIX);

@@ -24,15 +24,18 @@ const CACHE_BYTES_MAX: usize = 8 << 20;
 /// The number of committed entries that stay in memory, unless [`CachedLog::truncate`] is asked to
 /// keep more. Followers are seldom further behind. A limit in bytes is not enough, because a small
 /// entry takes several times its size in memory.
-const COMMITTED_MIN: u64 = 5000;
+const COMMITTED_ENTRIES_KEPT_MIN: u64 = 5000;
 /// The limit, in bytes, for a read for which the library gives no limit. The library makes such a
 /// read before a campaign, when it looks for a membership change.
-const UNLIMITED_BYTES_MAX: u64 = 16 << 20;
+const DEFAULT_READ_BYTES_MAX: u64 = 16 << 20;
 /// Bytes that one iteration reads from the disk for followers. Without this bound, a follower that
 /// is far behind would delay the heartbeats. Its acknowledgement triggers the next read.
 const ITERATION_READ_MAX: u64 = 4 << 20;
 /// An estimate of an entry's bytes besides its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 24;
+/// The values of `LogEntry::kind` for the two kinds of membership change.
+const KIND_CONF_CHANGE: u8 = 1;
+const KIND_CONF_CHANGE_V2: u8 = 2;
 
 /// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.
 pub(crate) struct CachedLog {
@@ -56,17 +59,18 @@ pub(crate) struct CachedLog {
     /// Members that need entries which are not in the log any more.
     behind: RefCell<BTreeSet<u64>>,
     /// While this is set, reads return no entries. This is the only way to stop the library from
-    /// returning committed entries.
+    /// returning committed entries, which the driver does while too many wait to be applied.
     pub(crate) hides_entries: bool,
 }
 
 impl CachedLog {
     /// Loads the log's hard state and terms, and refuses a log that contradicts itself or the
-    /// store. `applied` is the newest entry whose changes are in the store.
+    /// store. `applied` is the newest entry whose changes are in the store. `stored_lineage` is the
+    /// encoded [`Lineage`] of the terms before the start of the log.
     pub(crate) fn open(
         mut store: Box<dyn LogStore>,
         configuration: ConfState,
-        lineage: &[u8],
+        stored_lineage: &[u8],
         applied: u64,
     ) -> Result<Self, Fault> {
         let LogStart { hard_state, terms } = store.load()?;
@@ -79,6 +83,7 @@ impl CachedLog {
             )));
         }
         if applied < base {
+            // The log itself is intact, so a snapshot from another member can repair the store.
             return Err(refuse(format!(
                 "begins behind entry {base}, but only entry {applied} is applied: the entries \
                  between them are lost"
@@ -90,14 +95,14 @@ impl CachedLog {
         // A crash may have lost the newest commit index, but every applied entry was committed.
         let commit = hard_state.commit.max(applied).min(last);
         Ok(Self {
-            lineage: Lineage::open(lineage, &terms, &*store)?,
+            lineage: Lineage::open(stored_lineage, &terms, &*store)?,
             store,
             hard_state: HardState { commit, ..hard_state },
             configuration,
             terms,
             cache: VecDeque::new(),
             cache_bytes: 0,
-            committed_entries_kept: COMMITTED_MIN,
+            committed_entries_kept: COMMITTED_ENTRIES_KEPT_MIN,
             bytes_read_for_followers: Cell::new(0),
             read_fault: RefCell::new(None),
             behind: RefCell::default(),
@@ -164,13 +169,14 @@ impl CachedLog {
         );
     }
 
-    /// Removes entries up to `index`. Up to `keep` of the newest of these entries are retained, but
-    /// only those that are cached.
+    /// Removes the entries up to `index`, except for the newest `keep` of them, as far as those are
+    /// cached. From now on, the cache also keeps at least `keep` committed entries, if they fit.
     pub(crate) fn truncate(&mut self, index: u64, keep: u64) -> Result<(), Fault> {
-        self.committed_entries_kept = keep.max(COMMITTED_MIN);
+        self.committed_entries_kept = keep.max(COMMITTED_ENTRIES_KEPT_MIN);
+        let last_unwanted = index.saturating_sub(keep);
         let last_uncached = self.cache.front().map_or(index, |first| first.index.saturating_sub(1));
-        let before_retained = index.saturating_sub(keep);
-        let remove_until = before_retained.max(last_uncached.min(index));
+        // Unwanted and uncached entries are both removed, but never an entry after `index`.
+        let remove_until = last_unwanted.max(last_uncached).min(index);
         self.evict_until(remove_until);
         let last_removed = self.store.truncate(remove_until)?;
         debug_assert!(
@@ -214,7 +220,8 @@ impl CachedLog {
             self.cache_bytes += entry.data.len();
             self.cache.push_back(entry);
         }
-        // The newest entry stays, even if it exceeds the limit by itself.
+        // The newest entry stays, even if it exceeds the limit by itself. Tests can lower the limit
+        // through `Limit`.
         while self.cache_bytes > Limit::LogCacheBytes.or(CACHE_BYTES_MAX) && self.cache.len() > 1 {
             self.evict_oldest();
         }
@@ -235,6 +242,35 @@ impl CachedLog {
     fn cached(&self, index: u64) -> Option<&Entry> {
         let first = self.cache.front()?.index;
         self.cache.get(usize::try_from(index.checked_sub(first)?).ok()?)
+    }
+
+    /// Reads entries from the disk for a follower. If this iteration has used up
+    /// [`ITERATION_READ_MAX`], the error tells the library to try again later.
+    fn read_for_follower(&self, low: u64, high: u64, bytes_max: u64) -> raft::Result<Vec<Entry>> {
+        let bytes_read = self.bytes_read_for_followers.get();
+        if bytes_read >= ITERATION_READ_MAX {
+            return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
+        }
+        let entries = self.read_from_disk(low, high, bytes_max);
+        let bytes: u64 = entries.iter().map(message_bytes).sum();
+        self.bytes_read_for_followers.set(bytes_read + bytes);
+        Ok(entries)
+    }
+
+    /// Extends `entries`, which begin at `low`, with the cached entries before `high`. It stops at
+    /// `bytes_max` in total, but always allows one entry.
+    fn extend_from_cache(&self, entries: &mut Vec<Entry>, low: u64, high: u64, bytes_max: u64) {
+        let mut bytes: u64 = entries.iter().map(message_bytes).sum();
+        let next = low + entries.len() as u64;
+        for index in next..high {
+            // If a read from the disk has ended early, `next` is not cached, and nothing is added.
+            let Some(entry) = self.cached(index) else { break };
+            bytes += message_bytes(entry);
+            if bytes > bytes_max && !entries.is_empty() {
+                break;
+            }
+            entries.push(entry.clone());
+        }
     }
 
     /// Reads entries from the disk. If that fails, returns no entries, and saves the fault for
@@ -287,33 +323,18 @@ impl Storage for CachedLog {
         if self.hides_entries {
             return Ok(Vec::new());
         }
-        let max_size = max_size.into().unwrap_or(UNLIMITED_BYTES_MAX);
+        let max_size = max_size.into().unwrap_or(DEFAULT_READ_BYTES_MAX);
         let cached_from = self.cache.front().map_or(high, |first| first.index);
-        let mut entries = Vec::new();
-        if low < cached_from {
-            // Only reads for followers can be deferred to a later iteration.
-            let is_for_follower = context.can_async();
-            let bytes_read = self.bytes_read_for_followers.get();
-            if is_for_follower && bytes_read >= ITERATION_READ_MAX {
-                return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
-            }
-            entries = self.read_from_disk(low, high.min(cached_from), max_size);
-            if is_for_follower {
-                self.bytes_read_for_followers
-                    .set(bytes_read + entries.iter().map(message_bytes).sum::<u64>());
-            }
-        }
-        let mut size: u64 = entries.iter().map(message_bytes).sum();
-        // Entries of the cache follow only when the disk returned every entry before them.
-        // Otherwise the next index is not in the cache, and the result ends here.
-        for index in low + entries.len() as u64..high {
-            let Some(entry) = self.cached(index) else { break };
-            size += message_bytes(entry);
-            if size > max_size && !entries.is_empty() {
-                break;
-            }
-            entries.push(entry.clone());
-        }
+        // Only reads for followers can be deferred to a later iteration.
+        let is_for_follower = context.can_async();
+        let mut entries = if low >= cached_from {
+            Vec::new()
+        } else if is_for_follower {
+            self.read_for_follower(low, high.min(cached_from), max_size)?
+        } else {
+            self.read_from_disk(low, high.min(cached_from), max_size)
+        };
+        self.extend_from_cache(&mut entries, low, high, max_size);
         Ok(entries)
     }
 
@@ -349,8 +370,8 @@ fn to_raft(entry: LogEntry) -> Entry {
     raft.set_index(entry.index);
     raft.set_term(entry.term);
     raft.set_entry_type(match entry.kind {
-        1 => EntryType::EntryConfChange,
-        2 => EntryType::EntryConfChangeV2,
+        KIND_CONF_CHANGE => EntryType::EntryConfChange,
+        KIND_CONF_CHANGE_V2 => EntryType::EntryConfChangeV2,
         _ => EntryType::EntryNormal,
     });
     raft.set_data(entry.data);

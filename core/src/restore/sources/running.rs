@@ -15,7 +15,8 @@ use crate::source::{Access, SourceClient, SourceError};
 pub(super) struct Downloaded {
     pub cluster_id: u64,
     /// The revision that a restore with etcd's `--bump-revision` once set, if the source is
-    /// metastore. It is part of HashKV, but metastore's snapshots do not contain it.
+    /// metastore. It is part of HashKV, but metastore's snapshots do not contain it. It is read
+    /// only for a standby.
     pub bump: Option<i64>,
 }
 
@@ -66,13 +67,7 @@ async fn first_responding(
         let connect = async {
             let client = SourceClient::connect(url, access).await?;
             if is_for_standby {
-                client.check_supported()?;
-                // This call fails for an etcd 3.4 that has users or roles, because a standby could
-                // not detect a changed password there.
-                if !client.reports_auth_revision() {
-                    client.auth_status().await?;
-                }
-                client.check_primary().await?;
+                check_can_be_followed(&client).await?;
             }
             Ok(client)
         };
@@ -82,4 +77,16 @@ async fn first_responding(
         }
     }
     Err(SourceError::Unavailable(failures.join("; ")))
+}
+
+/// Fails unless a standby can follow this source.
+async fn check_can_be_followed(client: &SourceClient) -> Result<(), SourceError> {
+    client.check_supported()?;
+    // Only the error of `auth_status` matters here. It fails for an etcd 3.4 that has users or
+    // roles, because a standby could not detect a changed password there.
+    if !client.reports_auth_revision() {
+        client.auth_status().await?;
+    }
+    client.check_primary().await?;
+    Ok(())
 }

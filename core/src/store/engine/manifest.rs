@@ -22,8 +22,8 @@ const LARGE_BYTES: u64 = 32 << 20;
 /// The approximate size of a table's record, without its first and last key.
 const RECORD_BYTES: usize = 128;
 /// A MANIFEST counts as mostly obsolete if it is this many times larger than the records of the
-/// live tables. RocksDB itself replaces it at a ratio of six, unless the number of tables has
-/// fallen.
+/// live tables. RocksDB itself replaces it at a ratio of six, but misses some cases: see
+/// [`replace_if_obsolete`].
 const OBSOLETE_RATIO: usize = 12;
 /// The option that sets by how many percent a MANIFEST may grow before RocksDB replaces it, and the
 /// option's default.
@@ -62,8 +62,8 @@ pub(crate) fn warn_if_too_large(directory: &Path) {
     }
 }
 
-/// Calls `flush`, and has RocksDB replace a MANIFEST that is mostly obsolete when it records the
-/// new tables.
+/// Calls `flush`. If the MANIFEST is mostly obsolete, RocksDB is made to replace it during that
+/// flush.
 ///
 /// RocksDB derives its own size limit from the tables that existed at the last replacement. If
 /// thousands of those tables are merged later, the limit stays high, and every backup could upload
@@ -88,7 +88,9 @@ pub(super) fn replace_if_obsolete<T>(db: &DB, flush: impl FnOnce() -> T) -> T {
 
 fn is_mostly_obsolete(db: &DB) -> bool {
     let record_bytes = |file: &LiveFile| {
-        RECORD_BYTES + file.start_key.iter().chain(&file.end_key).map(Vec::len).sum::<usize>()
+        let start_bytes = file.start_key.as_ref().map_or(0, Vec::len);
+        let end_bytes = file.end_key.as_ref().map_or(0, Vec::len);
+        RECORD_BYTES + start_bytes + end_bytes
     };
     let live_bytes = |files: Vec<LiveFile>| files.iter().map(record_bytes).sum::<usize>();
     let bytes = current_manifest(db.path()).map_or(0, |(_, bytes)| bytes as usize);

@@ -20,7 +20,7 @@ use crate::store::engine::Reads;
 const PART_KEYS: usize = 64;
 /// The most keys that are worth reading early for one group of entries.
 pub const KEYS_MAX: usize = 4096;
-/// Prefetching stops after 8 MiB. The remaining keys are read when they are needed.
+/// Prefetching stops after this many bytes. The remaining keys are read when they are needed.
 const BYTES_MAX: usize = 8 << 20;
 
 /// Live versions of some keys.
@@ -75,8 +75,8 @@ impl Prefetched {
     }
 
     fn read_part(&self, reads: &dyn Reads, part: usize) -> Result<(), Fault> {
-        let keys = self.keys.chunks(PART_KEYS).nth(part);
-        let (Some(keys), Some(rows)) = (keys, self.parts.get(part)) else { return Ok(()) };
+        let Some(keys) = self.keys.chunks(PART_KEYS).nth(part) else { return Ok(()) };
+        let Some(rows) = self.parts.get(part) else { return Ok(()) };
         if rows.get().is_some() || self.bytes.load(Ordering::Relaxed) >= BYTES_MAX {
             return Ok(());
         }
@@ -115,9 +115,10 @@ impl Prefetched {
 }
 
 fn decode(key: &[u8], row: Option<Bytes>) -> Result<Option<Version>, Fault> {
-    let decode =
-        |row| codec::decode_version(row).ok_or_else(|| codec::damaged_row(Column::Latest, key));
-    row.map(decode).transpose()
+    let Some(row) = row else { return Ok(None) };
+    let version =
+        codec::decode_version(row).ok_or_else(|| codec::damaged_row(Column::Latest, key))?;
+    Ok(Some(version))
 }
 
 #[cfg(test)]

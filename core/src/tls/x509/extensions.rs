@@ -73,7 +73,7 @@ impl Extensions {
     /// Records one extension. Returns `None` if it is malformed.
     fn add(&mut self, extension: &X509Extension<'_>) -> Option<Enforcement> {
         let Some(name) = known_name(&extension.oid) else { return Some(Enforcement::Incomplete) };
-        if !syntax::is_extension(name, extension.value) {
+        if !syntax::is_well_formed_extension(name, extension.value) {
             return None;
         }
         let is_enforced = match name {

@@ -7,6 +7,7 @@
 
 mod certificate;
 mod constraints;
+mod der_elements;
 mod extensions;
 mod names;
 mod path;

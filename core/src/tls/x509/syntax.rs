@@ -7,6 +7,11 @@
 
 use Syntax::{Any, Constructed, Many, OneOf, Optional, Primitive};
 
+use super::der_elements::{
+    is_bit_string, is_bmp_string, is_numeric_string, is_oid, is_printable_string, is_time,
+    is_unsigned, split_element, tag,
+};
+
 /// A rule of the grammar.
 enum Syntax {
     /// One element with any tag and content.
@@ -21,105 +26,118 @@ enum Syntax {
     OneOf(&'static [Self]),
 }
 
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-/// The context-specific tag `[0]` of a primitive element. `FIELD + n` is the tag `[n]`.
-const FIELD: u8 = 0x80;
-/// Like [`FIELD`], for a constructed element.
-const NESTED: u8 = 0xa0;
+const fn sequence(fields: &'static [Syntax]) -> Syntax {
+    Constructed(tag::SEQUENCE, fields)
+}
 
+/// The remaining elements, whose content is not checked.
 const REST: Syntax = Many(&Any);
-const BOOLEAN: Syntax = Primitive(1, |it| matches!(it, [0 | 0xff]));
-const UNSIGNED: Syntax = Primitive(2, is_unsigned);
-const BITS: Syntax = Primitive(3, is_bit_string);
+const BOOLEAN: Syntax = Primitive(tag::BOOLEAN, |it| matches!(it, [0 | 0xff]));
+const UNSIGNED: Syntax = Primitive(tag::INTEGER, is_unsigned);
+const BITS: Syntax = Primitive(tag::BIT_STRING, is_bit_string);
 /// A BIT STRING without unused bits.
-const WHOLE_BYTES: Syntax = Primitive(3, |it| it.starts_with(&[0]));
-const OCTETS: Syntax = Primitive(4, |_| true);
-const OID: Syntax = Primitive(6, is_oid);
-/// UTF8String, NumericString, PrintableString, T61String, IA5String or BMPString.
+const WHOLE_BYTES: Syntax = Primitive(tag::BIT_STRING, |it| it.starts_with(&[0]));
+const OCTETS: Syntax = Primitive(tag::OCTET_STRING, |_| true);
+const OID: Syntax = Primitive(tag::OBJECT_IDENTIFIER, is_oid);
 const TEXT: Syntax = OneOf(&[
-    Primitive(12, |it| str::from_utf8(it).is_ok()),
-    Primitive(18, |it| it.iter().all(|byte| matches!(byte, b'0'..=b'9' | b' '))),
-    Primitive(19, |it| it.iter().all(|b| b.is_ascii_alphanumeric() || PRINTABLE.contains(b))),
-    Primitive(20, |_| true),
-    Primitive(22, <[u8]>::is_ascii),
-    Primitive(30, is_bmp_string),
+    Primitive(tag::UTF8_STRING, |it| str::from_utf8(it).is_ok()),
+    Primitive(tag::NUMERIC_STRING, is_numeric_string),
+    Primitive(tag::PRINTABLE_STRING, is_printable_string),
+    Primitive(tag::T61_STRING, |_| true),
+    Primitive(tag::IA5_STRING, <[u8]>::is_ascii),
+    Primitive(tag::BMP_STRING, is_bmp_string),
 ]);
-/// The punctuation in a PrintableString. The standard does not allow `*` and `&`, but CAs have
-/// issued certificates with both.
-const PRINTABLE: &[u8] = b" '()+,-./:=?*&";
-/// UTCTime or GeneralizedTime.
 const TIME: Syntax = OneOf(&[
-    Primitive(23, |it| is_time(it, 12) || is_time(it, 10)),
-    Primitive(24, |it| is_time(it, 14)),
+    Primitive(tag::UTC_TIME, |it| is_time(it, "YYMMDDhhmmss") || is_time(it, "YYMMDDhhmm")),
+    Primitive(tag::GENERALIZED_TIME, |it| is_time(it, "YYYYMMDDhhmmss")),
 ]);
 
-const ALGORITHM: Syntax = Constructed(SEQUENCE, &[OID, Optional(&Any)]);
-const ATTRIBUTE: Syntax = Constructed(SEQUENCE, &[OID, TEXT]);
-const NAME: Syntax = Constructed(SEQUENCE, &[Many(&Constructed(SET, &[Many(&ATTRIBUTE)]))]);
-const EXTENSION: Syntax = Constructed(SEQUENCE, &[OID, Optional(&BOOLEAN), OCTETS]);
+// The parts of a certificate.
 
-/// The fields of TBSCertificate, with their names for messages.
-const SIGNED: [(&str, Syntax); 9] = [
-    ("version", Optional(&Constructed(NESTED, &[Primitive(2, |it| matches!(it, [0..=2]))]))),
+/// The versions 1 to 3 are encoded as 0 to 2.
+const VERSION_NUMBER: Syntax = Primitive(tag::INTEGER, |it| matches!(it, [0..=2]));
+const VERSION: Syntax = Constructed(tag::CONTEXT_CONSTRUCTED, &[VERSION_NUMBER]);
+const ALGORITHM: Syntax = sequence(&[OID, Optional(&Any)]);
+const ATTRIBUTE: Syntax = sequence(&[OID, TEXT]);
+const RELATIVE_NAME: Syntax = Constructed(tag::SET, &[Many(&ATTRIBUTE)]);
+const NAME: Syntax = sequence(&[Many(&RELATIVE_NAME)]);
+const VALIDITY: Syntax = sequence(&[TIME, TIME]);
+const PUBLIC_KEY: Syntax = sequence(&[ALGORITHM, WHOLE_BYTES]);
+const ISSUER_UNIQUE_ID: Syntax = Primitive(tag::CONTEXT_PRIMITIVE + 1, |_| true);
+const SUBJECT_UNIQUE_ID: Syntax = Primitive(tag::CONTEXT_PRIMITIVE + 2, |_| true);
+/// The type of an extension, whether it is critical, and its value.
+const EXTENSION: Syntax = sequence(&[OID, Optional(&BOOLEAN), OCTETS]);
+const EXTENSION_LIST: Syntax = sequence(&[Many(&EXTENSION)]);
+const EXTENSIONS: Syntax = Constructed(tag::CONTEXT_CONSTRUCTED + 3, &[EXTENSION_LIST]);
+
+/// The fields that the signature covers (TBSCertificate in the RFC), with their names for messages.
+const FIELDS_TO_BE_SIGNED: [(&str, Syntax); 9] = [
+    ("version", Optional(&VERSION)),
     ("serial number", UNSIGNED),
     ("signature algorithm", ALGORITHM),
     ("issuer", NAME),
-    ("validity", Constructed(SEQUENCE, &[TIME, TIME])),
+    ("validity", VALIDITY),
     ("subject", NAME),
-    ("public key", Constructed(SEQUENCE, &[ALGORITHM, WHOLE_BYTES])),
-    (
-        "unique identifier",
-        Many(&OneOf(&[Primitive(FIELD + 1, |_| true), Primitive(FIELD + 2, |_| true)])),
-    ),
-    (
-        "list of extensions",
-        Optional(&Constructed(NESTED + 3, &[Constructed(SEQUENCE, &[Many(&EXTENSION)])])),
-    ),
+    ("public key", PUBLIC_KEY),
+    ("unique identifier", Many(&OneOf(&[ISSUER_UNIQUE_ID, SUBJECT_UNIQUE_ID]))),
+    ("list of extensions", Optional(&EXTENSIONS)),
 ];
+
+// The parts of the values of extensions.
+
+/// A name that stands for all names below it.
+const SUBTREE: Syntax = sequence(&[Any, REST]);
+const PERMITTED_SUBTREES: Syntax = Constructed(tag::CONTEXT_CONSTRUCTED, &[Many(&SUBTREE)]);
+const EXCLUDED_SUBTREES: Syntax = Constructed(tag::CONTEXT_CONSTRUCTED + 1, &[Many(&SUBTREE)]);
+const FULL_NAME: Syntax = Constructed(tag::CONTEXT_CONSTRUCTED, &[REST]);
+const DISTRIBUTION_POINT_NAME: Syntax = Constructed(tag::CONTEXT_CONSTRUCTED, &[FULL_NAME]);
+/// A place where a revocation list is published.
+const DISTRIBUTION_POINT: Syntax = sequence(&[Optional(&DISTRIBUTION_POINT_NAME), REST]);
+const OID_WITH_DETAILS: Syntax = sequence(&[OID, REST]);
+const POLICY_MAPPING: Syntax = sequence(&[OID, OID]);
+const REQUIRE_EXPLICIT_POLICY: Syntax = Primitive(tag::CONTEXT_PRIMITIVE, is_unsigned);
+const INHIBIT_POLICY_MAPPING: Syntax = Primitive(tag::CONTEXT_PRIMITIVE + 1, is_unsigned);
 
 /// Checks the syntax of a certificate. The error is the name of the first malformed part.
 pub(super) fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
-    let Some((SEQUENCE, content, [])) = element(der) else { return Err("header") };
-    let Some((SEQUENCE, mut rest, signature)) = element(content) else { return Err("header") };
-    for (name, field) in &SIGNED {
-        rest = field.skip(rest).ok_or(*name)?;
+    let Some((tag::SEQUENCE, content, [])) = split_element(der) else { return Err("header") };
+    let Some((tag::SEQUENCE, mut unchecked_fields, algorithm_and_signature)) =
+        split_element(content)
+    else {
+        return Err("header");
+    };
+    for (name, field) in &FIELDS_TO_BE_SIGNED {
+        unchecked_fields = field.skip(unchecked_fields).ok_or(*name)?;
     }
-    if !rest.is_empty() {
+    if !unchecked_fields.is_empty() {
         return Err("list of extensions");
     }
-    if !consists_of(&[ALGORITHM, WHOLE_BYTES], signature) {
+    if !consists_of(&[ALGORITHM, WHOLE_BYTES], algorithm_and_signature) {
         return Err("signature");
     }
     Ok(())
 }
 
 /// Whether `value` has the syntax of the extension with this name.
-pub(super) fn is_extension(name: &str, value: &[u8]) -> bool {
-    const SUBTREES: &[Syntax] = &[Many(&Constructed(SEQUENCE, &[Any, REST]))];
-    const POINT_NAME: Syntax = Constructed(NESTED, &[Constructed(NESTED, &[REST])]);
-    const POINT: Syntax = Constructed(SEQUENCE, &[Optional(&POINT_NAME), REST]);
-    const SKIPS: &[Syntax] =
-        &[Optional(&Primitive(FIELD, is_unsigned)), Optional(&Primitive(FIELD + 1, is_unsigned))];
-    let fields: &[Syntax] = match name {
-        "subjectKeyIdentifier" => return consists_of(&[OCTETS], value),
-        "keyUsage" => return consists_of(&[BITS], value),
-        "inhibitAnyPolicy" => return consists_of(&[UNSIGNED], value),
-        "basicConstraints" => &[Optional(&BOOLEAN), Optional(&UNSIGNED)],
-        "extendedKeyUsage" => &[Many(&OID)],
-        "nameConstraints" => &[
-            Optional(&Constructed(NESTED, SUBTREES)),
-            Optional(&Constructed(NESTED + 1, SUBTREES)),
-        ],
-        "cRLDistributionPoints" => &[Many(&POINT)],
-        "certificatePolicies" | "authorityInfoAccess" => {
-            &[Many(&Constructed(SEQUENCE, &[OID, REST]))]
+pub(super) fn is_well_formed_extension(name: &str, value: &[u8]) -> bool {
+    let syntax = match name {
+        "subjectKeyIdentifier" => OCTETS,
+        "keyUsage" => BITS,
+        "inhibitAnyPolicy" => UNSIGNED,
+        "basicConstraints" => sequence(&[Optional(&BOOLEAN), Optional(&UNSIGNED)]),
+        "extendedKeyUsage" => sequence(&[Many(&OID)]),
+        "nameConstraints" => {
+            sequence(&[Optional(&PERMITTED_SUBTREES), Optional(&EXCLUDED_SUBTREES)])
         }
-        "policyMappings" => &[Many(&Constructed(SEQUENCE, &[OID, OID]))],
-        "policyConstraints" => SKIPS,
-        _ => &[REST],
+        "cRLDistributionPoints" => sequence(&[Many(&DISTRIBUTION_POINT)]),
+        "certificatePolicies" | "authorityInfoAccess" => sequence(&[Many(&OID_WITH_DETAILS)]),
+        "policyMappings" => sequence(&[Many(&POLICY_MAPPING)]),
+        "policyConstraints" => {
+            sequence(&[Optional(&REQUIRE_EXPLICIT_POLICY), Optional(&INHIBIT_POLICY_MAPPING)])
+        }
+        _ => sequence(&[REST]),
     };
-    consists_of(&[Constructed(SEQUENCE, fields)], value)
+    consists_of(&[syntax], value)
 }
 
 impl Syntax {
@@ -127,22 +145,34 @@ impl Syntax {
     /// does not match. The depth of the recursion depends on the grammar, and not on the input.
     fn skip<'a>(&self, der: &'a [u8]) -> Option<&'a [u8]> {
         match self {
-            Any => element(der).map(|(_tag, _content, rest)| rest),
-            Primitive(tag, is_valid) => {
-                let (found, content, rest) = element(der)?;
-                (found == *tag && is_valid(content)).then_some(rest)
+            Any => split_element(der).map(|(_found, _content, rest)| rest),
+            Primitive(expected, is_valid) => {
+                let (found, content, rest) = split_element(der)?;
+                (found == *expected && is_valid(content)).then_some(rest)
             }
-            Constructed(tag, fields) => {
-                let (found, content, rest) = element(der)?;
-                (found == *tag && consists_of(fields, content)).then_some(rest)
+            Constructed(expected, fields) => {
+                let (found, content, rest) = split_element(der)?;
+                (found == *expected && consists_of(fields, content)).then_some(rest)
             }
-            Optional(Primitive(tag, _) | Constructed(tag, _)) if der.first() != Some(tag) => {
-                Some(der)
-            }
-            Optional(_) if der.is_empty() => Some(der),
+            Optional(inner) if inner.is_absent(der) => Some(der),
             Optional(inner) => inner.skip(der),
-            Many(inner) => std::iter::successors(Some(der), |rest| inner.skip(rest)).last(),
+            Many(inner) => {
+                let mut rest = der;
+                while let Some(after) = inner.skip(rest) {
+                    rest = after;
+                }
+                Some(rest)
+            }
             OneOf(choices) => choices.iter().find_map(|it| it.skip(der)),
+        }
+    }
+
+    /// Whether an optional element with this rule is left out at the start of `der`. An element
+    /// that has the expected tag is present, and must then match the rule.
+    fn is_absent(&self, der: &[u8]) -> bool {
+        match self {
+            Primitive(expected, _) | Constructed(expected, _) => der.first() != Some(expected),
+            _ => der.is_empty(),
         }
     }
 }
@@ -150,61 +180,4 @@ impl Syntax {
 /// Whether `der` consists of exactly these fields.
 fn consists_of(fields: &[Syntax], der: &[u8]) -> bool {
     matches!(fields.iter().try_fold(der, |rest, field| field.skip(rest)), Some([]))
-}
-
-/// Splits off the first element, and returns its tag, its content and the remaining bytes. The tag
-/// must be a single byte, and the length must be in its shortest form.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (tag, rest) = der.split_first().filter(|(tag, _)| *tag & 0x1f != 0x1f)?;
-    let (length, rest) = match rest {
-        [low @ ..=0x7f, rest @ ..] | [0x81, low @ 0x80..=0xff, rest @ ..] => {
-            ([0, 0, 0, *low], rest)
-        }
-        [0x82, high @ 1..=0xff, low, rest @ ..] => ([0, 0, *high, *low], rest),
-        [0x83, top @ 1..=0xff, high, low, rest @ ..] => ([0, *top, *high, *low], rest),
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(u32::from_be_bytes(length) as usize)?;
-    Some((*tag, content, rest))
-}
-
-/// Whether `bytes` is a non-negative INTEGER in its shortest form.
-fn is_unsigned(bytes: &[u8]) -> bool {
-    matches!(bytes, [0] | [0, 0x80..=0xff, ..] | [1..0x80, ..])
-}
-
-/// Whether `bytes` is a valid BIT STRING. The first byte is the number of unused bits in the last
-/// byte, and these bits must be zero.
-fn is_bit_string(bytes: &[u8]) -> bool {
-    match bytes {
-        [unused @ ..8, .., last] => last.trailing_zeros() >= u32::from(*unused),
-        _ => bytes == [0],
-    }
-}
-
-/// Whether `bytes` is a valid OID: numbers in base 128 without leading zeros. The high bit is set
-/// in every digit but the last of each number.
-fn is_oid(bytes: &[u8]) -> bool {
-    let mut numbers = bytes.split_inclusive(|digit| *digit < 0x80);
-    matches!(bytes.last(), Some(..0x80)) && numbers.all(|it| !it.starts_with(&[0x80]))
-}
-
-/// UCS-2, which has neither surrogates nor noncharacters.
-fn is_bmp_string(bytes: &[u8]) -> bool {
-    let (pairs, odd) = bytes.as_chunks();
-    let mut points = pairs.iter().copied().map(u16::from_be_bytes);
-    odd.is_empty() && !points.any(|it| matches!(it, 0xd800..=0xdfff | 0xfdd0..=0xfdef | 0xfffe..))
-}
-
-/// Whether `bytes` consists of `digits` digits and a time zone. x509-parser checks that the date
-/// exists.
-fn is_time(bytes: &[u8], digits: usize) -> bool {
-    let are_digits = |it: &[u8]| it.iter().all(u8::is_ascii_digit);
-    match bytes.split_at_checked(digits) {
-        Some((time, b"Z")) => are_digits(time),
-        Some((time, [b'+' | b'-', zone @ ..])) => {
-            are_digits(time) && zone.len() == 4 && are_digits(zone)
-        }
-        _ => false,
-    }
 }

@@ -6,7 +6,9 @@
 //!
 //! Responses keep the order of the requests, with one exception. A renewal that takes too long is
 //! *blocked*, and the renewals of other leases overtake it, so that those leases do not expire.
-//! Clients that renew several leases on one stream match the responses by lease id.
+//! Clients that renew several leases on one stream match the responses by lease id. Further
+//! requests for a lease whose renewal is blocked are *deferred*: they are only counted, and run one
+//! at a time after it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -38,61 +40,62 @@ const PENDING_WHEN_SCARCE: usize = 64;
 const RENEWAL_BYTES: usize = 24 << 10;
 /// The memory that stays charged for a finished renewal until its response is taken.
 const RESPONSE_BYTES: usize = 1 << 10;
-/// After this time, a renewal counts as blocked if a later renewal has already finished.
-const BLOCKED_AFTER: Duration = Duration::from_secs(1);
-/// After this time, a renewal always counts as blocked. Otherwise the client's repeated requests
-/// for the same lease would fill the queue.
-const ALWAYS_BLOCKED_AFTER: Duration = Duration::from_secs(4);
+/// A renewal of this age is blocked if it holds back the response to a later renewal.
+const SLOW_RENEWAL: Duration = Duration::from_secs(1);
+/// A renewal of this age is blocked in any case. Otherwise the client's repeated requests for the
+/// same lease would fill the queue.
+const STUCK_RENEWAL: Duration = Duration::from_secs(4);
 /// How often blocked renewals are looked for. Renewals that finish within this time of each other,
 /// as they do after an election, stay in order.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-type Renewed = Result<EncodedResponse, Status>;
-type Renew = fn(Arc<Call>, i64) -> BoxFuture<'static, Renewed>;
+type RenewalResult = Result<EncodedResponse, Status>;
+/// The function that renews the lease with the given id for a call.
+type RenewFn = fn(Arc<Call>, i64) -> BoxFuture<'static, RenewalResult>;
 
 /// A renewal in progress. It runs as a separate task. Otherwise a client that stops reading could
 /// suspend it while it holds a lock.
-struct Renewal {
+struct RenewalTask {
+    /// The id of the lease.
     id: i64,
-    since: Instant,
-    task: JoinHandle<(Renewed, Share)>,
-    /// Whether the task had ended at the last check.
+    started_at: Instant,
+    task: JoinHandle<(RenewalResult, Share)>,
+    /// Whether the task had ended at the last check for blocked renewals.
     was_finished: bool,
     is_blocked: bool,
 }
 
-impl Renewal {
-    fn spawn(id: i64, renewing: BoxFuture<'static, Renewed>, mut memory: Share) -> Self {
+impl RenewalTask {
+    fn spawn(id: i64, renewal: BoxFuture<'static, RenewalResult>, mut memory: Share) -> Self {
         let task = tokio::spawn(async move {
-            let renewed = renewing.await;
+            let result = renewal.await;
             memory.resize(RESPONSE_BYTES);
-            (renewed, memory)
+            (result, memory)
         });
-        Self { id, since: Instant::now(), task, was_finished: false, is_blocked: false }
+        Self { id, started_at: Instant::now(), task, was_finished: false, is_blocked: false }
     }
 }
 
-/// The result of a [`Renewal`].
+/// The result of a [`RenewalTask`].
 struct Finished {
     id: i64,
-    /// When the renewal began.
-    since: Instant,
-    renewed: Renewed,
+    started_at: Instant,
+    result: RenewalResult,
 }
 
-impl Future for Renewal {
+impl Future for RenewalTask {
     type Output = Finished;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Finished> {
-        let renewed = match ready!(self.task.poll_unpin(context)) {
-            Ok((renewed, _memory)) => renewed,
+        let result = match ready!(self.task.poll_unpin(context)) {
+            Ok((result, _memory)) => result,
             Err(_stopping) => Err(status::STOPPED.into()),
         };
-        Poll::Ready(Finished { id: self.id, since: self.since, renewed })
+        Poll::Ready(Finished { id: self.id, started_at: self.started_at, result })
     }
 }
 
-impl Drop for Renewal {
+impl Drop for RenewalTask {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -101,22 +104,23 @@ impl Drop for Renewal {
 /// The stream of responses to a keep-alive call.
 pub(super) struct Renewals {
     call: Arc<Call>,
-    renew: Renew,
+    renew: RenewFn,
     /// `None` after the last request.
     requests: Option<Messages<pb::LeaseKeepAliveRequest>>,
     /// The error that ended the requests, if any. It is sent after the responses to all earlier
     /// requests.
     request_error: Option<Status>,
-    /// In the order of the requests.
-    pending: VecDeque<Renewal>,
+    /// The unanswered renewals that keep their order, the oldest first.
+    pending: VecDeque<RenewalTask>,
+    /// The timer for the next check for blocked renewals.
     next_check: Option<Pin<Box<Sleep>>>,
     /// The blocked renewals, which no longer hold back other responses. There is at most one for
     /// each lease.
-    blocked: FuturesUnordered<Renewal>,
-    /// For each lease in `blocked`, the number of further requests that wait. They run one at a
-    /// time.
-    repetitions: BTreeMap<i64, u64>,
-    /// When a response last overtook the blocked renewals.
+    blocked: FuturesUnordered<RenewalTask>,
+    /// The number of deferred requests, by lease id. It has an entry for exactly the leases in
+    /// `blocked`.
+    deferred: BTreeMap<i64, u64>,
+    /// When the last response from `pending` was sent, if it overtook a blocked renewal.
     overtaken_at: Option<Instant>,
 }
 
@@ -124,7 +128,7 @@ impl Renewals {
     pub(super) fn new(
         call: Call,
         requests: Messages<pb::LeaseKeepAliveRequest>,
-        renew: Renew,
+        renew: RenewFn,
     ) -> Self {
         Self {
             call: Arc::new(call),
@@ -134,7 +138,7 @@ impl Renewals {
             pending: VecDeque::new(),
             next_check: None,
             blocked: FuturesUnordered::new(),
-            repetitions: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             overtaken_at: None,
         }
     }
@@ -146,62 +150,69 @@ impl Renewals {
     /// Reserves the memory for one more renewal, or returns `None` if the stream must wait. One
     /// renewal is always allowed, because the stream's own charge covers it.
     fn admit(&self) -> Option<Share> {
-        let call = &self.call;
-        let mut memory = call.memory(Held::Calls);
-        // A connection that counts against the budget for unauthenticated callers renews one lease
-        // at a time.
-        let is_trusted = !call.is_unauthenticated || !call.remote().memory.is_limited();
-        // Renewals that wait for a lost leader must leave memory for new streams.
-        let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };
-        let may_overlap = is_trusted && self.under_way() < limit;
+        let mut memory = self.call.memory(Held::Calls);
         if self.under_way() == 0 {
             return Some(memory);
         }
-        if !may_overlap {
+        // A connection that counts against the budget for unauthenticated callers renews one lease
+        // at a time.
+        if self.call.is_unauthenticated && self.call.remote().memory.is_limited() {
+            return None;
+        }
+        // Renewals that wait for a lost leader must leave memory for new streams.
+        let limit = if memory.is_ample() { PENDING_MAX } else { PENDING_WHEN_SCARCE };
+        if self.under_way() >= limit {
             return None;
         }
         let has_memory = memory.grow(RENEWAL_BYTES);
         has_memory.then_some(memory)
     }
 
-    /// Marks the pending renewals that are blocked, at each [`CHECK_INTERVAL`].
-    fn mark_blocked(&mut self, context: &mut Context<'_>) {
-        while !self.pending.is_empty() {
-            let due = self.next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
-            if due.poll_unpin(context).is_pending() {
+    /// While renewals are pending, calls [`Self::mark_blocked`] at each [`CHECK_INTERVAL`].
+    fn poll_check_timer(&mut self, context: &mut Context<'_>) {
+        if self.pending.is_empty() {
+            return;
+        }
+        // After a check, the loop starts and polls a new timer, so that it wakes this stream.
+        loop {
+            let timer = self.next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+            if timer.poll_unpin(context).is_pending() {
                 return;
             }
             self.next_check = None;
-            // The newest comes first, so that a finished renewal lowers the limit for older ones.
-            let mut limit = ALWAYS_BLOCKED_AFTER;
-            for renewal in self.pending.iter_mut().rev() {
-                renewal.is_blocked = renewal.since.elapsed() >= limit;
-                // The state at the previous check is used, so that renewals that finish close
-                // together stay in order.
-                if renewal.was_finished {
-                    limit = BLOCKED_AFTER;
-                }
-                renewal.was_finished = renewal.task.is_finished();
-            }
+            self.mark_blocked();
+        }
+    }
+
+    /// Decides for each pending renewal, from the newest to the oldest, whether it is blocked.
+    fn mark_blocked(&mut self) {
+        let mut holds_back_response = false;
+        for renewal in self.pending.iter_mut().rev() {
+            let age_max = if holds_back_response { SLOW_RENEWAL } else { STUCK_RENEWAL };
+            renewal.is_blocked = renewal.started_at.elapsed() >= age_max;
+            // A response counts only if it was ready at the previous check, so that renewals that
+            // finish close together stay in order.
+            holds_back_response |= renewal.was_finished;
+            renewal.was_finished = renewal.task.is_finished();
         }
     }
 
     /// Returns the next response in the order of the requests, if it is ready. Blocked renewals at
     /// the front of the queue are moved to `blocked`.
-    fn next_pending(&mut self, context: &mut Context<'_>) -> Option<Renewed> {
-        self.mark_blocked(context);
+    fn next_pending(&mut self, context: &mut Context<'_>) -> Option<RenewalResult> {
+        self.poll_check_timer(context);
         loop {
             let mut first = self.pending.pop_front()?;
-            if let Some(count) = self.repetitions.get_mut(&first.id) {
-                // An earlier renewal of this lease is blocked. This one is dropped, and is repeated
-                // after it.
-                *count += 1;
-            } else if let Poll::Ready(Finished { renewed, .. }) = first.poll_unpin(context) {
+            if let Some(deferred_requests) = self.deferred.get_mut(&first.id) {
+                // An earlier renewal of this lease is blocked. So `first` is dropped, which aborts
+                // its task, and its request is deferred.
+                *deferred_requests += 1;
+            } else if let Poll::Ready(Finished { result, .. }) = first.poll_unpin(context) {
                 self.overtaken_at =
                     if self.blocked.is_empty() { None } else { Some(Instant::now()) };
-                return Some(renewed);
+                return Some(result);
             } else if first.is_blocked {
-                self.repetitions.insert(first.id, 0);
+                self.deferred.insert(first.id, 0);
                 self.blocked.push(first);
             } else {
                 self.pending.push_front(first);
@@ -210,57 +221,68 @@ impl Renewals {
         }
     }
 
-    /// Returns the response of a blocked renewal that has finished, and starts the next repetition
-    /// for its lease.
-    fn next_blocked(&mut self, context: &mut Context<'_>) -> Option<Renewed> {
+    /// Returns the response of a blocked renewal that has finished, and starts the next deferred
+    /// request for its lease.
+    fn next_blocked(&mut self, context: &mut Context<'_>) -> Option<RenewalResult> {
         while let Poll::Ready(Some(finished)) = self.blocked.poll_next_unpin(context) {
-            let Finished { id, since, renewed } = finished;
-            if renewed.as_ref().is_err_and(|error| self.should_retry(since, error)) {
-                self.repeat(id);
+            let Finished { id, started_at, result } = finished;
+            if result.as_ref().is_err_and(|error| self.should_retry(started_at, error)) {
+                self.spawn_blocked(id);
                 continue;
             }
-            if let Some(repetitions) = self.repetitions.remove(&id)
-                && repetitions > 0
-            {
-                self.repetitions.insert(id, repetitions - 1);
-                self.repeat(id);
-            }
-            return Some(renewed);
+            self.start_next_deferred(id);
+            return Some(result);
         }
         None
     }
 
+    /// Starts one deferred request for the lease `id`. If none is left, the lease is no longer
+    /// blocked.
+    fn start_next_deferred(&mut self, id: i64) {
+        let Some(deferred_requests) = self.deferred.get_mut(&id) else { return };
+        if *deferred_requests == 0 {
+            self.deferred.remove(&id);
+        } else {
+            *deferred_requests -= 1;
+            self.spawn_blocked(id);
+        }
+    }
+
     /// Whether a blocked renewal that has timed out is retried instead of failing the stream.
     ///
-    /// Normally a timeout ends the stream, so that the client tries another member. That would only
-    /// harm the stream's other leases if this member is renewing them successfully, or if all
-    /// members are waiting for their disks.
-    fn should_retry(&self, since: Instant, error: &Status) -> bool {
-        let has_timed_out = error.code() == Code::Unavailable && since.elapsed() >= BLOCKED_AFTER;
-        let was_overtaken = self.overtaken_at.is_some_and(|overtaken_at| overtaken_at > since);
-        let is_useful =
+    /// Normally a timeout ends the stream, so that the client tries another member. There are two
+    /// cases in which that gains nothing, and harms the stream's other leases: this member is
+    /// renewing them successfully, or all members are waiting for their disks.
+    fn should_retry(&self, started_at: Instant, error: &Status) -> bool {
+        let has_timed_out =
+            error.code() == Code::Unavailable && started_at.elapsed() >= SLOW_RENEWAL;
+        let was_overtaken = self.overtaken_at.is_some_and(|overtaken_at| overtaken_at > started_at);
+        let is_failover_useless =
             was_overtaken || self.call.worker.context.readiness.is_cluster_waiting_for_disks();
-        has_timed_out && is_useful && self.requests.is_some()
+        has_timed_out && is_failover_useless && self.requests.is_some()
     }
 
     /// Starts a renewal in the place of a blocked one that has ended.
-    fn repeat(&mut self, id: i64) {
+    fn spawn_blocked(&mut self, id: i64) {
         let mut memory = self.call.memory(Held::Calls);
         memory.resize(RENEWAL_BYTES);
-        self.blocked.push(Renewal::spawn(id, (self.renew)(Arc::clone(&self.call), id), memory));
+        self.blocked.push(RenewalTask::spawn(id, (self.renew)(Arc::clone(&self.call), id), memory));
     }
 }
 
 impl Stream for Renewals {
-    type Item = Renewed;
+    type Item = RenewalResult;
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Renewed>> {
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<RenewalResult>> {
         loop {
-            if let Some(renewed) = self.next_pending(context) {
-                return Poll::Ready(Some(renewed));
+            if let Some(result) = self.next_pending(context) {
+                return Poll::Ready(Some(result));
             }
-            if let Some(renewed) = self.next_blocked(context) {
-                return Poll::Ready(Some(renewed));
+            if let Some(result) = self.next_blocked(context) {
+                return Poll::Ready(Some(result));
             }
             let is_idle = self.under_way() == 0;
             // `admit` refuses only while a renewal is under way, whose end wakes this stream.
@@ -275,12 +297,12 @@ impl Stream for Renewals {
                 self.request_error = request.and_then(Result::err);
                 continue;
             };
-            let mut renewing = (self.renew)(Arc::clone(&self.call), id);
+            let mut renewal = (self.renew)(Arc::clone(&self.call), id);
             // On the leader, a renewal usually completes at once, so no task is spawned for it.
-            if is_idle && let Poll::Ready(renewed) = renewing.poll_unpin(context) {
-                return Poll::Ready(Some(renewed));
+            if is_idle && let Poll::Ready(result) = renewal.poll_unpin(context) {
+                return Poll::Ready(Some(result));
             }
-            self.pending.push_back(Renewal::spawn(id, renewing, memory));
+            self.pending.push_back(RenewalTask::spawn(id, renewal, memory));
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Takes the records of traced calls from the queue, and exports them as spans in batches. While
-//! the collector is unavailable, batches are dropped and counted, and fewer calls are traced.
+//! Takes the *parts* of traces from their queue, and exports them as spans in batches. A [`Part`]
+//! describes a finished call, or a piece of work for one. While the collector is unavailable,
+//! batches are dropped and counted, and fewer calls are traced.
 //!
 //! The connection to the collector is OTLP over gRPC, with TLS for `https`. The library reads
 //! `OTEL_EXPORTER_OTLP_HEADERS` itself, and connects when it exports.
@@ -19,9 +20,9 @@ use tokio::time::{sleep, timeout};
 use super::chosen::{Outgoing, Part, Traces};
 use super::spans::Spans;
 
-/// The limit of records in one batch. Each record becomes about four spans.
+/// The limit of parts in one batch. Each part becomes about four spans.
 const BATCH: usize = 128;
-/// How long an incomplete batch waits for more records, so that not every call wakes the thread.
+/// How long an incomplete batch waits for more parts, so that not every call wakes the thread.
 const GATHER: Duration = Duration::from_millis(200);
 /// The timeout for exporting one batch, including the library's retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,43 +32,39 @@ pub struct Exporter {
     outgoing: Outgoing,
     /// The member's name.
     member: String,
-    /// `None` before the first batch, after a failure, and when the settings have changed.
-    collector: Option<SpanExporter>,
+    /// The client of the collector. It is `None` before the first batch, after a failure, and when
+    /// the settings have changed.
+    client: Option<SpanExporter>,
     /// Whether the current outage of the collector has been logged.
     has_logged_outage: bool,
 }
 
 impl Exporter {
     pub fn new(outgoing: Outgoing, member: String) -> Self {
-        Self { outgoing, member, collector: None, has_logged_outage: false }
+        Self { outgoing, member, client: None, has_logged_outage: false }
     }
 
     /// Runs as long as the process.
     pub async fn run(mut self, traces: &Traces) {
         let mut span_builder = Spans::new();
         while let Some(parts) = self.next_batch().await {
-            span_builder.follow_clock();
-            let mut spans = Vec::new();
             let part_count = parts.len();
-            for part in parts {
-                if matches!(part, Part::Call { .. }) {
-                    traces.close_trace();
-                }
-                span_builder.add(part, &mut spans);
-            }
+            let spans = build_spans(parts, &mut span_builder, traces);
             let span_count = spans.len() as u64;
             self.disconnect_if_settings_changed();
+            // If tracing was turned off while the parts were queued, their spans are discarded.
             if self.outgoing.settings.borrow().enable_distributed_tracing {
                 let is_exported = self.export_and_log(spans).await;
                 let counter =
                     if is_exported { &traces.spans.exported } else { &traces.spans.dropped };
                 counter.inc_by(span_count);
             }
+            // `Traces::flush` waits until all queued parts are finished.
             traces.finish_parts(part_count);
         }
     }
 
-    /// Waits for the next batch of records. Returns `None` when the queue is closed.
+    /// Waits for the next batch of parts. Returns `None` when the queue is closed.
     async fn next_batch(&mut self) -> Option<Vec<Part>> {
         let mut batch = Vec::with_capacity(BATCH);
         let parts = &mut self.outgoing.parts;
@@ -90,7 +87,7 @@ impl Exporter {
         let settings = &mut self.outgoing.settings;
         if settings.has_changed().unwrap_or(false) {
             settings.mark_unchanged();
-            self.collector = None;
+            self.client = None;
             self.has_logged_outage = false;
         }
     }
@@ -114,7 +111,7 @@ impl Exporter {
                 true
             }
             Err(error) => {
-                self.collector = None;
+                self.client = None;
                 if !self.has_logged_outage {
                     self.has_logged_outage = true;
                     let address = &self.outgoing.settings.borrow().address;
@@ -131,17 +128,33 @@ impl Exporter {
     }
 
     async fn export(&mut self, spans: Vec<SpanData>) -> Result<(), String> {
-        let collector = match &mut self.collector {
-            Some(collector) => collector,
-            none => {
+        let client = match &mut self.client {
+            Some(client) => client,
+            None => {
                 let settings = self.outgoing.settings.borrow().clone();
-                none.insert(exporter(&settings, &self.member)?)
+                let client = build_client(&settings, &self.member)?;
+                self.client.insert(client)
             }
         };
-        let exported = timeout(TIMEOUT, collector.export(spans)).await;
+        let exported = timeout(TIMEOUT, client.export(spans)).await;
         let exported = exported.map_err(|_elapsed| format!("no response within {TIMEOUT:?}"))?;
         exported.map_err(|error| error.to_string())
     }
+}
+
+/// Converts a batch of parts to spans.
+fn build_spans(parts: Vec<Part>, builder: &mut Spans, traces: &Traces) -> Vec<SpanData> {
+    // Parts have monotonic times. Spans need the wall clock, which may have been corrected.
+    builder.follow_clock();
+    let mut spans = Vec::new();
+    for part in parts {
+        // A call counts against the limit on open traces until its part has left the queue.
+        if matches!(part, Part::Call { .. }) {
+            traces.close_trace();
+        }
+        builder.add(part, &mut spans);
+    }
+    spans
 }
 
 /// The environment variable that names a file of CA certificates to trust instead of the system's.
@@ -149,18 +162,18 @@ const CERTIFICATE: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";
 
 /// Builds the client for the collector. Fails if the certificates cannot be read. `member` is the
 /// member's name.
-pub(super) fn exporter(settings: &TraceSettings, member: &str) -> Result<SpanExporter, String> {
+fn build_client(settings: &TraceSettings, member: &str) -> Result<SpanExporter, String> {
     let TraceSettings { address, service_name, instance_id, .. } = settings;
     let mut builder = SpanExporter::builder().with_tonic().with_endpoint(address);
     if address.starts_with("https:") {
         builder = builder.with_tls_config(tls()?);
     }
-    let mut exporter = builder.build().map_err(|error| error.to_string())?;
+    let mut client = builder.build().map_err(|error| error.to_string())?;
     let instance = if instance_id.is_empty() { member } else { instance_id };
     // Commas and spaces are percent-encoded in OTEL_RESOURCE_ATTRIBUTES, but the library does not
     // decode them.
-    let of_operator = EnvResourceDetector::new().detect();
-    let decoded = of_operator.iter().map(|(name, value)| {
+    let attributes_from_environment = EnvResourceDetector::new().detect();
+    let decoded = attributes_from_environment.iter().map(|(name, value)| {
         let value = percent_decode_str(&value.as_str()).decode_utf8_lossy().into_owned();
         KeyValue::new(name.clone(), value)
     });
@@ -171,8 +184,8 @@ pub(super) fn exporter(settings: &TraceSettings, member: &str) -> Result<SpanExp
             KeyValue::new("service.instance.id", instance.to_owned()),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
         ]);
-    exporter.set_resource(&resource.build());
-    Ok(exporter)
+    client.set_resource(&resource.build());
+    Ok(client)
 }
 
 fn tls() -> Result<ClientTlsConfig, String> {

@@ -45,6 +45,7 @@ impl Compressor {
         }
         let Some(length) = self.try_to_shrink(data) else {
             self.to_skip = self.backoff;
+            // With the entry that is tried, the interval doubles: 1, 2, 4, up to `BACKOFF_MAX`.
             self.backoff = (2 * self.backoff + 1).min(BACKOFF_MAX - 1);
             return None;
         };
@@ -56,11 +57,14 @@ impl Compressor {
     /// Compresses `data` into `self.output`, and returns the length of the result. Returns `None`
     /// unless compression saves at least an eighth.
     fn try_to_shrink(&mut self, data: &[u8]) -> Option<usize> {
+        // LZ4 fails if its output does not fit into the buffer, which enforces this limit.
         let limit = data.len() - data.len() / 8;
         self.output.resize(limit.max(self.output.len()), 0);
-        let (length, block) = self.output.get_mut(..limit)?.split_first_chunk_mut()?;
-        *length = u32::try_from(data.len()).ok()?.to_be_bytes();
-        Some(LENGTH_BYTES + lz4::block::compress_to_buffer(data, None, false, block).ok()?)
+        let (header, block) = self.output.get_mut(..limit)?.split_first_chunk_mut()?;
+        *header = u32::try_from(data.len()).ok()?.to_be_bytes();
+        let prepends_size = false;
+        let block_bytes = lz4::block::compress_to_buffer(data, None, prepends_size, block).ok()?;
+        Some(LENGTH_BYTES + block_bytes)
     }
 }
 

@@ -46,6 +46,7 @@ mod retirer;
 mod rollover;
 mod segment;
 mod sparse_index;
+mod sync_pacing;
 mod syncer;
 
 pub use file_log::FileLog;

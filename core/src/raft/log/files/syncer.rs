@@ -1,5 +1,6 @@
 //! Syncs the active segment (the newest file of the raft log) on background threads, so that the
-//! consensus thread can continue meanwhile. On a slow disk, several syncs may overlap.
+//! consensus thread can continue meanwhile. On a slow disk, several syncs may overlap
+//! (`sync_pacing.rs`).
 //!
 //! Each thread opens the file separately. Linux reports a failed write only once for each open
 //! file. If the threads shared one, a later sync could consume the error, and an earlier sync would
@@ -49,7 +50,8 @@ enum Request {
 /// What a thread calls after each sync.
 type Wake = Arc<Mutex<Option<Box<dyn Fn() + Send>>>>;
 
-/// The threads `log-sync`. Results are taken in the order in which the syncs were requested.
+/// Distributes syncs among the threads named `log-sync`. Results are taken in the order in which
+/// the syncs were requested.
 pub(super) struct Syncer {
     threads: Vec<Thread>,
     /// The syncs whose results are not taken yet, the oldest first.
@@ -125,6 +127,7 @@ impl Syncer {
         Ok(())
     }
 
+    /// Sets the function that a thread calls whenever it has finished a sync.
     pub(super) fn wake_when_done(&self, wake: Box<dyn Fn() + Send>) {
         *self.wake.lock() = Some(wake);
     }
@@ -141,6 +144,8 @@ impl Syncer {
     /// Starts to sync the records before the offset `end`. Fewer than [`SYNCS_MAX`] syncs must be
     /// under way.
     pub(super) fn request(&mut self, end: u64) -> Result<(), Fault> {
+        // An idle thread with an open file is missing only if that condition is broken, or if
+        // `open` has failed. Both cases are reported like a thread that has ended.
         let is_idle = |number: &usize| self.under_way.iter().all(|it| it.thread != *number);
         let idle = self.threads.iter().enumerate().find(|(number, _)| is_idle(number));
         let (number, thread) = idle.ok_or_else(thread_ended_fault)?;
@@ -210,85 +215,5 @@ impl Thread {
             ))
         })?;
         Ok(Self { file: None, requests, results, handle })
-    }
-}
-
-/// A disk counts as slow if a sync usually takes at least this long. Syncs overlap only on a slow
-/// disk.
-const SLOW_US: u64 = 1000;
-
-/// Decides when a sync of the log may start while others are under way.
-///
-/// A network disk takes milliseconds for a sync, but can perform several at once. Without overlap,
-/// a write would first have to wait for the previous sync. On a fast disk that wait is short, and
-/// additional syncs would only cost CPU time and page writes.
-#[derive(Debug, Default)]
-pub(super) struct Pacing {
-    /// The usual duration of a sync, or 0 before the first one. It is close to the lowest recent
-    /// duration, because a busy CPU makes some syncs look slow.
-    usual_us: u64,
-    /// When the newest sync started, on the monotonic clock.
-    started_at_us: i64,
-}
-
-impl Pacing {
-    pub(super) fn record_start(&mut self, now_us: i64) {
-        self.started_at_us = now_us;
-    }
-
-    /// Updates the usual duration. It falls at once, but rises by only about an eighth per sync.
-    pub(super) fn record_duration(&mut self, took_us: u64) {
-        // The added 1 lets a duration below 8 microseconds rise too.
-        let highest = if self.usual_us == 0 { took_us } else { self.usual_us * 9 / 8 + 1 };
-        self.usual_us = took_us.min(highest);
-    }
-
-    pub(super) fn is_slow(&self) -> bool {
-        self.usual_us >= SLOW_US
-    }
-
-    /// The time since the newest sync started.
-    pub(super) fn since_start_us(&self, now_us: i64) -> u64 {
-        (now_us - self.started_at_us).max(0).cast_unsigned()
-    }
-
-    /// Returns the time until another sync may start, or `None` if a running sync must end first.
-    /// The starts are spread evenly over the usual duration. Otherwise a few small batches would
-    /// occupy all threads, and later writes would have to wait.
-    pub(super) fn delay(&self, under_way: usize, now_us: i64) -> Option<Duration> {
-        if under_way == 0 {
-            return Some(Duration::ZERO);
-        }
-        let left_us =
-            (self.usual_us / SYNCS_MAX as u64).saturating_sub(self.since_start_us(now_us));
-        (self.is_slow() && under_way < SYNCS_MAX).then(|| Duration::from_micros(left_us))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn after(syncs_us: &[u64]) -> Pacing {
-        let mut pacing = Pacing::default();
-        syncs_us.iter().for_each(|took_us| pacing.record_duration(*took_us));
-        pacing.record_start(10_000);
-        pacing
-    }
-
-    #[test]
-    fn syncs_overlap_evenly_on_a_slow_disk() {
-        let delay = |under_way, now_us| after(&[2000]).delay(under_way, now_us);
-        assert_eq!(delay(0, 10_000), Some(Duration::ZERO));
-        assert_eq!(delay(1, 10_100), Some(Duration::from_micros(400)));
-        assert_eq!(delay(SYNCS_MAX - 1, 10_600), Some(Duration::ZERO));
-        assert_eq!(delay(SYNCS_MAX, 20_000), None);
-    }
-
-    #[test]
-    fn a_few_slow_syncs_do_not_make_a_disk_slow() {
-        assert_eq!(after(&[300, 9000, 9000, 9000]).delay(1, 20_000), None);
-        assert!(after(&[&[300][..], &[2000; 20]].concat()).is_slow());
-        assert!(!after(&[2000, 300]).is_slow());
     }
 }

@@ -66,7 +66,7 @@ pub struct Permits {
     /// Whether free permits are reserved for the first waiting call, so that no new call gets any.
     is_reserved: AtomicBool,
     /// The wait lists of each lane. The client whose turn is next comes first.
-    lists: Mutex<ByLane<VecDeque<WaitList>>>,
+    lists: Mutex<ByLane<VecDeque<WaitList<Permit>>>>,
 }
 
 /// The counters of one lane.
@@ -292,7 +292,13 @@ impl Permits {
     }
 
     /// Appends a call to its client's wait list, and creates that list if necessary.
-    fn enqueue(&self, client: &Arc<Client>, lane: Lane, priority: Priority, call: WaitingCall) {
+    fn enqueue(
+        &self,
+        client: &Arc<Client>,
+        lane: Lane,
+        priority: Priority,
+        call: WaitingCall<Permit>,
+    ) {
         let mut lists = self.lists.lock();
         let lists = lists.of_mut(lane);
         let waiting = &self.lanes.of(lane).waiting;
@@ -340,7 +346,7 @@ impl Permits {
     fn grant_in_lane(
         self: &Arc<Self>,
         lane: Lane,
-        lists: &mut VecDeque<WaitList>,
+        lists: &mut VecDeque<WaitList<Permit>>,
         unwanted: &mut Vec<Permit>,
     ) -> NextPermits {
         let waiting = &self.lanes.of(lane).waiting;

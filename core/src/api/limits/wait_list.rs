@@ -11,7 +11,6 @@ use tokio::sync::oneshot;
 
 use super::clients::Client;
 use super::lanes::Lane;
-use super::permits::Permit;
 
 /// Urgent calls are served before the other calls of their client.
 #[derive(Debug, Clone, Copy)]
@@ -21,26 +20,27 @@ pub enum Priority {
 }
 
 #[derive(Debug)]
-pub(super) struct WaitingCall {
+pub(super) struct WaitingCall<P> {
     /// The number of permits that the call needs.
     pub(super) count: usize,
-    pub(super) sender: oneshot::Sender<Permit>,
+    pub(super) sender: oneshot::Sender<P>,
 }
 
-impl WaitingCall {
+impl<P> WaitingCall<P> {
     fn is_abandoned(&self) -> bool {
         self.sender.is_closed()
     }
 }
 
+/// `P` is the type of the permit that a call receives.
 #[derive(Debug)]
-pub(super) struct WaitList {
+pub(super) struct WaitList<P> {
     pub(super) client: Arc<Client>,
-    urgent: VecDeque<WaitingCall>,
-    normal: VecDeque<WaitingCall>,
+    urgent: VecDeque<WaitingCall<P>>,
+    normal: VecDeque<WaitingCall<P>>,
 }
 
-impl WaitList {
+impl<P> WaitList<P> {
     pub(super) fn new(client: &Arc<Client>) -> Self {
         Self { client: Arc::clone(client), urgent: VecDeque::new(), normal: VecDeque::new() }
     }
@@ -53,7 +53,7 @@ impl WaitList {
         self.len() == 0
     }
 
-    pub(super) fn push(&mut self, priority: Priority, call: WaitingCall) {
+    pub(super) fn push(&mut self, priority: Priority, call: WaitingCall<P>) {
         match priority {
             Priority::Urgent => self.urgent.push_back(call),
             Priority::Normal => self.normal.push_back(call),
@@ -67,7 +67,7 @@ impl WaitList {
 
     /// Removes the next call, and sends it `permit`. The error returns a permit that no call has
     /// received.
-    pub(super) fn send_to_next_call(&mut self, permit: Permit) -> Result<(), Permit> {
+    pub(super) fn send_to_next_call(&mut self, permit: P) -> Result<(), P> {
         match self.urgent.pop_front().or_else(|| self.normal.pop_front()) {
             Some(call) => call.sender.send(permit),
             None => Err(permit),

@@ -16,7 +16,7 @@ const SLOW_US: i64 = 200;
 /// A miss counts as recent for at least this long.
 const RECENT_US: i64 = 1_000_000;
 /// On a very slow disk, a miss counts as recent for this many times the duration of the read.
-const RECENT_READS: i64 = 4;
+const RECENT_FACTOR: i64 = 4;
 
 thread_local! {
     /// [`blocks_read`] after this thread's last slow read.
@@ -49,10 +49,12 @@ impl CacheMisses {
         if took_us < SLOW_US {
             return result;
         }
+        // To save a system call, the count is not taken before each read. Blocks that the thread
+        // has read since its last slow read are therefore attributed to this one.
         let blocks = blocks_read();
         let blocks_before = BLOCKS_AFTER_SLOW_READ.replace(blocks);
         if blocks != blocks_before {
-            let until_us = ended_us + RECENT_US.max(RECENT_READS * took_us);
+            let until_us = ended_us + RECENT_US.max(RECENT_FACTOR * took_us);
             if let Some(other) = other {
                 other.recent_until_us.fetch_max(until_us, Ordering::Relaxed);
             }

@@ -134,7 +134,7 @@ fn write_new(
             &mut progress,
         )?;
         // This call creates the file `VOLUME`, which format 1 did not have.
-        directory.incarnation()?;
+        directory.ensure_incarnation()?;
         stage.record(Name::Complete).mark()
     };
     write()

@@ -321,7 +321,7 @@ pub(super) fn create(
     incarnations: &[u64],
 ) -> Result<Opened, Fault> {
     let directory = &opening.directory;
-    let incarnation = opening.directory.incarnation()?;
+    let incarnation = opening.directory.ensure_incarnation()?;
     let FirstMembers { token, members, name } = &first_members.as_agreed(&incarnation);
     let alone = [incarnation.number];
     let incarnations = if incarnations.is_empty() { &alone[..] } else { incarnations };

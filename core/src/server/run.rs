@@ -123,8 +123,11 @@ async fn start_and_serve(
     let admin_worker = running.workers.admin.clone();
     tokio::spawn(compact_without_sidecar(admin_worker.clone()));
     admin.connect(admin_worker.clone());
-    let introduction =
-        bootstrap::introduction(settings, &FirstMembers::of(settings), &directory.incarnation()?);
+    let introduction = bootstrap::introduction(
+        settings,
+        &FirstMembers::of(settings),
+        &directory.ensure_incarnation()?,
+    );
     peers.connect(introduction, Arc::clone(&running.workers.peers));
     spawn_tasks(&admin_worker, &directory, hangups);
     let context = &admin_worker.context;

@@ -12,17 +12,18 @@ const STOP_SIGNALS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
 /// Time for the runtime to deliver a signal that its handler has received.
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(10);
 
-pub(super) struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
 /// Starts a thread that waits for SIGTERM or SIGINT, and then calls `then` with the signal's
 /// number. This is for commands whose main thread blocks.
 pub fn on_stop_signal(then: impl FnOnce(libc::c_int) + Send + 'static) -> Result<(), Fault> {
     let runtime = threads::runtime(1)?;
     let mut stop = runtime.block_on(async { Signals::new() })?;
     threads::spawn("signals".to_owned(), move || then(runtime.block_on(stop.recv()))).map(drop)
+}
+
+/// Receives SIGTERM and SIGINT.
+pub(super) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
 }
 
 impl Signals {
@@ -49,9 +50,9 @@ impl Signals {
 
     /// Prepares the signals for the `exec` with which core restarts itself. Returns `true` if a
     /// stop signal has already arrived. The caller must then stop instead, because the new program
-    /// would not know of that signal. If another thread receives a later signal, the process exits
-    /// at once.
+    /// would not know of that signal.
     pub(super) async fn prepare_for_restart(&mut self) -> bool {
+        // The signals are blocked only for this thread, so another thread may still receive one.
         exit_on_stops();
         // A blocked signal stays pending across `exec` until the new program has installed its
         // handlers. Otherwise the signal would kill the process, or be lost if the process is PID 1
@@ -61,6 +62,7 @@ impl Signals {
     }
 }
 
+/// Replaces the handlers of SIGTERM and SIGINT with one that exits the process at once.
 #[expect(unsafe_code, reason = "there is no safe call that replaces the handler of a signal")]
 fn exit_on_stops() {
     extern "C" fn exit(_signal: libc::c_int) {

@@ -16,27 +16,27 @@ const INTERVALS_MIN: usize = 5;
 /// No forecast is made if the disk would last longer than this.
 const HORIZON: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The number of samples in `Forecast::seconds`, and their least distance.
-const SECONDS_SAMPLES: usize = 15;
-const SECONDS_SPACING: Duration = Duration::from_millis(500);
-/// The same for `Forecast::minutes`.
-const MINUTES_SAMPLES: usize = 60;
-const MINUTES_SPACING: Duration = Duration::from_secs(10);
+/// The number of samples in `Forecast::short_term`, and their least distance.
+const SHORT_TERM_SAMPLES: usize = 15;
+const SHORT_TERM_SPACING: Duration = Duration::from_millis(500);
+/// The same for `Forecast::long_term`.
+const LONG_TERM_SAMPLES: usize = 60;
+const LONG_TERM_SPACING: Duration = Duration::from_secs(10);
 
 /// Recent samples of free bytes.
 #[derive(Clone, Debug)]
 pub struct Forecast {
     /// Covers the last few seconds, to detect a sudden fall quickly.
-    seconds: Ring,
+    short_term: Ring,
     /// Covers the last ten minutes, to detect a slow or stepwise fall.
-    minutes: Ring,
+    long_term: Ring,
 }
 
 impl Default for Forecast {
     fn default() -> Self {
         Self {
-            seconds: Ring::new(SECONDS_SPACING, SECONDS_SAMPLES),
-            minutes: Ring::new(MINUTES_SPACING, MINUTES_SAMPLES),
+            short_term: Ring::new(SHORT_TERM_SPACING, SHORT_TERM_SAMPLES),
+            long_term: Ring::new(LONG_TERM_SPACING, LONG_TERM_SAMPLES),
         }
     }
 }
@@ -44,14 +44,14 @@ impl Default for Forecast {
 impl Forecast {
     /// Adds the bytes that are free now.
     pub fn sample(&mut self, free: u64, now: Instant) {
-        self.seconds.push(free, now);
-        self.minutes.push(free, now);
+        self.short_term.push(free, now);
+        self.long_term.push(free, now);
     }
 
-    /// How long until nothing is free, counted from the newest sample; `None` when it does not
-    /// fill.
+    /// How long until nothing is free, counted from the newest sample; `None` if the disk is not
+    /// filling.
     pub fn full_in(&self) -> Option<Duration> {
-        [&self.seconds, &self.minutes].into_iter().filter_map(Ring::full_in).min()
+        [&self.short_term, &self.long_term].into_iter().filter_map(Ring::full_in).min()
     }
 }
 
@@ -124,8 +124,8 @@ fn trend(intervals: &[Interval]) -> Option<f64> {
     intervals.sort_by(|a, b| a.slope().total_cmp(&b.slope()));
     let [lowest, middle @ .., _second, _steepest] = intervals.as_slice() else { return None };
     // The interval with the lowest slope is ignored only if free space really rose in it.
-    let lowest_unless_rise = (lowest.consumed >= 0.0).then_some(lowest);
-    let kept = middle.iter().chain(lowest_unless_rise);
+    let keeps_lowest = lowest.consumed >= 0.0;
+    let kept = middle.iter().chain(keeps_lowest.then_some(lowest));
     let seconds: f64 = kept.clone().map(|interval| interval.seconds).sum();
     let consumed: f64 = kept.map(|interval| interval.consumed).sum();
     Some(consumed / seconds).filter(|slope| *slope > 0.0)
@@ -222,6 +222,6 @@ mod tests {
         for step in 0..10_000 {
             forecast.sample(1, start + Duration::from_secs(step));
         }
-        assert_eq!((forecast.seconds.samples.len(), forecast.minutes.samples.len()), (15, 60));
+        assert_eq!((forecast.short_term.samples.len(), forecast.long_term.samples.len()), (15, 60));
     }
 }

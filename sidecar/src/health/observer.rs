@@ -25,7 +25,7 @@ use crate::wall_clock::ms;
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 /// A warning is logged after this much silence. A shorter silence is normal when core starts,
 /// restarts or stops.
-const SILENCE_LONG: Duration = Duration::from_secs(10);
+const WARN_AFTER_SILENCE: Duration = Duration::from_secs(10);
 
 /// The only task that writes the observation.
 pub struct Observer<C> {
@@ -54,8 +54,8 @@ impl<C: CoreClient> Observer<C> {
         }
     }
 
-    /// The pause before the next call. A replay gets the usual interval, so that its progress shows
-    /// between two responses.
+    /// The pause before the next call. While core replays its log, the usual interval applies, so
+    /// that the progress shows between two responses.
     fn pause(&self) -> Duration {
         let observation = self.publish.borrow();
         let phase = observation.response().map(phase);
@@ -147,8 +147,8 @@ fn choose_failure_log(observation: &Observation, error: &CoreError, at: Instant)
     }
     let Some(silence) = &observation.silence else { return FailureLog::Waiting };
     let silent_for = at - silence.since;
-    let was_long_before = silence.until - silence.since >= SILENCE_LONG;
-    if silent_for >= SILENCE_LONG && !was_long_before {
+    let was_long_before = silence.until - silence.since >= WARN_AFTER_SILENCE;
+    if silent_for >= WARN_AFTER_SILENCE && !was_long_before {
         FailureLog::Silent(silent_for.as_secs())
     } else if is_same_kind(&silence.cause) {
         FailureLog::Nothing

@@ -54,6 +54,7 @@ impl CoreState {
 
 /// Asks core once, which takes at most a second.
 pub async fn ask(socket: &Path) -> CoreState {
+    // This separate connection yields the exact kind of error, such as a denied permission.
     if let Err(error) = socket_path::connect(socket).await {
         return state_after_connect_error(&error);
     }

@@ -1,4 +1,4 @@
-//! The file IDENTITY (`core/src/store/directory/locked.rs`).
+//! The file IDENTITY (`core/src/store/directory/identity_file.rs`).
 
 #![no_main]
 

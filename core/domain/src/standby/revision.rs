@@ -15,6 +15,7 @@ use crate::{Fault, KeyRange, View};
 /// deletes only existing keys, and its puts have the expected create revision and version. The
 /// whole revision is checked before the first write, because a write cannot be rolled back.
 pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<bool, Fault> {
+    // A delete of the keys of a lease names no keys. It is valid if it deletes at least one.
     if let [KeyChange::DeleteLeased { lease, count }] = revision.changes[..] {
         let (mut keys, _has_more) = view.lease_keys(lease, &[], 1)?;
         return match keys.pop() {
@@ -73,7 +74,8 @@ impl<'r, V: View> DryRun<'r, V> {
         let expected = match self.numbers_of(&put.key)? {
             Some(previous) => KeyNumbers { version: previous.version + 1, ..previous },
             // A put without a value keeps the old value, so it cannot create a key.
-            None if put.value.is_none() || put.key.is_empty() => return Ok(false),
+            None if put.value.is_none() => return Ok(false),
+            None if put.key.is_empty() => return Ok(false),
             None => KeyNumbers { create: revision, version: 1 },
         };
         let at_source = KeyNumbers { create: put.create, version: put.version };

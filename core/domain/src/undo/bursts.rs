@@ -32,6 +32,7 @@ struct Pause {
     revisions: i64,
 }
 
+/// A write in the history that deleted a key, or marked an object for deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deletion {
     pub key: Bytes,
@@ -42,6 +43,7 @@ pub struct Deletion {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeletionKind {
+    /// A key without a `deletionTimestamp` was deleted.
     Deleted,
     /// A Kubernetes object got a `deletionTimestamp`.
     Marked,
@@ -66,6 +68,7 @@ pub struct Burst {
     terminating_count: u64,
 }
 
+/// Receives the deletions in the order of their revisions, and keeps the newest bursts.
 #[derive(Debug, Clone)]
 pub struct Bursts {
     limit: usize,
@@ -74,30 +77,30 @@ pub struct Bursts {
     time_error_ms: u64,
     /// The newest bursts, oldest first. The last one is kept even if `limit` is 0.
     kept: VecDeque<Burst>,
-    /// The number of all bursts.
-    pub count: u64,
+    /// The number of all bursts, including those that are no longer kept.
+    pub total_bursts: u64,
     /// The number of deletions that were skipped because the key had a lease.
-    pub leased: u64,
+    pub skipped_leased: u64,
     /// The revision at which each terminating object was marked.
     terminating: BTreeMap<Bytes, i64>,
     terminating_bytes: usize,
     /// Whether the last counted deletion marked an object of one of the `CONTAINERS`.
-    was_container_last: bool,
+    last_marked_a_container: bool,
 }
 
 impl Bursts {
-    /// It keeps the newest `limit` bursts.
+    /// Creates an empty list that keeps the newest `limit` bursts.
     pub fn new(limit: usize, include_leased: bool, time_error_ms: u64) -> Self {
         Self {
             limit,
             include_leased,
             time_error_ms,
             kept: VecDeque::new(),
-            count: 0,
-            leased: 0,
+            total_bursts: 0,
+            skipped_leased: 0,
             terminating: BTreeMap::new(),
             terminating_bytes: 0,
-            was_container_last: false,
+            last_marked_a_container: false,
         }
     }
 
@@ -109,18 +112,26 @@ impl Bursts {
     pub fn add(&mut self, deletion: &Deletion, time_ms: Option<i64>) {
         let Deletion { ref key, revision, kind, has_lease } = *deletion;
         if has_lease && !self.include_leased {
-            // A marked object is counted later, when its key is removed.
+            // A marked object is counted as skipped only once, when its key is removed.
             if kind != DeletionKind::Marked {
-                self.leased += 1;
+                self.skipped_leased += 1;
             }
             return;
         }
 
         let moment = Moment { revision, time_ms };
+        // This comes first, because the allowed pause shrinks when the last terminating object is
+        // removed.
         let is_continued = self.kept.back().is_some_and(|burst| self.continues(burst, moment));
         let marked_at = self.untrack_terminating(key);
-        if let Some(marked_at) = marked_at {
-            self.end_wait_for_object(marked_at, moment, is_continued);
+        if let Some(marked_at) = marked_at
+            && let Some(burst) = self.last_burst_if_begun_by(marked_at)
+        {
+            // The object was marked in this burst, so its removal may extend the burst.
+            burst.terminating_count -= 1;
+            if is_continued {
+                burst.last = moment;
+            }
         }
         // The object was already counted when it was marked.
         if kind == DeletionKind::Finalized && marked_at.is_some() {
@@ -129,28 +140,20 @@ impl Bursts {
 
         // Deleting a namespace or a CRD begins a new burst, unless it follows another such
         // deletion. Otherwise the routine deletions of pods would hide the start of an accident.
-        let is_container = kind == DeletionKind::Marked && CONTAINERS.contains(&resource(key));
-        if !is_continued || (is_container && !self.was_container_last) {
+        let marks_container = kind == DeletionKind::Marked && CONTAINERS.contains(&resource(key));
+        if !is_continued || (marks_container && !self.last_marked_a_container) {
             self.begin(moment);
         }
-        self.was_container_last = is_container;
+        self.last_marked_a_container = marks_container;
         if kind == DeletionKind::Marked {
             self.track_terminating(key, revision);
         }
         self.count_in_last_burst(deletion, moment);
     }
 
-    /// If an object was marked in the last burst, that burst no longer waits for it. The burst is
-    /// also extended to `moment` if no pause lies between them (`is_continued`).
-    fn end_wait_for_object(&mut self, marked_at: i64, moment: Moment, is_continued: bool) {
-        let Some(burst) = self.kept.back_mut() else { return };
-        if marked_at < burst.first.revision {
-            return;
-        }
-        burst.terminating_count -= 1;
-        if is_continued {
-            burst.last = moment;
-        }
+    /// The last burst, if it began at or before `revision`.
+    fn last_burst_if_begun_by(&mut self, revision: i64) -> Option<&mut Burst> {
+        self.kept.back_mut().filter(|burst| burst.first.revision <= revision)
     }
 
     fn count_in_last_burst(&mut self, deletion: &Deletion, moment: Moment) {
@@ -167,18 +170,20 @@ impl Bursts {
 
     /// The newest bursts, oldest first.
     pub fn newest(&self) -> impl Iterator<Item = &Burst> {
+        // With a limit of 0, `kept` still contains the last burst.
         self.kept.iter().take(self.limit)
     }
 
+    /// Whether a deletion at `next` follows `burst` without a pause that ends it.
     fn continues(&self, burst: &Burst, next: Moment) -> bool {
         let pause = if burst.terminating_count > 0 { PAUSE_WHILE_TERMINATING } else { PAUSE };
-        let is_near = next.revision - burst.last.revision <= pause.revisions;
+        let is_close_in_revisions = next.revision - burst.last.revision <= pause.revisions;
         let (Some(next_ms), Some(last_ms)) = (next.time_ms, burst.last.time_ms) else {
-            return is_near;
+            return is_close_in_revisions;
         };
-        let is_soon = next_ms.abs_diff(last_ms) <= pause.ms + self.time_error_ms;
+        let is_close_in_time = next_ms.abs_diff(last_ms) <= pause.ms + self.time_error_ms;
         let are_times_exact = self.time_error_ms == 0;
-        is_soon && (is_near || are_times_exact)
+        is_close_in_time && (is_close_in_revisions || are_times_exact)
     }
 
     fn begin(&mut self, first: Moment) {
@@ -187,7 +192,7 @@ impl Bursts {
         }
         let burst = Burst { first, last: first, count: 0, keys: Vec::new(), terminating_count: 0 };
         self.kept.push_back(burst);
-        self.count += 1;
+        self.total_bursts += 1;
     }
 
     fn track_terminating(&mut self, key: &[u8], revision: i64) {

@@ -4,6 +4,7 @@
 //! one step: `gather.rs` collects the facts, and `perform.rs` performs the actions. The larger
 //! actions have their own files: `rehearsal.rs`, `settings.rs` (copies etcd's settings),
 //! `etcd_data.rs` (restores a snapshot for etcd), `switch.rs` and `kubeadm.rs`.
+//! `report.rs` prints the status and the next command.
 //!
 //! `drop_in.rs`, `purge.rs` and `parts.rs` contain commands that need no record. `checks.rs`
 //! contains the checks that these commands share with the rehearsal. `member_list.rs` compares a
@@ -23,6 +24,7 @@ pub(crate) mod purge;
 mod rehearsal;
 mod rehearsal_in;
 mod rehearsal_out;
+mod report;
 mod request;
 mod run;
 mod settings;

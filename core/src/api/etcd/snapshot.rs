@@ -44,11 +44,11 @@ static WAITING: Semaphore = Semaphore::const_new(WAITING_MAX);
 const WAITING_MAX: usize = 64;
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// How many blobs the thread produces ahead of the client.
-const QUEUE: usize = 4;
+const QUEUED_BLOBS_MAX: usize = 4;
 /// A stream is aborted if its client has read nothing for this long.
 const IDLE_SECONDS: u32 = 30;
-const IDLE: &str = "the client has read nothing for 30 s";
-const CANCELLED: &str = "the call has ended";
+const REASON_IDLE: &str = "the client has read nothing for 30 s";
+const REASON_CANCELLED: &str = "the call has ended";
 /// Field 3 of `SnapshotResponse`, bytes.
 const BLOB_TAG: u8 = (3 << 3) | 2;
 
@@ -59,7 +59,7 @@ pub async fn snapshot(call: Call, _request: pb::SnapshotRequest) -> Result<Respo
     // The caller's rights and the trust in the data may have changed during the wait.
     call.authorize_rpc().await?;
     check_trust(&call)?;
-    let (blobs, queue) = mpsc::channel(QUEUE);
+    let (blobs, queue) = mpsc::channel(QUEUED_BLOBS_MAX);
     let (report, outcome) = oneshot::channel();
     let context = Arc::clone(&call.worker.context);
     let runtime = Handle::current();
@@ -118,6 +118,7 @@ async fn wait_for_stream(call: &Call) -> Result<SemaphorePermit<'static>, Status
         () = call.worker.stopped() => return Err(status::STOPPED.into()),
         permit = timeout(WAIT_MAX, STREAMS.acquire()) => permit,
     };
+    // The semaphore is never closed, so only the timeout can fail.
     permit.ok().and_then(Result::ok).ok_or_else(|| {
         Status::resource_exhausted(
             "metastore: the snapshot has waited for an hour for other snapshots to end; ask \
@@ -145,17 +146,17 @@ fn write_snapshot(
     let replica = &context.replica;
     let scratch = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
     let mut sender = BlobSender { blobs, runtime, scratch };
-    let header_at = header::before_read(context);
+    let header_for_revision = header::before_read(context);
     let rows = freeze(context)?;
     let file = SnapshotFile::prepare(rows.reads(), rows.path(), &mut sender)?;
     let contents = file.summary();
     // Only the first response has a header.
-    let mut header = Some(header_at(contents.revision));
+    let mut header = Some(header_for_revision(contents.revision));
     // As in etcd, `remaining_bytes` does not include the hash at the end of the file.
     let mut remaining_bytes = contents.bytes - HASH_LEN as u64;
     file.write(&mut |blob| {
         remaining_bytes = remaining_bytes.saturating_sub(blob.len() as u64);
-        sender.send(message(header.take(), remaining_bytes, blob))
+        sender.send(encode_response(header.take(), remaining_bytes, blob))
     })?;
     Ok(contents)
 }
@@ -173,7 +174,7 @@ fn freeze(context: &Context) -> Result<Frozen, Fault> {
 
 /// Encodes one `SnapshotResponse`. The blob is appended as the last field, so that it need not be
 /// copied.
-fn message(
+fn encode_response(
     header: Option<pb::ResponseHeader>,
     remaining_bytes: u64,
     blob: Bytes,
@@ -242,11 +243,11 @@ impl BlobSender<'_> {
             let waiting = async { timeout(Duration::from_secs(1), self.blobs.reserve()).await };
             if let Ok(slot) = self.runtime.block_on(waiting) {
                 self.scratch.record_received(response.len());
-                slot.map_err(|_closed| WriteError::Aborted(CANCELLED))?.send(response);
+                slot.map_err(|_closed| WriteError::Aborted(REASON_CANCELLED))?.send(response);
                 return Ok(());
             }
         }
-        Err(WriteError::Aborted(IDLE))
+        Err(WriteError::Aborted(REASON_IDLE))
     }
 }
 
@@ -257,7 +258,7 @@ impl Supervisor for BlobSender<'_> {
 
     fn check(&mut self) -> Result<(), WriteError> {
         if self.blobs.is_closed() {
-            return Err(WriteError::Aborted(CANCELLED));
+            return Err(WriteError::Aborted(REASON_CANCELLED));
         }
         match self.scratch.abort_reason() {
             Some(reason) => Err(WriteError::Aborted(reason)),

@@ -13,7 +13,7 @@ mod recording;
 mod route;
 mod writes;
 
-pub use reads::{ask, catch_up, linearize};
+pub use reads::{call_source, catch_up_with_source, linearize};
 pub use recording::key_hash;
 pub use route::{Kind, SourceConnection, forwards, is_read_only, renews_at_source};
 pub use writes::{Written, write, write_as_member};

@@ -1,6 +1,6 @@
-//! Makes reads linearizable on a standby, and forwards lease calls to its source (the cluster that
-//! it copies). For a read, the standby asks the source for its revision and waits until it has
-//! applied that revision. These calls are safe to repeat, so they are retried.
+//! The calls from a standby to its source (the cluster that it copies) that are safe to repeat, and
+//! are therefore retried. For a linearizable read, the standby asks the source for its revision and
+//! waits until it has applied that revision. The lease handlers use [`call_source`] directly.
 
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -20,27 +20,28 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
     let is_standby = || call.worker.context.replica.status.is_standby();
     if !is_standby() {
         call.linearize().await?;
-        // This member may just have learnt that its cluster has handed its role to a standby. That
-        // cluster is now the source, and may have acknowledged writes already.
+        // During the wait, this member may have learnt that its own cluster has become a standby.
+        // The new source may have acknowledged writes already.
         if !is_standby() {
             return Ok(());
         }
     }
     // This future is boxed, so that it does not make the future of every read larger.
-    let outcome = Box::pin(catch_up(&call.worker)).await;
+    let outcome = Box::pin(catch_up_with_source(&call.worker)).await;
     call.record.pass(Stage::Linearized);
     Ok(outcome?)
 }
 
-/// Does the same as [`linearize`] on a standby, for work that has no [`Call`]. Fails if the standby
-/// does not forward.
-pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
+/// Waits until this standby has every write that its source has acknowledged. Fails if the standby
+/// is read-only, which means that it forwards nothing to the source.
+pub async fn catch_up_with_source(worker: &Worker) -> Result<(), RequestError> {
     let context = &worker.context;
     let link = &worker.context.following.link;
+    // The loop repeats only if the cluster changes between standby and primary meanwhile.
     while !route::is_read_only(context) {
         let read = async |source: SourceConnection| link.revision(&source).await;
-        if let Some(revision) = ask(worker, Kind::Read, read).await? {
-            return reach(worker, revision).await;
+        if let Some(revision) = call_source(worker, Kind::Read, read).await? {
+            return wait_until_applied(worker, revision).await;
         }
         // This cluster seems to be a primary now. Confirm that with a ReadIndex.
         worker.linearize().await?;
@@ -52,7 +53,7 @@ pub async fn catch_up(worker: &Worker) -> Result<(), RequestError> {
 }
 
 /// Waits until this member has applied a revision of the source.
-pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), RequestError> {
+pub(super) async fn wait_until_applied(worker: &Worker, revision: i64) -> Result<(), RequestError> {
     let status = &worker.context.replica.status;
     let applied = worker.until_revision(revision, || status.visible_revision());
     let waiting = request_timeout::wait(status, worker.context.request_timeout(), applied);
@@ -61,7 +62,7 @@ pub(super) async fn reach(worker: &Worker, revision: i64) -> Result<(), RequestE
 
 /// Calls `send` with a connection to the source until it succeeds or the request times out. Returns
 /// `None` if this cluster does not forward, or no longer does, and has to respond itself.
-pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
+pub async fn call_source<T, F: Future<Output = Result<T, SourceError>>>(
     worker: &Worker,
     kind: Kind,
     send: impl Fn(SourceConnection) -> F,
@@ -83,6 +84,7 @@ pub async fn ask<T, F: Future<Output = Result<T, SourceError>>>(
             if let Ok(response) = outcome {
                 return Ok(Some(response));
             }
+            // After any error, the connection is checked and the call is repeated.
             link.suspected.notify_one();
             sleep(RETRY).await;
         }

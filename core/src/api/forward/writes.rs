@@ -98,7 +98,7 @@ pub async fn write_as_member(
         && route::forwards(&worker.context)
         && let Some(incoming) = send(worker, None, &command).await?
     {
-        return reads::reach(worker, incoming.revision).await;
+        return reads::wait_until_applied(worker, incoming.revision).await;
     }
     worker.propose(command, ProposeOptions { deadline, ..AS_MEMBER }).await.map(drop)
 }
@@ -111,7 +111,7 @@ async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, Requ
     if matches!(command, Command::LeaseRevoke { .. } | Command::Compact { .. }) {
         // Catch up with the source first. The right to revoke a lease depends on the lease's keys,
         // and the source must not compact a revision that the standby lacks.
-        reads::catch_up(worker).await?;
+        reads::catch_up_with_source(worker).await?;
         call.authorize(command).await?;
     }
     let _permit = worker.permit(&call.record, command).await?;
@@ -122,7 +122,7 @@ async fn forward(call: &Call, command: &Command) -> Result<Option<Written>, Requ
     call.record.pass(Stage::Committed);
     let source_revision = incoming.revision;
     let response = messages::receive(call, incoming).await?;
-    reads::reach(worker, source_revision).await?;
+    reads::wait_until_applied(worker, source_revision).await?;
     if let Command::Compact { revision } = *command {
         compact_here(worker, revision).await;
     }

@@ -41,7 +41,7 @@ const QUEUED_PARTS_MAX: usize = 4;
 pub const FILES_KEPT: Duration = Duration::from_secs(60);
 /// How long the files stay after the last part was sent, in case that part is lost. A receiver
 /// notices a broken connection within 10 s.
-const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
+const KEEP_AFTER_LAST_PART: Duration = Duration::from_secs(20);
 /// How often a thread that waits for the receiver checks the cost of the transfer.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The limit of concurrent transfers. Each transfer takes a thread and some megabytes.
@@ -65,7 +65,7 @@ pub(super) struct Transfers {
 #[derive(Debug, Clone)]
 struct TransferHandle {
     /// The random id by which the receiver resumes the transfer.
-    number: u64,
+    id: u64,
     /// Passes the receiver's later calls to the transfer's thread.
     call_sender: mpsc::Sender<Call>,
 }
@@ -82,7 +82,7 @@ struct Call {
 /// One transfer. It has its own thread because it may last for hours, and the runtime's blocking
 /// pool is small.
 struct Transfer {
-    number: u64,
+    id: u64,
     /// The receiver.
     member: u64,
     /// The id of the member from which the data stems. This is the sender, unless the sender's own
@@ -116,28 +116,29 @@ impl Transfers {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_none| {
             Status::unavailable("the leader is sending snapshots to several members already")
         })?;
-        let number = rand::random();
+        let id = rand::random();
         let runtime = Handle::current();
         let (call_sender, calls) = mpsc::channel(1);
         let (parts, part_receiver) = mpsc::channel(QUEUED_PARTS_MAX);
         let call = Call { parts, received: Received::default(), wants_tables };
         let status = Arc::clone(&context.replica.status);
         let cost = TransferCost::new(Arc::clone(&status), clock::monotonic_ms());
+        // An origin of 0 stands for this member.
         let origin = match status.state().origin {
             0 => context.identity.member_id,
             origin => origin,
         };
         let metrics = Some(context.telemetry.metrics.peers.snapshot_send(member));
         let mut transfer =
-            Transfer { number, member, origin, cost, calls, newer_call: None, runtime, metrics };
+            Transfer { id, member, origin, cost, calls, newer_call: None, runtime, metrics };
         let transfers = Arc::clone(self);
         let reader = context.replica.reader.clone();
         let data_dir = context.settings().member.data_dir.clone();
-        self.newest.lock().insert(member, TransferHandle { number, call_sender });
+        self.newest.lock().insert(member, TransferHandle { id, call_sender });
         let thread = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
             let _permit = permit;
             transfer.run(call, &reader, &status, &data_dir);
-            transfers.newest.lock().retain(|_, newest| newest.number != number);
+            transfers.newest.lock().retain(|_, newest| newest.id != id);
         });
         thread.map_err(|error| {
             Status::internal(format!("the sender cannot start a thread: {error}"))
@@ -157,7 +158,7 @@ impl Transfers {
             )
         };
         let newest = self.newest.lock().get(&member).cloned();
-        let transfer = newest.filter(|it| it.number == received.transfer).ok_or_else(over)?;
+        let transfer = newest.filter(|it| it.id == received.transfer).ok_or_else(over)?;
         let (parts, part_receiver) = mpsc::channel(QUEUED_PARTS_MAX);
         let call = Call { parts, received, wants_tables: false };
         transfer.call_sender.try_send(call).map_err(|error| match error {
@@ -173,8 +174,9 @@ impl Transfer {
     fn run(&mut self, call: Call, reader: &Reader, status: &MemberStatus, data_dir: &Path) {
         // The applied index is read first, so the checkpoint contains at least the entries up to
         // that index.
-        let sending = status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
-        let checkpoint = reader.checkpoint(data_dir, self.number);
+        let registration =
+            status.sent_snapshots.begin(status.applied_index(), clock::monotonic_ms());
+        let checkpoint = reader.checkpoint(data_dir, self.id);
         Failpoint::SnapshotCreated.reach();
         let is_complete = match &checkpoint {
             Ok(checkpoint) => self.serve_calls(call, checkpoint),
@@ -186,7 +188,7 @@ impl Transfer {
                 false
             }
         };
-        status.sent_snapshots.end(sending, is_complete, clock::monotonic_ms());
+        status.sent_snapshots.end(registration, is_complete, clock::monotonic_ms());
     }
 
     /// Serves the first call, and those that come after a broken connection. Returns whether the
@@ -206,7 +208,7 @@ impl Transfer {
                 metrics.succeeded();
             }
             // The last parts of a complete transfer may still be lost with the connection.
-            let kept_for = if is_complete { DELIVERED_WITHIN } else { FILES_KEPT };
+            let kept_for = if is_complete { KEEP_AFTER_LAST_PART } else { FILES_KEPT };
             let Some(next) = self.next_call(kept_for) else { return is_complete };
             call = next;
         }
@@ -236,7 +238,7 @@ impl Transfer {
     /// only for the list of tables.
     fn send_missing(&mut self, call: &Call, checkpoint: &Checkpoint) -> std::io::Result<bool> {
         if call.wants_tables {
-            let transfer = self.number;
+            let transfer = self.id;
             let tables = checkpoint.tables()?;
             self.send(call, Ok(FilePart { transfer, tables, ..FilePart::default() }));
             return Ok(false);
@@ -256,7 +258,7 @@ impl Transfer {
                 let part = FilePart {
                     name: name.clone(),
                     data: buffer.get(..read_bytes).unwrap_or_default().to_vec().into(),
-                    transfer: self.number,
+                    transfer: self.id,
                     ..FilePart::default()
                 };
                 if !self.send(call, Ok(part)) {
@@ -279,6 +281,7 @@ impl Transfer {
         let sending = async {
             tokio::select! {
                 biased;
+                // `next_call` checks the cost again, and logs the reason.
                 _why = until_too_costly(&self.cost) => false,
                 Some(newer) = self.calls.recv() => {
                     self.newer_call = Some(newer);
@@ -325,7 +328,7 @@ mod tests {
         let (_call_sender, calls) = mpsc::channel(1);
         let (parts, _not_taken) = mpsc::channel(QUEUED_PARTS_MAX);
         let mut transfer = Transfer {
-            number: 1,
+            id: 1,
             member: 2,
             origin: 1,
             cost: TransferCost::new(Arc::clone(&status), clock::monotonic_ms()),

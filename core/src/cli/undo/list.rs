@@ -10,7 +10,7 @@ use metastore_messages::admin as pb;
 
 use super::arguments::{NAME, Undo};
 use super::listing::{Clock, Listing};
-use super::running::Running;
+use super::running::RunningCore;
 use super::source::own_backups;
 use crate::cli::admin_call;
 use crate::cli::execution::warn;
@@ -26,7 +26,7 @@ impl Undo {
             return self.list_copy(scope, None, progress);
         }
         let settings = admin_call::required_settings()?;
-        let core = Running { socket: &settings.admin.socket, scope };
+        let core = RunningCore { socket: &settings.admin.socket, scope };
         let backups = own_backups(&settings, core.state()?.cluster_id);
         if self.is_from_copy() {
             return self.list_copy(scope, backups, progress);
@@ -57,7 +57,7 @@ impl Undo {
 
     fn list_history(
         &self,
-        core: &Running<'_>,
+        core: &RunningCore<'_>,
         progress: &dyn Fn(Progress),
     ) -> Result<Listing, Fault> {
         // The history has no exact times. The store only marks its newest revision at this

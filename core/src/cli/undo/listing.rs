@@ -86,9 +86,9 @@ impl Listing {
         Self {
             prefix: shown(prefix),
             covered: Span::new(covered.first, covered.last, clock),
-            omitted: bursts.count - listed_bursts.len() as u64,
+            omitted: bursts.total_bursts - listed_bursts.len() as u64,
             bursts: listed_bursts,
-            leased: bursts.leased,
+            leased: bursts.skipped_leased,
             warnings: covered.warnings.clone(),
             backups_command: None,
         }

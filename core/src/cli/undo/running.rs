@@ -18,7 +18,7 @@ use crate::cli::admin_call;
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A client of the running core. Its reads return only the keys in `scope`.
-pub(super) struct Running<'r> {
+pub(super) struct RunningCore<'r> {
     pub socket: &'r Path,
     pub scope: &'r Scope,
 }
@@ -45,14 +45,14 @@ impl State {
     }
 }
 
-/// The result of [`Running::read_page`].
+/// The result of [`RunningCore::read_page`].
 pub(super) enum PageRead {
     Found(Page),
     /// The revision is compacted, or in the future.
     Unreadable(State),
 }
 
-impl Running<'_> {
+impl RunningCore<'_> {
     /// Reads the page of keys that begins at the key `from`, as of `revision` (0 means the newest).
     pub(super) fn read_page(&self, from: Bytes, revision: i64) -> Result<PageRead, Fault> {
         let response = self.read(from, revision)?;
@@ -98,6 +98,7 @@ impl Running<'_> {
         self.call(async |mut client| client.check(request).await)
     }
 
+    /// Asks core to write one batch of the undo.
     pub(super) fn write(
         &self,
         request: pb::UndoWriteRequest,

@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::plan::{Plan, scratch_fault};
 use super::report::Report;
-use super::running::Running;
+use super::running::RunningCore;
 
 /// A batch is full when it reaches this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -23,7 +23,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Sends all writes of `plan`, and records the results in `report`. `template` supplies every field
 /// of a request except its writes. The successful puts are added to `puts`, to be checked later.
 pub(super) fn write(
-    core: &Running<'_>,
+    core: &RunningCore<'_>,
     plan: &mut Plan,
     template: &UndoWriteRequest,
     puts: &mut Puts,
@@ -127,7 +127,11 @@ impl Puts {
     }
 
     /// Adds the keys that were deleted since their puts to `report`.
-    pub(super) fn check(mut self, core: &Running<'_>, report: &mut Report) -> Result<(), Fault> {
+    pub(super) fn check(
+        mut self,
+        core: &RunningCore<'_>,
+        report: &mut Report,
+    ) -> Result<(), Fault> {
         self.file.rewind().map_err(|error| scratch_fault(&self.directory, &error))?;
         for _ in 0..self.batches {
             let request =

@@ -159,6 +159,6 @@ fn a_large_delete_reports_its_progress_and_leaves_a_gap() {
     assert!(status.large_change_at().is_some());
     writer.write(&Machine { revision: 2, ..Machine::default() }, Applied::default()).unwrap();
     let gap_at =
-        |revision| store.counts().gaps().first(Order::Ascending, &KeyRange::all(), revision);
+        |revision| store.counts().gaps().first_gap(Order::Ascending, &KeyRange::all(), revision);
     assert_eq!((gap_at(1).is_some(), gap_at(2).is_some()), (false, true));
 }

@@ -12,7 +12,8 @@ use metastore_domain::{Fault, FaultKind};
 use metastore_messages::file_modes;
 use metastore_messages::words::counted;
 
-use super::fetch::{Fetch, Fetched, Goal, is_damage};
+use super::fetch::{Fetch, Fetched, Goal};
+use super::new_store::is_damage;
 use super::source::{self, BackupSource, retrying};
 use crate::disk::directories::remove_if_exists;
 use crate::restore::progress::Progress;

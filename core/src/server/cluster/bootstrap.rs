@@ -102,7 +102,7 @@ impl Responses {
             Some(response) => agreed_environment(response),
             None => self.own_environment.clone(),
         };
-        let incarnation = directory.incarnation()?;
+        let incarnation = directory.ensure_incarnation()?;
         directory.write_incarnation(&Incarnation {
             environment: Some(environment),
             agreed: numbers.to_vec(),

@@ -35,7 +35,7 @@ pub(crate) async fn join(
     let Opening { settings, directory, status, .. } = opening;
     // The *incarnation* is the random number that identifies this data directory. The protocol
     // calls it `volume`.
-    let incarnation = directory.incarnation()?.number;
+    let incarnation = directory.ensure_incarnation()?.number;
     let request = |peer_urls: &[String]| MembersRequest {
         kind: Kind::Join.into(),
         peer_urls: peer_urls.to_vec(),

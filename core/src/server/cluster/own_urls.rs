@@ -42,7 +42,7 @@ pub(super) async fn record_former_urls(
     directory: &Arc<Directory>,
 ) -> Result<Incarnation, Fault> {
     remove_obsolete_addresses(directory);
-    let last_start = directory.incarnation()?;
+    let last_start = directory.ensure_incarnation()?;
     let urls = relocation::after_replay(&worker.context, &last_start).await;
     worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
     let may_be_copy = !urls.is_empty();
@@ -212,7 +212,7 @@ async fn update_record(
     static WRITING: Mutex<()> = Mutex::new(());
     let write = move || {
         let _writing = WRITING.lock();
-        let mut incarnation = directory.incarnation()?;
+        let mut incarnation = directory.ensure_incarnation()?;
         change(&mut incarnation);
         directory.write_incarnation(&incarnation)
     };

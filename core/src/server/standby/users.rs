@@ -23,7 +23,7 @@ use crate::store::etcd::read::{self, Bolt};
 
 /// The time between polls. It is not shorter because etcd appends a log entry for each poll.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The pause after a snapshot is at least this many times as long as it took.
+/// The pause after a snapshot is at least this many times the duration of its download.
 const PAUSE_FACTOR: u32 = 4;
 
 /// Runs one round, and returns the pause before the next.
@@ -39,7 +39,8 @@ pub(super) async fn copy(session: &Session<'_>) -> Result<Duration, Failure> {
     if is_current {
         return Ok(INTERVAL);
     }
-    if at_source.is_some_and(|at_source| at_source.revision < own.switch().revision) {
+    let own_auth_revision = own.switch().revision;
+    if at_source.is_some_and(|at_source| at_source.revision < own_auth_revision) {
         let url = &session.source.url;
         return Err(Failure::Local(format!(
             "the source {url} has older users than the standby, so it was probably restored; {}",
@@ -73,7 +74,7 @@ pub(super) async fn replace(session: &Session<'_>, tables: &Tables) -> Result<()
 /// leases.
 pub(super) async fn download(session: &Session<'_>) -> Result<(Tables, Leases), Failure> {
     let replica = &session.context.replica;
-    let name = session.source.url.clone();
+    let source_url = session.source.url.clone();
     let download = session.source.snapshot().await?;
     let mut space = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
     space.reserve(download.bytes).map_err(|_left| {
@@ -90,8 +91,8 @@ pub(super) async fn download(session: &Session<'_>) -> Result<(Tables, Leases), 
     let reading = tokio::task::spawn_blocking(move || {
         // Keep the disk space reserved until the file has been read.
         let _space = space;
-        read::check_hash(&file, len, &name)?;
-        let bolt = Bolt::open(&file, len, &name)?;
+        read::check_hash(&file, len, &source_url)?;
+        let bolt = Bolt::open(&file, len, &source_url)?;
         Ok::<_, Fault>((read::users(&bolt)?, read::leases(&bolt)?))
     });
     Ok(reading.await.map_err(|error| Fault::system(error.to_string()))??)

@@ -197,7 +197,7 @@ impl Start {
     /// Returns the directory's incarnation (its random id) and this member's handshake. From now
     /// on, the peer port tells the other members that this member has no data.
     fn introduce(&self) -> Result<(Incarnation, Introduction), Fault> {
-        let incarnation = self.opening.directory.incarnation()?;
+        let incarnation = self.opening.directory.ensure_incarnation()?;
         let me = bootstrap::introduction(&self.opening.settings, &self.first_members, &incarnation);
         if let Some(peers) = &self.peers {
             peers.service.set_introduction(me.clone());

@@ -1,8 +1,7 @@
-//! Locks the data directory, after checking that it does not belong to another program, and reads
-//! and writes the two files that identify it. `IDENTITY` names the member that the data belongs to.
-//! `VOLUME` contains the directory's [`Incarnation`].
+//! Locks the data directory, after checking that it does not belong to another program. The holder
+//! of the lock creates the data, and writes the two files that identify it: `IDENTITY` names the
+//! member that the data belongs to, and `VOLUME` contains the directory's [`Incarnation`].
 
-use std::fmt::Display;
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
@@ -10,83 +9,22 @@ use metastore_domain::Fault;
 use metastore_messages::data_dir::{self, Name};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
-use serde::{Deserialize, Serialize};
 
 use super::guard;
+use super::identity_file::{
+    Identity, encode_identity, has_identity, identity, identity_of_any_format,
+};
+use super::incarnation::{Incarnation, read_incarnation};
 use super::record::Record;
 use super::stage::Stage;
 use crate::disk::directories::{create_durably, remove_if_exists};
-use crate::disk::faults::{damaged, directory_fault, io_fault, newer};
-use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
+use crate::disk::faults::{directory_fault, io_fault};
 
 /// A locked data directory. Dropping the value releases the lock.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
     _lock: File,
-}
-
-/// The member that the data belongs to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
-    pub format: u32,
-    pub cluster_id: u64,
-    pub member_id: u64,
-    pub name: String,
-}
-
-/// The contents of the file `IDENTITY`.
-#[derive(Serialize, Deserialize)]
-struct Sealed {
-    identity: Identity,
-    /// CRC-32C of the identity's JSON.
-    checksum: u32,
-}
-
-/// Identifies a data directory. A new directory at the same path is a different incarnation.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Incarnation {
-    /// A random number other than 0.
-    pub number: u64,
-    /// The incarnation numbers of the cluster's first members, in the order of the members' names.
-    /// It is empty until those members have agreed to create the cluster.
-    pub agreed: Vec<u64>,
-    /// The settings that the first members agreed on. They determine the ids and the initial state,
-    /// even if the settings change later.
-    #[serde(default)]
-    pub environment: Option<Environment>,
-    /// The directory has had data. If that data is lost, the directory must get a new incarnation,
-    /// because its member may have acknowledged entries that it no longer has.
-    #[serde(default)]
-    pub is_used: bool,
-    /// The peer URLs in this member's settings at the last start. It is empty if the member was
-    /// alone, or has not started yet.
-    #[serde(default)]
-    pub advertised: Vec<String>,
-    /// The URLs in the member list that may lead to the cluster from which this directory was
-    /// copied (`server/cluster/relocation.rs`).
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former_urls: Vec<String>,
-    /// The member has started with peer URLs that differ from `advertised`, so the member list may
-    /// already contain the new URLs.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_moving: bool,
-}
-
-impl Incarnation {
-    /// Whether the directory has ever had data. Earlier releases do not set `is_used`, but they
-    /// store `advertised` once they have data.
-    fn has_had_data(&self) -> bool {
-        self.is_used || !self.advertised.is_empty()
-    }
-}
-
-/// The settings that must be the same at all first members.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Environment {
-    pub token: String,
-    /// Names and peer URLs.
-    pub members: Vec<(String, Vec<String>)>,
 }
 
 impl Directory {
@@ -131,10 +69,12 @@ impl Directory {
         self.path.join(Name::Log)
     }
 
+    /// The small, durably written file `name` in this directory.
     pub fn record(&self, name: Name) -> Record {
         Record::of(&self.path, name)
     }
 
+    /// The subdirectory `name`, in which new data is assembled before it is swapped in.
     pub fn stage(&self, name: Name) -> Stage {
         Stage::of(&self.path, name)
     }
@@ -146,7 +86,7 @@ impl Directory {
 
     /// Returns the incarnation of this directory. If there is none yet, or if the data was lost,
     /// this draws a new number and writes it to `VOLUME`.
-    pub fn incarnation(&self) -> Result<Incarnation, Fault> {
+    pub fn ensure_incarnation(&self) -> Result<Incarnation, Fault> {
         if let Some(incarnation) = read_incarnation(&self.path)? {
             return Ok(incarnation);
         }
@@ -161,7 +101,7 @@ impl Directory {
     /// Records that the directory has data. Call this before the member responds to any other
     /// member.
     pub fn mark_used(&self) -> Result<(), Fault> {
-        let incarnation = self.incarnation()?;
+        let incarnation = self.ensure_incarnation()?;
         if incarnation.has_had_data() {
             return Ok(());
         }
@@ -191,95 +131,26 @@ impl Directory {
         self.record(Name::Creating).mark()
     }
 
-    /// Writes the identity. On return the directory has data, durably.
+    /// Ends the creation: writes the guard (see [`Self::guard`]) and the identity. On return the
+    /// directory has data, durably.
     pub fn finish(&self, identity: &Identity) -> Result<(), Fault> {
-        // The guard is the file `member`: see `Self::guard`.
         guard::begin(&self.path)?;
         self.write_identity(identity)?;
         self.record(Name::Creating).remove()
     }
 
-    /// Creates or renews the file `member` beside the data. etcd needs that name for a directory,
-    /// and so refuses to start here. The file gets a new stamp, so an older copy of it can be
-    /// detected.
+    /// Creates or renews the *guard*, which is the file `member` beside the data. etcd needs that
+    /// name for a directory, and so refuses to start here. Each renewal increments a counter in the
+    /// file, so an older copy of it can be detected.
     pub fn guard(&self) {
         guard::renew(&self.path);
     }
 
     /// Writes or replaces the file `IDENTITY`. Durable on return.
     pub fn write_identity(&self, identity: &Identity) -> Result<(), Fault> {
-        let sealed = Sealed { identity: identity.clone(), checksum: checksum(identity) };
-        let text = serde_json::to_vec_pretty(&sealed)
-            .map_err(|error| Fault::corrupt(format!("IDENTITY: {error}")))?;
+        let text = encode_identity(identity)?;
         self.record(Name::Identity).write(text)
     }
-}
-
-/// Reads the identity, and changes nothing. Returns `None` if the directory has no data, or only
-/// unfinished data. Finished data without an identity is refused, because it may belong to any
-/// member.
-pub fn identity(directory: &Path) -> Result<Option<Identity>, Fault> {
-    let Some(identity) = identity_of_any_format(directory)? else { return Ok(None) };
-    let path = directory.join(Name::Identity);
-    let format = identity.format;
-    let name = path.display();
-    let mismatch = format!(
-        "{name}: the data has format {format}, and this version reads {FORMAT} and \
-         {FORMAT_COMPRESSED_LOG}"
-    );
-    match format {
-        // Each older format that a release has written is migrated before this call.
-        ..FORMAT => Err(damaged(mismatch)),
-        FORMAT | FORMAT_COMPRESSED_LOG => Ok(Some(identity)),
-        _ => Err(newer(mismatch)),
-    }
-}
-
-/// Like [`identity`], but accepts any storage format.
-pub fn identity_of_any_format(directory: &Path) -> Result<Option<Identity>, Fault> {
-    let record = Record::of(directory, Name::Identity);
-    let unusable = |why: &dyn Display| damaged(format!("{}: {why}", record.path().display()));
-    let Some(text) = record.read()? else {
-        let has = |name: Name| directory.join(name).exists();
-        return if (has(Name::State) || has(Name::Log)) && !has(Name::Creating) {
-            Err(unusable(&"the file is missing, but the directory has data"))
-        } else {
-            Ok(None)
-        };
-    };
-    let sealed: Sealed = serde_json::from_slice(&text).map_err(|error| unusable(&error))?;
-    if checksum(&sealed.identity) != sealed.checksum {
-        return Err(unusable(&"the checksum does not match"));
-    }
-    Ok(Some(sealed.identity))
-}
-
-/// The cluster that the data in `directory` belongs to, if its identity can be read.
-pub fn cluster_id(directory: &Path) -> Option<u64> {
-    let Ok(Some(identity)) = identity_of_any_format(directory) else { return None };
-    Some(identity.cluster_id)
-}
-
-/// Reads the file `VOLUME`. Returns `None` if the directory has no incarnation yet, or if it has
-/// had data and has lost that data.
-pub fn read_incarnation(directory: &Path) -> Result<Option<Incarnation>, Fault> {
-    let record = Record::of(directory, Name::Volume);
-    let Some(text) = record.read()? else { return Ok(None) };
-    let stored: Option<Incarnation> = serde_json::from_slice(&text)
-        .map_err(|error| damaged(format!("{}: {error}", record.path().display())))?;
-    let has_data = has_identity(directory)?;
-    let has_lost_data = !has_data && stored.as_ref().is_some_and(Incarnation::has_had_data);
-    Ok(if has_lost_data { None } else { stored })
-}
-
-fn has_identity(directory: &Path) -> Result<bool, Fault> {
-    let path = directory.join(Name::Identity);
-    path.try_exists().map_err(|error| io_fault(&path, "read", &error))
-}
-
-fn checksum(identity: &Identity) -> u32 {
-    // Serializing strings and numbers cannot fail.
-    crc32c::crc32c(&serde_json::to_vec(identity).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -289,6 +160,7 @@ mod tests {
     use metastore_domain::FaultKind;
 
     use super::*;
+    use crate::store::columns::FORMAT;
 
     fn identity() -> Identity {
         Identity { format: FORMAT, cluster_id: 1, member_id: 2, name: "one".to_owned() }

@@ -9,15 +9,16 @@
 
 mod aside;
 mod guard;
+mod identity_file;
+mod incarnation;
 mod locked;
 mod record;
 mod stage;
 
 pub use aside::{Aside, KeptData};
-pub use locked::{
-    Directory, Environment, Identity, Incarnation, cluster_id, identity, identity_of_any_format,
-    read_incarnation,
-};
+pub use identity_file::{Identity, cluster_id, identity, identity_of_any_format};
+pub use incarnation::{Environment, Incarnation, read_incarnation};
+pub use locked::Directory;
 pub use metastore_messages::data_dir::Name;
 pub use record::Record;
 pub(crate) use record::sync;

@@ -63,13 +63,9 @@ impl<'d> Runs<'d> {
 
     /// Adds a checksum, whose position must be less than [`Self::upper_bound`].
     pub(super) fn add(&mut self, RowChecksum { at, crc, len }: RowChecksum) {
-        // The record's body packs the length and the CRC, without the high bytes that are zero.
-        let body = u64::from(len) << 32 | u64::from(crc);
-        let zero_bytes = body.leading_zeros() as usize / 8;
-        let used = BODY_BYTES_MAX - zero_bytes;
-        let bytes = body.to_le_bytes();
-        let (low_bytes, _zeros) = bytes.split_at(used);
-        self.sorter.push(at, &[low_bytes]);
+        let (body, body_len) = encode_body(crc, len);
+        let (used, _zeros) = body.split_at(body_len);
+        self.sorter.push(at, &[used]);
         if self.sorter.records_in_memory() < self.room.checksums {
             return;
         }
@@ -98,7 +94,8 @@ impl<'d> Runs<'d> {
 
     fn merge_runs(self, mut visit: impl FnMut(RowChecksum)) -> io::Result<()> {
         let sorted = self.sorter.finish()?;
-        let mut merge = sorted.merge(sorted.run_count() * BUFFER_BYTES)?;
+        let total_buffer_bytes = sorted.run_count() * BUFFER_BYTES;
+        let mut merge = sorted.merge(total_buffer_bytes)?;
         // Runs that were written before the bound was lowered may contain positions beyond it.
         while let Some(at) = merge.next_key()?.filter(|at| *at < self.upper_bound) {
             let mut bytes = [0; BODY_BYTES_MAX];
@@ -106,11 +103,24 @@ impl<'d> Runs<'d> {
             let body_len = body.limit().min(BODY_BYTES_MAX as u64) as usize;
             let (low_bytes, _zeros) = bytes.split_at_mut(body_len);
             body.read_exact(low_bytes)?;
-            let packed = u64::from_le_bytes(bytes);
-            visit(RowChecksum { at, crc: packed as u32, len: (packed >> 32) as u32 });
+            visit(decode_body(at, bytes));
         }
         Ok(())
     }
+}
+
+/// Packs a CRC and a length into the body of a record. Also returns the number of bytes to store,
+/// which omits the zeros at the end.
+fn encode_body(crc: u32, len: u32) -> ([u8; BODY_BYTES_MAX], usize) {
+    let packed = u64::from(len) << 32 | u64::from(crc);
+    let zero_bytes = packed.leading_zeros() as usize / 8;
+    (packed.to_le_bytes(), BODY_BYTES_MAX - zero_bytes)
+}
+
+/// Reverses [`encode_body`]. The omitted bytes of `body` must be zero.
+fn decode_body(at: Revision, body: [u8; BODY_BYTES_MAX]) -> RowChecksum {
+    let packed = u64::from_le_bytes(body);
+    RowChecksum { at, crc: packed as u32, len: (packed >> 32) as u32 }
 }
 
 #[cfg(test)]

@@ -39,12 +39,15 @@ impl ColumnGaps {
             Mutation::LogBirth { key, born: true, .. } => latest.track_created(key),
             Mutation::LogBirth { key, born: false, at } => latest.track_deleted(key, at.main),
             Mutation::RemoveLiveRange { first, last } => {
-                latest.track_removed(KeyRange::spanning(first.clone(), last));
+                latest.track_range_of_known_keys(KeyRange::spanning(first.clone(), last));
             }
             Mutation::Attach { lease, key } => lease_keys.track_created(&lease_key(*lease, key)),
-            Mutation::Detach { lease, key } => lease_keys.track_detached(&lease_key(*lease, key)),
+            Mutation::Detach { lease, key } => {
+                lease_keys.track_possibly_deleted(&lease_key(*lease, key));
+            }
             Mutation::DetachUntil { lease, last } => {
-                lease_keys.track_detached_range(&lease_key(*lease, &[]), &lease_key(*lease, last));
+                lease_keys
+                    .track_range_of_unknown_keys(&lease_key(*lease, &[]), &lease_key(*lease, last));
             }
             _ => {}
         }

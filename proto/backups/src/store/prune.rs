@@ -3,6 +3,9 @@
 //! A backup consists of a manifest and the *pieces* of its files, which backups share. Manifests
 //! are deleted first, then log segments, and then the pieces that no manifest refers to. An
 //! interrupted run therefore leaves only complete backups.
+//!
+//! A run holds a lock in the object store. Long operations call `renew` regularly, which renews
+//! that lock, and fails if the run must stop.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -11,13 +14,14 @@ use super::archive::{Archive, Renew};
 use super::lock::Lock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::digest::is_hash;
-use crate::format::names::{BACKUPS, BackupName, FILES, Heartbeat, Id, PieceKey};
+use crate::format::names::{BACKUPS, BackupName, FILES, Heartbeat, Id, PieceKey, SegmentName};
 use crate::rules::retention::{Retention, expired};
 
 /// Objects that are deleted between two renewals of the lock.
-const BATCH: usize = 256;
-/// Retention pauses for this time after a clock was set, so that a mistake can be corrected.
-const AFTER_STEP: Duration = Duration::from_secs(24 * 3600);
+const OBJECTS_PER_BATCH: usize = 256;
+/// Retention pauses for this time after the object store's clock was set (a *step*), so that a
+/// mistake can be corrected.
+const PAUSE_AFTER_CLOCK_STEP: Duration = Duration::from_secs(24 * 3600);
 
 /// The numbers of deleted objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,11 +33,9 @@ pub struct Pruned {
 
 /// The outcome of deleting the expired manifests, segments and heartbeats.
 struct Deletion {
-    /// The numbers of deleted manifests and segments. They are valid only if there is no `failure`.
-    counts: Pruned,
-    /// The first failure to delete objects. A run that holds the lock still deletes pieces before
-    /// it reports this.
-    failure: Option<Error>,
+    /// The numbers of deleted manifests and segments, or the first failure to delete an object.
+    /// Such a failure does not prevent the deletion of pieces.
+    counts: Result<Pruned>,
     /// The pieces that the remaining manifests refer to.
     referenced: BTreeSet<PieceKey>,
 }
@@ -52,16 +54,8 @@ impl Archive {
         holder: Id,
         is_cancelled: impl Fn() -> bool,
     ) -> Result<Option<Pruned>> {
-        // This time does not need the new sample of the object store's clock. Before anything
-        // expires, it is capped by the time at which the object store has written an object.
         let started_ms = self.clocks().now().earliest_ms();
-        // The new sample shows whether the object store's clock was set.
-        self.read_clock();
-        if self.clocks().has_stepped_within(AFTER_STEP) {
-            let message = "the clock of the object store was set, so retention pauses for a day; \
-                if the time is right, restart the sidecar to end the pause";
-            return Err(Error::new(ErrorKind::Unavailable, message));
-        }
+        self.check_clock_has_not_stepped()?;
 
         let mut check_cancelled = || {
             if is_cancelled() {
@@ -73,6 +67,8 @@ impl Archive {
         let Some(mut lock) = lock else { return Ok(None) };
         let expired_locks = std::mem::take(&mut lock.expired_locks);
 
+        // `started_ms` may lack a recent sample of the object store's clock, so it is capped by the
+        // time at which the object store wrote the lock.
         let as_of_ms = started_ms.min(lock.taken_ms);
         let mut renew = || {
             check_cancelled()?;
@@ -87,11 +83,20 @@ impl Archive {
 
         // Every deletion has been tried. If several have failed, the first one below is reported.
         let pieces = deleted_pieces?;
-        if let Some(error) = deletion.failure {
-            return Err(error);
-        }
+        let counts = deletion.counts?;
         deleted_locks?;
-        Ok(Some(Pruned { pieces, ..deletion.counts }))
+        Ok(Some(Pruned { pieces, ..counts }))
+    }
+
+    /// Samples the object store's clock, and fails if that clock was set recently.
+    fn check_clock_has_not_stepped(&self) -> Result<()> {
+        self.read_clock();
+        if self.clocks().has_stepped_within(PAUSE_AFTER_CLOCK_STEP) {
+            let message = "the clock of the object store was set, so retention pauses for a day; \
+                if the time is right, restart the sidecar to end the pause";
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        Ok(())
     }
 
     /// Takes the lock for retention. Returns `None` if another process holds a lock.
@@ -103,22 +108,24 @@ impl Archive {
         keep: &Retention,
         holder: Id,
         started_ms: i64,
-        check_cancelled: Renew<'_>,
+        check_cancelled: &mut dyn FnMut() -> Result<()>,
     ) -> Result<Option<Lock>> {
         match Lock::for_prune(self, holder) {
-            Err(error) if matches!(error.kind, ErrorKind::Refused | ErrorKind::NoSpace) => {}
-            lock_or_other_error => return lock_or_other_error,
+            Err(error) if matches!(error.kind, ErrorKind::Refused | ErrorKind::NoSpace) => {
+                // There is no lock to renew, and none to supply a time by the object store's clock.
+                let as_of_ms = started_ms.min(self.last_manifest_written_ms()?);
+                let deletion = self.delete_expired(keep, as_of_ms, check_cancelled)?;
+                deletion.counts?;
+                Lock::for_prune(self, holder)
+            }
+            lock_or_other_error => lock_or_other_error,
         }
+    }
 
-        // Without a lock, the last written manifest supplies a time by the object store's clock.
+    /// When the last manifest was written, by the object store's clock; 0 if there is none.
+    fn last_manifest_written_ms(&self) -> Result<i64> {
         let manifest_times = self.objects.list(BACKUPS, None, |it| Some(it.modified_ms))?;
-        let last_manifest_ms = manifest_times.into_iter().max().unwrap_or_default();
-        let as_of_ms = started_ms.min(last_manifest_ms);
-        let deletion = self.delete_expired(keep, as_of_ms, check_cancelled)?;
-        if let Some(error) = deletion.failure {
-            return Err(error);
-        }
-        Lock::for_prune(self, holder)
+        Ok(manifest_times.into_iter().max().unwrap_or_default())
     }
 
     /// Lists the modification time and the name of each piece that is not `referenced`. The oldest
@@ -149,55 +156,57 @@ impl Archive {
         renew: Renew<'_>,
     ) -> Result<Deletion> {
         let expired = expired(&self.catalog_with(renew)?, keep, as_of_ms);
-        let mut referenced = self.referenced_pieces(&expired.backups, renew).map_err(|error| {
-            let remedy = match error.kind {
-                ErrorKind::Damaged => "; no old backup is deleted until that object is removed",
-                _ => "",
-            };
-            Error::new(error.kind, format!("{error}{remedy}"))
-        })?;
+        let mut referenced = self
+            .referenced_pieces(&expired.backups, renew)
+            .map_err(|it| with_remedy_for_damage(&it))?;
 
-        let backups = self.delete_in_batches(expired.backups.iter().map(BackupName::path), renew);
-        if let Err(error) = &backups {
+        let deleted_manifests =
+            self.delete_in_batches(expired.backups.iter().map(BackupName::path), renew);
+        if let Err(error) = &deleted_manifests {
             // The run stops if no manifest could be deleted. If it went on, every run in a bucket
             // that allows no deletes would read a growing number of expired manifests.
-            let left = self.backups()?;
-            if expired.backups.iter().all(|it| left.binary_search(it).is_ok()) {
+            if self.all_exist(&expired.backups)? {
                 return Err(error.clone());
             }
-            // Some expired manifests may remain, and their pieces must remain too.
+            // Some expired manifests may remain, and their pieces must remain too. So the manifests
+            // are read again, and none is excluded.
             referenced = self.referenced_pieces(&[], renew)?;
         }
 
-        let segments =
-            self.delete_in_batches(expired.segments.iter().map(|link| link.segment.path()), renew);
-        let heartbeats =
+        let segments = || expired.segments.iter().map(|link| &link.segment);
+        let deleted_segments = self.delete_in_batches(segments().map(SegmentName::path), renew);
+        let deleted_heartbeats =
             self.delete_in_batches(expired.heartbeats.iter().map(Heartbeat::path), renew);
-        if let Some(root) = self.location().directory() {
-            let directories =
-                expired.segments.iter().filter_map(|link| link.segment.directories().next());
-            // This fails for a directory that still has segments.
-            for directory in directories.collect::<HashSet<_>>() {
-                drop(std::fs::remove_dir(root.join(directory)));
-            }
-        }
+        self.remove_empty_directories(segments());
 
-        // Of several errors, the one that occurred first is reported.
-        Ok(match (backups, segments, heartbeats) {
-            (Ok(backups), Ok(segments), Ok(_)) => {
-                let counts = Pruned { backups, segments, pieces: 0 };
-                Deletion { counts, failure: None, referenced }
-            }
-            (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => {
-                Deletion { counts: Pruned::default(), failure: Some(error), referenced }
-            }
-        })
+        let counts = match (deleted_manifests, deleted_segments, deleted_heartbeats) {
+            (Ok(backups), Ok(segments), Ok(_)) => Ok(Pruned { backups, segments, pieces: 0 }),
+            (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => Err(error),
+        };
+        Ok(Deletion { counts, referenced })
     }
 
-    /// Reads all manifests except the `expired` ones, and returns the pieces that they refer to.
+    /// Whether the manifests of all `backups` are still in the object store.
+    fn all_exist(&self, backups: &[BackupName]) -> Result<bool> {
+        let existing = self.backups()?;
+        Ok(backups.iter().all(|it| existing.binary_search(it).is_ok()))
+    }
+
+    /// If the object store is a local directory, removes the subdirectories of `segments` that have
+    /// become empty.
+    fn remove_empty_directories<'s>(&self, segments: impl Iterator<Item = &'s SegmentName>) {
+        let Some(root) = self.location().directory() else { return };
+        let directories: HashSet<_> = segments.filter_map(|it| it.directories().next()).collect();
+        for directory in directories {
+            // This fails for a directory that still contains segments.
+            drop(std::fs::remove_dir(root.join(directory)));
+        }
+    }
+
+    /// Reads all manifests except the `excluded` ones, and returns the pieces that they refer to.
     fn referenced_pieces(
         &self,
-        expired: &[BackupName],
+        excluded: &[BackupName],
         renew: Renew<'_>,
     ) -> Result<BTreeSet<PieceKey>> {
         let mut referenced = BTreeSet::new();
@@ -209,7 +218,7 @@ impl Archive {
                 }
                 continue;
             };
-            if !expired.contains(&name) {
+            if !excluded.contains(&name) {
                 renew()?;
                 let files = match self.manifest(&name) {
                     // Another member's retention has just deleted it.
@@ -231,7 +240,7 @@ impl Archive {
     ) -> Result<usize> {
         let mut count = 0;
         loop {
-            let batch: Vec<_> = names.by_ref().take(BATCH).collect();
+            let batch: Vec<_> = names.by_ref().take(OBJECTS_PER_BATCH).collect();
             if batch.is_empty() {
                 return Ok(count);
             }
@@ -240,4 +249,13 @@ impl Archive {
             count += batch.len();
         }
     }
+}
+
+/// If `error` reports a damaged manifest, adds what the operator must do about it.
+fn with_remedy_for_damage(error: &Error) -> Error {
+    let remedy = match error.kind {
+        ErrorKind::Damaged => "; no old backup is deleted until that object is removed",
+        _ => "",
+    };
+    Error::new(error.kind, format!("{error}{remedy}"))
 }

@@ -347,7 +347,7 @@ impl Settings {
         settings.listen.ipv6_ports = settings.ipv6_ports(fields);
         if settings.is_like_etcd() {
             // With auto TLS, etcd ignores the settings that verify other members.
-            settings.tls.peer.drop_checks_of_auto_tls();
+            settings.tls.peer.clear_verification_if_auto_tls();
         }
         settings.with_computed_defaults()
     }

@@ -71,7 +71,7 @@ impl PortTlsSettings {
 
     /// With auto TLS, clears the settings that verify other members' certificates, because etcd
     /// ignores them in that case.
-    pub(super) fn drop_checks_of_auto_tls(&mut self) {
+    pub(super) fn clear_verification_if_auto_tls(&mut self) {
         if self.auto_tls {
             self.trusted_ca_file = None;
             self.crl_file = None;
@@ -91,48 +91,49 @@ impl PortTlsSettings {
 
 impl TlsSettings {
     pub(crate) fn parse(
-        f: &Fields,
+        fields: &Fields,
         client_urls: &[ListenUrl],
         metrics_urls: &[ListenUrl],
         peer_urls: &[ListenUrl],
         errors: &mut Vec<ConfigError>,
     ) -> Self {
         let client = PortTlsSettings {
-            cert_file: file(&f.cert_file),
-            key_file: file(&f.key_file),
-            trusted_ca_file: file(&f.trusted_ca_file),
-            crl_file: file(&f.client_crl_file),
-            client_cert_auth: f.client_cert_auth.take(errors, parse::boolean),
-            allowed_hostname: list(&f.client_cert_allowed_hostname),
-            auto_tls: f.auto_tls.take(errors, parse::boolean) && !f.cert_file.is_given(),
-            // An `https://` metrics URL uses the client certificate, so it counts here. A plain
-            // metrics URL does not count for `serves_plain`, because it gives no access to the
-            // data.
+            cert_file: file(&fields.cert_file),
+            key_file: file(&fields.key_file),
+            trusted_ca_file: file(&fields.trusted_ca_file),
+            crl_file: file(&fields.client_crl_file),
+            client_cert_auth: fields.client_cert_auth.take(errors, parse::boolean),
+            allowed_hostname: list(&fields.client_cert_allowed_hostname),
+            auto_tls: fields.auto_tls.take(errors, parse::boolean) && !fields.cert_file.is_given(),
+            // An `https://` metrics URL uses the certificate of the client port, so it counts here.
+            // A plain metrics URL does not count for `serves_plain`, because it gives no access to
+            // the data.
             serves_tls: client_urls.iter().chain(metrics_urls).any(ListenUrl::has_tls),
             ..PortTlsSettings::listening_on(client_urls)
         };
         let peer = PortTlsSettings {
-            cert_file: file(&f.peer_cert_file),
-            key_file: file(&f.peer_key_file),
-            client_cert_file: file(&f.peer_client_cert_file),
-            client_key_file: file(&f.peer_client_key_file),
-            trusted_ca_file: file(&f.peer_trusted_ca_file),
-            crl_file: file(&f.peer_crl_file),
-            client_cert_auth: f.peer_client_cert_auth.take(errors, parse::boolean),
-            allowed_cn: list(&f.peer_cert_allowed_cn),
-            allowed_hostname: list(&f.peer_cert_allowed_hostname),
-            checks_address: !f.peer_skip_client_san_verification.take(errors, parse::boolean),
-            auto_tls: f.peer_auto_tls.take(errors, parse::boolean) && !f.peer_cert_file.is_given(),
+            cert_file: file(&fields.peer_cert_file),
+            key_file: file(&fields.peer_key_file),
+            client_cert_file: file(&fields.peer_client_cert_file),
+            client_key_file: file(&fields.peer_client_key_file),
+            trusted_ca_file: file(&fields.peer_trusted_ca_file),
+            crl_file: file(&fields.peer_crl_file),
+            client_cert_auth: fields.peer_client_cert_auth.take(errors, parse::boolean),
+            allowed_cn: list(&fields.peer_cert_allowed_cn),
+            allowed_hostname: list(&fields.peer_cert_allowed_hostname),
+            checks_address: !fields.peer_skip_client_san_verification.take(errors, parse::boolean),
+            auto_tls: fields.peer_auto_tls.take(errors, parse::boolean)
+                && !fields.peer_cert_file.is_given(),
             ..PortTlsSettings::listening_on(peer_urls)
         };
-        let years = f.self_signed_cert_validity.take(errors, parse::count(1..=1000));
-        let max_version = f.tls_max_version.take_optional(errors, TlsVersion::parse);
+        let years = fields.self_signed_cert_validity.take(errors, parse::count(1..=1000));
+        let max_version = fields.tls_max_version.take_optional(errors, TlsVersion::parse);
         Self {
             client,
             peer,
             self_signed_cert_validity: years,
-            cipher_suites: f.cipher_suites.take(errors, ciphers::suites),
-            min_version: f.tls_min_version.take(errors, TlsVersion::parse),
+            cipher_suites: fields.cipher_suites.take(errors, ciphers::suites),
+            min_version: fields.tls_min_version.take(errors, TlsVersion::parse),
             max_version: max_version.unwrap_or(TlsVersion::Tls13),
         }
     }

@@ -163,7 +163,7 @@ impl Controller {
         let is_complete = history.completed_revision.as_deref() == Some(revision)
             && policy_input.pods.iter().all(|pod| pod.is_updated);
         let has_other_template =
-            self.template.is_some() && self.template.as_ref() != set.template();
+            self.template.is_some() && self.template.as_ref() != set.template_hash();
         if has_other_template {
             // An upgrade changes the StatefulSet and this controller's Deployment in either order,
             // and only one of them has changed so far. The step is not taken until both have.

@@ -44,24 +44,22 @@ pub(super) struct StatefulSet {
 pub(super) struct SetSpec {
     pub replicas: u32,
     pub min_ready_seconds: u64,
-    update_strategy: StrategyOrCondition,
+    update_strategy: UpdateStrategy,
 }
 
-/// A Kubernetes object with a `type` field: an update strategy or a pod condition. Only a condition
-/// has a `status`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct StrategyOrCondition {
+struct UpdateStrategy {
     r#type: String,
-    status: String,
 }
 
 impl StatefulSet {
+    /// The revision of the pod template; `None` until Kubernetes has seen the template.
     pub(super) fn revision(&self) -> Option<&str> {
         self.status.revision(self.metadata.generation)
     }
 
-    pub(super) fn template(&self) -> Option<&String> {
+    pub(super) fn template_hash(&self) -> Option<&String> {
         self.metadata.annotations.get(TEMPLATE_ANNOTATION)
     }
 
@@ -125,8 +123,15 @@ struct Volume {
 struct PodStatus {
     #[serde(rename = "podIP")]
     pod_ip: String,
-    conditions: Vec<StrategyOrCondition>,
+    conditions: Vec<PodCondition>,
     container_statuses: Vec<ContainerStatus>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct PodCondition {
+    r#type: String,
+    status: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -56,7 +56,7 @@ pub async fn leases(
 
     let header = Some(header::now(context));
     let ask_source = async |source: SourceConnection| source.leases().await;
-    let ids_at_source = forward::ask(&call.worker, Kind::Read, ask_source).await?;
+    let ids_at_source = forward::call_source(&call.worker, Kind::Read, ask_source).await?;
     let all = AllLeases(ids_at_source.unwrap_or_else(|| context.replica.leases.by_deadline()));
     let ids = authorize_listing(&call, caller, all).await?;
 

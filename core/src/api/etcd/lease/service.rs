@@ -80,7 +80,7 @@ pub(super) async fn renew_or_read(
     let kind = if is_renewal { Kind::Renewal } else { Kind::Read };
     loop {
         // This is `None` if the cluster does not forward.
-        let source_response = forward::ask(worker, kind, ask_source).await?;
+        let source_response = forward::call_source(worker, kind, ask_source).await?;
         if let Some(found) = source_response {
             return Ok(found);
         }

@@ -327,7 +327,7 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
 async fn try_catch_up(call: &Call, registration: &mut Registration) -> Result<bool, Status> {
     let _waiting = LockWait(&call.record);
     tokio::select! {
-        caught_up = Box::pin(forward::catch_up(&call.worker)) => match caught_up {
+        caught_up = Box::pin(forward::catch_up_with_source(&call.worker)) => match caught_up {
             Ok(()) => Ok(true),
             Err(RequestError::Unavailable(Unavailable::TimedOut)) => Ok(false),
             Err(error) => Err(error.into()),

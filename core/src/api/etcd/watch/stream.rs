@@ -268,7 +268,7 @@ impl StreamReader {
             let worker = Arc::clone(&self.worker);
             self.progress_request = Some(tokio::spawn(async move {
                 let caught_up = if forwards {
-                    forward::catch_up(&worker).await
+                    forward::catch_up_with_source(&worker).await
                 } else {
                     worker.linearize().await
                 };

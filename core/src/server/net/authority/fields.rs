@@ -105,13 +105,13 @@ impl Table {
         let first = *block.first()?;
         let prefix_bits = match first {
             // An indexed field: the table contains its name and its value.
-            0x80.. => 7,
+            0x80..=0xff => 7,
             // A literal that enters the table.
-            0x40.. => 6,
+            0x40..=0x7f => 6,
             // A size update, which is not allowed after a field.
-            0x20.. => return None,
+            0x20..=0x3f => return None,
             // A literal that does not enter the table.
-            _ => 4,
+            0x00..=0x1f => 4,
         };
         let index = take_integer(block, prefix_bits)?;
         // The field is encoded again without Huffman code, for the library.

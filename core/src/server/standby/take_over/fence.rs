@@ -25,7 +25,7 @@ use crate::source::FailedChange;
 
 /// An attempt is undone if the source has had a leader for this long and is still not fenced. This
 /// allows for the 5 seconds in which etcd refuses removals after a member has reconnected.
-const OVERDUE: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for the leader's watch, and for the leases.
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a step that has failed or waited.
@@ -33,7 +33,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The advice for a fenced source that cannot be reached. Without a quorum, etcd accepts no login,
 /// and after a restart it serves no client.
-const FORCE: &str = "if it runs and has lost its quorum to this take-over, restart its last member \
+const FORCE_ADVICE: &str = "if it runs and has lost its quorum to this take-over, restart its last member \
                      once with --force-new-cluster";
 
 struct Fence<'a, 'w> {
@@ -73,20 +73,20 @@ pub(super) async fn run<'w>(
 ) {
     let status = &members.worker.context.replica.status;
     let mut fence = Fence { members, handle, leases, copied_leases: BTreeSet::new() };
-    let mut has_leader_since = Instant::now();
+    let mut leader_seen_since = Instant::now();
     while handle.is_in(Phase::Fencing) {
         let survey = fence.members.survey().await;
         let source = survey.as_ref().map(|survey| survey.source.clone());
-        // The time until `OVERDUE` restarts whenever the source has no leader or does not respond.
+        // The timeout restarts whenever the source has no leader or does not respond.
         let has_leader = source.as_ref().is_some_and(|source| source.leader != 0);
         if !has_leader {
-            has_leader_since = Instant::now();
+            leader_seen_since = Instant::now();
         }
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
         let step = attempt.next(&Facts {
             source,
             is_stopped,
-            is_overdue: has_leader_since.elapsed() > OVERDUE,
+            is_overdue: leader_seen_since.elapsed() > ATTEMPT_TIMEOUT,
         });
         let performed = match &survey {
             Some(survey) => fence.perform(step, survey, &attempt).await,
@@ -113,6 +113,7 @@ impl Fence<'_, '_> {
     ) -> Result<(), StepFailure> {
         let session = &survey.session;
         let source = &survey.session.source;
+        // The alarm and the added voter carry the standby's cluster id, to show who made them.
         let own_cluster_id = session.context.identity.cluster_id;
         let progress_note = match step {
             FenceStep::RaiseAlarm => {
@@ -172,11 +173,11 @@ impl Fence<'_, '_> {
     }
 }
 
-/// Adds the advice [`FORCE`] if a call to the fenced source has failed.
+/// Adds the advice [`FORCE_ADVICE`] if a call to the fenced source has failed.
 fn with_force_advice(failure: Failure) -> StepFailure {
     match failure {
         Failure::Source(error) => {
-            StepFailure { outcome: Outcome::Unknown, why: format!("{error}; {FORCE}") }
+            StepFailure { outcome: Outcome::Unknown, why: format!("{error}; {FORCE_ADVICE}") }
         }
         other => other.into(),
     }
@@ -187,7 +188,7 @@ fn with_force_advice(failure: Failure) -> StepFailure {
 fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> StepFailure {
     let why = match waiting {
         Waiting::ForResponse if attempt.may_have_fenced() => {
-            &format!("waiting for the source to respond; start it, and {FORCE}")
+            &format!("waiting for the source to respond; start it, and {FORCE_ADVICE}")
         }
         Waiting::ForResponse => "waiting for the source to respond; start it",
         Waiting::ForLeader => "waiting for the source to have a leader; start all of its members",
@@ -206,22 +207,25 @@ async fn copy_rest(session: &Session<'_>, revision: i64) -> Result<(), Failure> 
 /// Copies the revisions up to `revision` with a new watch, because the leader's usual session does
 /// not work with a fenced source.
 pub(super) async fn copy_revisions(session: &Session<'_>, revision: i64) -> Result<(), Failure> {
-    let copying = async {
-        // If nothing is missing, skip the verification, which could fail: a change of users
-        // invalidates a JWT, and the source cannot issue another without a quorum.
-        if session.revision() == revision {
-            return Ok(());
-        }
-        session.verify_history().await?;
-        tokio::select! {
-            biased;
-            () = session.reach(revision) => Ok(()),
-            failed = revisions::copy(session) => failed.map(drop),
-        }
-    };
-    let copied = copying.await;
+    let copied = verify_and_watch_until(session, revision).await;
     if let Err(Failure::Stop { revision, reason }) = copied {
         session.propose(Follow::Stop { revision, reason }).await?;
     }
     copied
+}
+
+/// Verifies that the source's history matches the standby's, and copies it up to `revision`.
+async fn verify_and_watch_until(session: &Session<'_>, revision: i64) -> Result<(), Failure> {
+    // If nothing is missing, skip the verification, which could fail: a change of users invalidates
+    // a JWT, and the source cannot issue another without a quorum.
+    if session.revision() == revision {
+        return Ok(());
+    }
+    session.verify_history().await?;
+    tokio::select! {
+        biased;
+        () = session.reach(revision) => Ok(()),
+        // The copying returns only if it fails.
+        failed = revisions::copy(session) => failed.map(drop),
+    }
 }

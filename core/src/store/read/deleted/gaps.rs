@@ -18,27 +18,16 @@ use metastore_domain::kv::key::successor;
 use metastore_domain::{Fault, KeyRange, Order};
 use parking_lot::RwLock;
 
+use super::borders::{NEW_BORDERS_MAX, Sampler, is_truncated_form};
+use super::key_count::{KeyCount, count_keys};
 use crate::store::columns::Column;
-use crate::store::engine::{Cursor, Reads};
+use crate::store::engine::Reads;
 
-/// Deletes from one border to the next, on average. Stepping over that many tombstones takes about
-/// as long as opening a cursor.
-const DELETES_PER_BORDER: u64 = 64;
 /// Above this number of segments, neighbours are merged in pairs. Old gaps gradually disappear in
 /// this way, and RocksDB has removed their tombstones by then.
-const SEGMENTS_MAX: usize = 4096;
-/// The most borders that one write adds. A larger delete gets borders that are further apart.
-const NEW_BORDERS_MAX: usize = SEGMENTS_MAX / 2;
-/// A longer key is truncated when it becomes a border, which need not be an actual key. The borders
-/// of a column therefore take at most 2.5 MiB.
-const BORDER_BYTES_MAX: usize = 512;
-/// Counting the keys of a segment stops at this number. The segment is counted again after that
-/// many of its keys were deleted.
-const COUNTED_MAX: u64 = 64;
+const SEGMENTS_MAX: usize = 2 * NEW_BORDERS_MAX;
 /// The fewest segments in a gap. Skipping a single segment is not worth a second cursor.
 const GAP_SEGMENTS_MIN: usize = 2;
-/// 2^64 divided by the golden ratio. Its multiples are spread evenly, and serve as random numbers.
-const GOLDEN_RATIO_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The gaps of one column. Only the writing thread updates them; all threads read them.
 #[derive(Debug)]
@@ -54,7 +43,7 @@ struct Segments {
     /// Whether a segment may have to be counted.
     has_uncounted: bool,
     sampler: Sampler,
-    /// The ranges that the write which is being prepared removes, each with one tombstone.
+    /// The range tombstones that were tracked since the last [`Gaps::settle`].
     range_tombstones: Vec<KeyRange>,
 }
 
@@ -69,107 +58,6 @@ struct UncountedSegment {
     /// Its index in [`Segments::list`].
     index: usize,
     range: KeyRange,
-}
-
-/// The number of live keys in a segment, including the changes of the write that is being prepared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KeyCount {
-    /// The segment has been empty since this revision.
-    EmptySince(i64),
-    /// One or more.
-    Exactly(u64),
-    /// A lower bound. When it reaches 0, the segment must be counted again.
-    AtLeast(u64),
-}
-
-impl KeyCount {
-    const UNCOUNTED: Self = Self::AtLeast(0);
-
-    const fn one_more(self) -> Self {
-        match self {
-            Self::EmptySince(_) => Self::Exactly(1),
-            Self::Exactly(keys) => Self::Exactly(keys + 1),
-            Self::AtLeast(keys) => Self::AtLeast(keys + 1),
-        }
-    }
-
-    const fn one_less(self, revision: i64) -> Self {
-        match self {
-            Self::Exactly(1) => Self::EmptySince(revision),
-            Self::Exactly(keys) => Self::Exactly(keys - 1),
-            Self::AtLeast(keys) => Self::AtLeast(keys.saturating_sub(1)),
-            // A delete contradicts the count, so the segment is counted again.
-            Self::EmptySince(_) => Self::UNCOUNTED,
-        }
-    }
-
-    /// The number after the delete of a key that may not have existed. It is only a lower bound, so
-    /// the segment must be counted before it can become part of a gap.
-    const fn at_most_one_less(self) -> Self {
-        match self {
-            Self::Exactly(keys) | Self::AtLeast(keys) => Self::AtLeast(keys.saturating_sub(1)),
-            Self::EmptySince(_) => self,
-        }
-    }
-
-    /// The keys of two segments together.
-    fn plus(self, other: Self) -> Self {
-        match (self, other) {
-            (Self::EmptySince(a), Self::EmptySince(b)) => Self::EmptySince(a.max(b)),
-            (Self::EmptySince(_), keys) | (keys, Self::EmptySince(_)) => keys,
-            (Self::Exactly(a), Self::Exactly(b)) => Self::Exactly(a + b),
-            (Self::Exactly(a) | Self::AtLeast(a), Self::Exactly(b) | Self::AtLeast(b)) => {
-                Self::AtLeast(a + b)
-            }
-        }
-    }
-
-    const fn is_empty_at(self, revision: i64) -> bool {
-        matches!(self, Self::EmptySince(since) if since <= revision)
-    }
-}
-
-/// Chooses the deleted keys that become borders.
-#[derive(Debug, Default)]
-struct Sampler {
-    chosen: Vec<Bytes>,
-    /// Deletes to pass before the next one is chosen.
-    deletes_to_skip: u64,
-    /// How often `chosen` was full and lost every second border. Each time, the distance between
-    /// the following borders doubles.
-    halvings: u32,
-    random: u64,
-}
-
-impl Sampler {
-    fn add(&mut self, key: &[u8]) {
-        if let Some(deletes_to_skip) = self.deletes_to_skip.checked_sub(1) {
-            self.deletes_to_skip = deletes_to_skip;
-            return;
-        }
-        // The distance varies. With a fixed distance, if deletes alternated between two ranges, one
-        // of the ranges might never get a border.
-        self.random = self.random.wrapping_add(GOLDEN_RATIO_STEP);
-        // The distance lies between a half and one and a half of the average.
-        let distance = DELETES_PER_BORDER / 2 + (self.random >> 32) % DELETES_PER_BORDER;
-        self.deletes_to_skip = distance << self.halvings;
-        self.choose(key);
-    }
-
-    fn choose(&mut self, key: &[u8]) {
-        if self.chosen.len() == NEW_BORDERS_MAX {
-            self.chosen = self.chosen.drain(..).step_by(2).collect();
-            self.halvings += 1;
-        }
-        self.chosen.push(Bytes::copy_from_slice(key.get(..BORDER_BYTES_MAX).unwrap_or(key)));
-    }
-
-    /// Returns the chosen borders, and goes back to the normal distance for the next write.
-    fn take(&mut self) -> Vec<Bytes> {
-        self.deletes_to_skip >>= self.halvings;
-        self.halvings = 0;
-        std::mem::take(&mut self.chosen)
-    }
 }
 
 impl Gaps {
@@ -193,28 +81,34 @@ impl Gaps {
         segments.sampler.add(key);
     }
 
-    /// Counts a deleted row of `lease_keys`. The row may not have existed: a large delete removes
-    /// these rows before it completes, and is applied again after a crash.
-    pub(in crate::store::read) fn track_detached(&self, key: &[u8]) {
+    /// Counts the delete of a row that may not have existed. This applies to the rows of
+    /// `lease_keys`: a large delete removes them before it completes, and is applied again after a
+    /// crash.
+    pub(in crate::store::read) fn track_possibly_deleted(&self, key: &[u8]) {
         let mut segments = self.segments.write();
-        let index = segments.count_starting_up_to(key).checked_sub(1);
-        let segment = index.and_then(|index| segments.list.get(index));
-        let truncated_key = key.get(..BORDER_BYTES_MAX);
-        // If the segment's border is this key in truncated form, no border can split the segment,
-        // and each recount would step over all its tombstones. Its number is then left unchanged,
-        // which is safe: a number that is too high only prevents a gap.
-        if segment.is_some_and(|segment| Some(&*segment.start) != truncated_key) {
+        let segment = segments.index_containing(key).and_then(|index| segments.list.get(index));
+        // Long keys that differ only after the truncation all yield the same border, so they cannot
+        // split their segment, and each recount would step over all their tombstones. The count is
+        // then left unchanged, which is safe: a count that is too high only prevents a gap.
+        let is_unsplittable = segment.is_some_and(|it| is_truncated_form(&it.start, key));
+        if !is_unsplittable {
             segments.update_count(key, KeyCount::at_most_one_less);
         }
         segments.sampler.add(key);
     }
 
-    /// Notes a range tombstone whose keys are not tracked one by one.
-    pub(in crate::store::read) fn track_detached_range(&self, first: &[u8], last: &[u8]) {
+    /// Records a range tombstone whose keys are also passed to [`Self::track_deleted`].
+    pub(in crate::store::read) fn track_range_of_known_keys(&self, range: KeyRange) {
+        self.segments.write().range_tombstones.push(range);
+    }
+
+    /// Records a range tombstone from `first` to `last` whose keys are not tracked one by one. The
+    /// segments that it overlaps must be counted again.
+    pub(in crate::store::read) fn track_range_of_unknown_keys(&self, first: &[u8], last: &[u8]) {
         let mut segments = self.segments.write();
-        let overlapping = segments.count_starting_up_to(first).saturating_sub(1)
-            ..segments.count_starting_up_to(last);
-        for Segment { keys, .. } in segments.list.get_mut(overlapping).unwrap_or_default() {
+        let from = segments.index_containing(first).unwrap_or(0);
+        let to = segments.index_after(last);
+        for Segment { keys, .. } in segments.list.get_mut(from..to).unwrap_or_default() {
             if !matches!(keys, KeyCount::EmptySince(_)) {
                 *keys = KeyCount::UNCOUNTED;
             }
@@ -227,18 +121,15 @@ impl Gaps {
         segments.range_tombstones.push(KeyRange::spanning(Bytes::copy_from_slice(first), last));
     }
 
-    /// Notes a range tombstone of the write that is being prepared.
-    pub(in crate::store::read) fn track_removed(&self, range: KeyRange) {
-        self.segments.write().range_tombstones.push(range);
-    }
-
     /// Adds the new borders, and counts the keys of the segments that may be empty. The writer
     /// calls it when `reads` sees all tracked changes. `revision` is the store's newest revision.
     pub fn settle(&self, reads: &dyn Reads, revision: i64) -> Result<(), Fault> {
         let mut segments = self.segments.write();
         let uncounted = segments.add_borders();
         let range_tombstones = std::mem::take(&mut segments.range_tombstones);
+        // Readers must not wait for the disk, so the lock is not held during the counting.
         drop(segments);
+
         // When a seek lands inside a range tombstone, RocksDB steps over all later rows that the
         // tombstone covers, regardless of the cursor's bound. To pay that cost only once, the
         // segments under one tombstone share a cursor.
@@ -249,11 +140,10 @@ impl Gaps {
         };
         for run in uncounted.chunk_by(share_tombstone) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
-            // Readers must not wait for the disk, so this holds no lock.
             let end = last.range.end().map(AsRef::as_ref);
             let mut cursor = reads.cursor(self.column, first.range.start(), end)?;
             for UncountedSegment { index, range } in run {
-                let keys = count(cursor.as_mut(), range, revision)?;
+                let keys = count_keys(cursor.as_mut(), range, revision)?;
                 if let Some(segment) = self.segments.write().list.get_mut(*index) {
                     segment.keys = keys;
                 }
@@ -264,10 +154,15 @@ impl Gaps {
 
     /// Returns the first gap in `order` that overlaps `range` and contains no keys at `revision`.
     /// The gap may extend beyond the range.
-    pub(crate) fn first(&self, order: Order, range: &KeyRange, revision: i64) -> Option<KeyRange> {
+    pub(crate) fn first_gap(
+        &self,
+        order: Order,
+        range: &KeyRange,
+        revision: i64,
+    ) -> Option<KeyRange> {
         let segments = self.segments.read();
         let list = &segments.list;
-        let from = segments.count_starting_up_to(range.start()).saturating_sub(1);
+        let from = segments.index_containing(range.start()).unwrap_or(0);
         let to = range.end().map_or(list.len(), |end| list.partition_point(|it| it.start < *end));
         let overlapping = list.get(from..to)?;
         let is_empty = |segment: &Segment| segment.keys.is_empty_at(revision);
@@ -278,20 +173,27 @@ impl Gaps {
             Order::Ascending => runs.find(is_gap),
             Order::Descending => runs.rfind(is_gap),
         }?;
-        let next = list.get(segments.count_starting_up_to(&run.last()?.start));
-        Some(KeyRange::between(run.first()?.start.clone(), next.map(|it| it.start.clone())))
+        // The gap ends where the next segment begins, even if that segment is outside `range`.
+        let next = list.get(segments.index_after(&run.last()?.start));
+        let end = next.map(|it| it.start.clone());
+        Some(KeyRange::between(run.first()?.start.clone(), end))
     }
 }
 
 impl Segments {
-    /// The number of segments that begin at or before `key`.
-    fn count_starting_up_to(&self, key: &[u8]) -> usize {
+    /// The index of the first segment that begins after `key`, or the length of the list.
+    fn index_after(&self, key: &[u8]) -> usize {
         self.list.partition_point(|segment| segment.start.as_ref() <= key)
+    }
+
+    /// The index of the segment that contains `key`; `None` if `key` is before the first border.
+    fn index_containing(&self, key: &[u8]) -> Option<usize> {
+        self.index_after(key).checked_sub(1)
     }
 
     /// Applies `update` to the count of the segment that contains `key`, if there is one.
     fn update_count(&mut self, key: &[u8], update: impl FnOnce(KeyCount) -> KeyCount) {
-        let index = self.count_starting_up_to(key).checked_sub(1);
+        let index = self.index_containing(key);
         if let Some(Segment { keys, .. }) = index.and_then(|index| self.list.get_mut(index)) {
             *keys = update(*keys);
             self.has_uncounted |= *keys == KeyCount::UNCOUNTED;
@@ -326,18 +228,22 @@ impl Segments {
     /// Adds a border at `start`. Both parts of an empty segment stay empty; the parts of any other
     /// segment have to be counted.
     fn split(&mut self, start: Bytes) {
-        let index = self.count_starting_up_to(&start);
-        let mut keys = KeyCount::UNCOUNTED;
-        match index.checked_sub(1).and_then(|index| self.list.get_mut(index)) {
+        let index = self.index_after(&start);
+        let containing = index.checked_sub(1).and_then(|index| self.list.get_mut(index));
+        let keys = match containing {
             Some(old) if old.start == start => return,
-            Some(old) if matches!(old.keys, KeyCount::EmptySince(_)) => keys = old.keys,
-            Some(old) => old.keys = KeyCount::UNCOUNTED,
-            None => {}
-        }
+            Some(old) if matches!(old.keys, KeyCount::EmptySince(_)) => old.keys,
+            Some(old) => {
+                old.keys = KeyCount::UNCOUNTED;
+                KeyCount::UNCOUNTED
+            }
+            None => KeyCount::UNCOUNTED,
+        };
         self.has_uncounted |= keys == KeyCount::UNCOUNTED;
         self.list.insert(index, Segment { start, keys });
     }
 
+    /// Halves the number of segments by removing every second border.
     fn merge_pairs(&mut self) {
         let merge = |pair: &[Segment]| {
             let keys = pair.iter().map(|segment| segment.keys).reduce(KeyCount::plus)?;
@@ -345,20 +251,4 @@ impl Segments {
         };
         self.list = self.list.chunks(2).filter_map(merge).collect();
     }
-}
-
-/// Counts the keys of `range`, up to [`COUNTED_MAX`]. `cursor` must not have passed any of them.
-fn count(cursor: &mut dyn Cursor, range: &KeyRange, revision: i64) -> Result<KeyCount, Fault> {
-    if cursor.row().is_some_and(|(key, _)| key < range.start()) {
-        cursor.seek(range.start())?;
-    }
-    let mut keys = 0;
-    while cursor.row().is_some_and(|(key, _)| range.contains(key)) {
-        keys += 1;
-        if keys == COUNTED_MAX {
-            return Ok(KeyCount::AtLeast(keys));
-        }
-        cursor.advance()?;
-    }
-    Ok(if keys == 0 { KeyCount::EmptySince(revision) } else { KeyCount::Exactly(keys) })
 }

@@ -34,7 +34,7 @@ impl<'r> Live<'r> {
         // Most ranges have no gap at any revision. They get a plain cursor, which saves reading the
         // revision of `reads`.
         let any_revision = i64::MAX;
-        let Some(gaps) = gaps.filter(|gaps| gaps.first(order, range, any_revision).is_some())
+        let Some(gaps) = gaps.filter(|gaps| gaps.first_gap(order, range, any_revision).is_some())
         else {
             return self.open(order, range);
         };
@@ -80,7 +80,7 @@ impl Pieces<'_> {
         while self.row().is_none()
             && let Some(rest) = self.rest.take()
         {
-            let (piece, after_gap) = match self.gaps.first(self.order, &rest, self.revision) {
+            let (piece, after_gap) = match self.gaps.first_gap(self.order, &rest, self.revision) {
                 None => (Some(rest), None),
                 Some(gap) => {
                     let lower = part_below(&rest, gap.start());

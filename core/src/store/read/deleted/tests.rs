@@ -236,7 +236,7 @@ fn every_snapshot_has_its_keys_whatever_is_tracked_or_written_later() {
                 assert_eq!(scan(&rows, order, &range, at, usize::MAX), expected, "seed {seed}");
                 expected.reverse();
             }
-            let gap = store.counts().gaps().first(Order::Ascending, &range, *revision);
+            let gap = store.counts().gaps().first_gap(Order::Ascending, &range, *revision);
             gaps_met.set(gaps_met.get() + usize::from(gap.is_some()));
         }
         fixture.write();
@@ -259,7 +259,7 @@ fn more_deletes_than_borders_can_mark_leave_a_gap_and_hide_no_key() {
         (0..140_000).for_each(|number| gaps.track_deleted(&key(name, number), revision));
         gaps.settle(reads, revision).unwrap();
     }
-    let [low, high] = ORDERS.map(|order| gaps.first(order, &KeyRange::all(), 6).unwrap());
+    let [low, high] = ORDERS.map(|order| gaps.first_gap(order, &KeyRange::all(), 6).unwrap());
     assert!(low.contains(&key("a", 0)) && low.contains(&key("b", 130_000)), "{low:?}");
     assert!(high.contains(&key("c", 1000)) && high.end().is_none(), "{high:?}");
     assert!(!low.contains(b"b/live") && !high.contains(b"b/live"));

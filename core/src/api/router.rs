@@ -72,7 +72,7 @@ fn start_plain_http(
     mut head: Parts,
     source: BodySource,
 ) -> Started {
-    let memory = match CallMemory::of_request(&worker.context, &remote, &mut head) {
+    let memory = match CallMemory::of_http_request(&worker.context, &remote, &mut head) {
         Ok(memory) => memory,
         Err(refused) => {
             let response = Box::pin(ready(plain::dated(plain::refusal(refused))));
@@ -91,7 +91,7 @@ fn refuse_unknown_method(
     mut head: Parts,
     source: BodySource,
 ) -> Started {
-    let memory = match CallMemory::of_request(&worker.context, remote, &mut head) {
+    let memory = match CallMemory::of_http_request(&worker.context, remote, &mut head) {
         Ok(memory) => memory,
         Err(refused) => {
             return Started { response: refuse(refused.into()), call: None, memory: None };

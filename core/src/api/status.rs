@@ -13,6 +13,7 @@ use crate::api::limits::{Client, TooMany};
 use crate::replica::{Unavailable, Unreadable, Withheld};
 pub use crate::rpc::status::*;
 
+/// The error for a password that could not be hashed or verified.
 pub fn password(error: PasswordError) -> Status {
     match error {
         PasswordError::TooLong => PASSWORD_TOO_LONG.into(),
@@ -87,6 +88,7 @@ pub fn fault(fault: &Fault) -> Status {
     Status::new(Code::Internal, format!("metastore: {fault}"))
 }
 
+/// The error for a read that was rejected or has failed.
 pub fn unreadable(unreadable: &Unreadable) -> Status {
     match unreadable {
         Unreadable::Rejected(rejection) => rejected(*rejection),

@@ -48,7 +48,7 @@ impl PeerThread {
         peers.set_unconfirmed(settings.has_stored_peer_urls());
         // *Former* URLs may lead to the cluster from which this directory was copied, and are not
         // dialled. No member list is passed, so the id that would find this member in it is 0.
-        peers.set_former_urls(relocation::at_start(&settings, 0, &[]));
+        peers.set_former_urls(relocation::former_urls_at_start(&settings, 0, &[]));
         // These are the URLs with which the cluster was bootstrapped.
         let first_urls = introduction.agreed_members.iter().flat_map(|it| it.peer_urls.clone());
         peers.first_urls.get_or_init(|| first_urls.collect());

@@ -103,7 +103,9 @@ Unlike in etcd, you can therefore set `--listen-client-urls` without `--advertis
 
 Where etcd's defaults do not apply, `ETCD_FORCE_NEW_CLUSTER` has no effect, so that a forgotten variable cannot split a
 cluster.
+"#;
 
+const FIRST_START_SECTION: &str = "
 ## Settings for the first start
 
 The following are errors for a member without data. A member with data ignores them with a warning.
@@ -137,7 +139,7 @@ been restored. Core still records the value as used, so it has no effect at late
 In two cases, core refuses to start (exit code 65) if the setting is on and the data directory is empty. The first is a
 pod of a StatefulSet. The second is a member whose settings list other members, if the setting is given as
 `METASTORE_FORCE_NEW_CLUSTER` in the process environment, and not as a flag, as an `ETCD_` variable or in a file.
-"#;
+";
 
 const SETTINGS_FILE_SECTION: &str = r#"
 ## The settings file
@@ -272,6 +274,7 @@ pub fn markdown() -> String {
     }
     let retired = RETIRED.iter().map(|(name, instead)| format!("| `{name}` | {instead} |\n"));
     text + ETCD_SOURCES_SECTION
+        + FIRST_START_SECTION
         + SETTINGS_FILE_SECTION
         + VALIDATION_SECTION
         + RETIRED_TABLE_HEAD
@@ -280,7 +283,8 @@ pub fn markdown() -> String {
         + &etcd::SETTINGS.iter().map(unsupported_row).collect::<String>()
 }
 
-/// Formats the row for a group of etcd's settings that metastore does not support.
+/// Formats the row for a group of etcd's settings that metastore does not support. `names` is
+/// separated by spaces.
 fn unsupported_row((fate, names): &(Fate, &str)) -> String {
     let reason = match fate {
         Fate::Ignored(reason) => (*reason).to_owned(),

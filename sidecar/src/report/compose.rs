@@ -9,6 +9,7 @@ use metastore_messages::words;
 use tokio::time::Instant;
 
 use super::alarms::{Host, cause_in_words, clearing_commands};
+use super::convert::{client, cluster, limit, requests, slow_call};
 use super::events;
 use super::history::{CoreSample, INTERVAL, LastHour, SAMPLES, Sample};
 use super::may_stop::may_stop;
@@ -17,7 +18,6 @@ use super::model::{
     LongOperation, Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Standby,
     Status, TlsPort, Work,
 };
-use super::traffic::{client, cluster, limit, requests, slow_call};
 use crate::backup::state::BackupState;
 use crate::compaction::state::{self, CompactionState};
 use crate::disk::levels::Level;

@@ -12,6 +12,7 @@
 
 mod alarms;
 pub mod compose;
+mod convert;
 pub mod drawing;
 pub mod events;
 pub mod headline;

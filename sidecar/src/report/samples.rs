@@ -115,7 +115,7 @@ impl Sample {
             disk: watch::channel(self.disk.clone()).1,
             compaction: watch::channel(self.compaction.clone()).1,
             warnings: watch::channel(self.warnings.clone().into()).1,
-            core_settings: watch::channel(Arc::from([])).1,
+            core_settings_warnings: watch::channel(Arc::from([])).1,
             pod: watch::channel(crate::kubernetes::pod::PodState::default()).1,
             scaling: watch::channel(Arc::from([])).1,
             backup: watch::channel(self.backup.clone()).1,

@@ -306,7 +306,7 @@ fn a_tiny_quota_is_not_raised_to_zero() {
 
 #[test]
 fn tables_tell_what_clients_ask_for() {
-    let tables = traffic::tables(&Sample::healthy().report());
+    let tables = traffic::call_tables(&Sample::healthy().report());
     let phrases = tables.iter().flat_map(|table| &table.lines);
     let phrases: Vec<_> = phrases.map(|line| format!("{}: {}", line.name, line.phrase)).collect();
     let counts = "12,345 admitted, 67 delayed, 8 refused";
@@ -383,7 +383,7 @@ fn an_older_core_has_no_tables_no_requests_and_no_memory() {
         (response.rate_rules, response.clients, response.slow_calls) = <_>::default();
     })
     .report();
-    assert!(traffic::tables(&report).is_empty() && report.memory.is_none());
+    assert!(traffic::call_tables(&report).is_empty() && report.memory.is_none());
     assert!(sections(&report).iter().all(|section| section.id != "requests"));
 }
 
@@ -438,7 +438,7 @@ fn advice_on_settings_is_the_last_of_the_warnings() {
 #[test]
 fn no_limit_is_more_than_fully_used() {
     let report = Sample::with(|response| response.rate_rules[0].used = 1170).report();
-    assert_eq!(traffic::tables(&report)[0].lines[0].cells[0], "100 %");
+    assert_eq!(traffic::call_tables(&report)[0].lines[0].cells[0], "100 %");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::may_stop::MayStop;
 use super::model::{Alarm, Report};
 use super::quotas;
 use super::rows::{Level, Row, format_reading, level_and_word, sections, staleness_note};
-use super::traffic::{Table, events, members, tables};
+use super::traffic::{Table, call_tables, events, members};
 use super::usage;
 use crate::health::checks::label;
 
@@ -81,7 +81,7 @@ pub fn render(report: &Report, colour: Colour) -> String {
         }
     }
     let by_prefix = report.usage.iter().map(usage::table).chain(quotas);
-    for table in by_prefix.chain(tables(report)) {
+    for table in by_prefix.chain(call_tables(report)) {
         page.table(&table);
     }
     page.title("LAST HOUR");

@@ -1,23 +1,21 @@
 //! The parts of the status report that are shown as tables: members, events, rate limits, the
 //! busiest clients and slow calls. No I/O.
 //!
-//! The first functions copy these parts, and the request rates, from core's response into the
-//! report. The rest turn the report into a [`Table`] for each part. A table without lines is left
-//! out, for example if an older core does not report its data.
+//! Each part of the report becomes a [`Table`]. A table without lines is left out, for example if
+//! an older core does not report its data.
 
-use metastore_messages::admin as pb;
 use metastore_messages::words::{self, bytes, count, counted, microseconds, milliseconds};
 
-use super::model::{
-    Client, ClusterMember, Event, Failure, Limit, Report, RequestRate, Requests, SlowCall, Stage,
-};
+use super::convert::{ROLE_NOT_STARTED, ROLE_VOTER};
+use super::model::{Client, ClusterMember, Event, Limit, Report, SlowCall};
 use super::rows::Level;
 use crate::earlier_releases;
-use crate::findings::Finding;
-use crate::health::response::connection_failure;
 
 /// Stages shorter than 1 ms are left out of the table of slow calls.
 const STAGE_MIN_US: u64 = 1000;
+/// A member that is silent for more than 3 s is shown as a warning: members ping each other every
+/// 2 s.
+const SILENT_MS: u64 = 3000;
 
 /// A table of the report, with one line for each item, such as a limit or a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,97 +49,6 @@ pub struct Bar {
     pub light: u16,
 }
 
-pub(super) fn limit(rule: &pb::RateRule) -> Limit {
-    Limit {
-        rule: rule.rule.clone(),
-        is_trial: rule.is_trial,
-        // Core reports the use in thousandths.
-        used_percent: rule.used / 10,
-        admitted: rule.admitted,
-        delayed: rule.delayed,
-        refused: rule.refused,
-    }
-}
-
-pub(super) fn cluster(response: &pb::ObserveResponse, findings: &[Finding]) -> Vec<ClusterMember> {
-    let Some(consensus) = &response.consensus else { return Vec::new() };
-    let member = |member: &pb::ClusterMember| ClusterMember {
-        name: member.name.clone(),
-        id: words::id(member.id),
-        role: role(member, consensus.leader_id).to_owned(),
-        lag: member.lag,
-        contact_age_ms: member.contact_age_ms,
-        version: non_empty(&member.version),
-        waits_for: non_empty(&member.waits_for),
-        connection_failure: connection_failure(member).map(str::to_owned),
-        sync_us: member.sync_us,
-        round_trip_us: member.round_trip_us,
-        applied_index: member.applied_index,
-        has_problem: findings
-            .iter()
-            .any(|finding| finding.is_problem() && finding.member.as_ref() == Some(&member.name)),
-    };
-    consensus.members.iter().map(member).collect()
-}
-
-fn role(member: &pb::ClusterMember, leader_id: u64) -> &'static str {
-    if member.id == leader_id {
-        "leader"
-    } else if member.name.is_empty() {
-        "not started"
-    } else if member.is_learner {
-        "learner"
-    } else {
-        "voter"
-    }
-}
-
-fn non_empty(text: &str) -> Option<String> {
-    Some(text.to_owned()).filter(|text| !text.is_empty())
-}
-
-pub(super) fn requests(requests: &pb::Requests) -> Requests {
-    let rate = |rate: Option<pb::RequestRate>| {
-        let pb::RequestRate { per_minute, half_within_ms, most_within_ms } =
-            rate.unwrap_or_default();
-        RequestRate { per_minute, half_within_ms, most_within_ms }
-    };
-    let failure = |it: &pb::Failure| Failure { code: it.code.clone(), calls: it.calls };
-    Requests {
-        reads: rate(requests.reads),
-        writes: rate(requests.writes),
-        failures: requests.failures.iter().map(failure).collect(),
-    }
-}
-
-pub(super) fn client(client: &pb::Client) -> Client {
-    Client {
-        address: client.address.clone(),
-        calls_per_second: client.calls_per_second,
-        bytes_per_second: client.bytes_per_second,
-        calls_under_way: client.calls_under_way,
-        calls_waiting: client.calls_waiting,
-        calls_refused: client.calls_refused,
-        watchers: client.watchers,
-        has_lagging_watchers: client.has_lagging_watchers,
-        listed_prefix: non_empty(&client.listed_prefix),
-    }
-}
-
-pub(super) fn slow_call(call: &pb::SlowCall) -> SlowCall {
-    let stage = |stage: &pb::Stage| Stage { name: stage.name.clone(), took_us: stage.took_us };
-    SlowCall {
-        // Core measures the age from the start of the call.
-        ended_ago_ms: call.age_ms.saturating_sub(call.took_ms),
-        method: call.method.clone(),
-        client: call.client.clone(),
-        took_ms: call.took_ms,
-        stages: call.stages.iter().map(stage).collect(),
-        trace_id: non_empty(&call.trace_id),
-        late_members: call.late_members.clone(),
-    }
-}
-
 /// The table of members; `None` for a single member.
 pub fn members(report: &Report) -> Option<Table> {
     (report.cluster.len() > 1).then(|| Table {
@@ -155,7 +62,7 @@ pub fn members(report: &Report) -> Option<Table> {
     })
 }
 
-/// The table of recent events; `None` for the report of an earlier release.
+/// The table of recent events; `None` if there are none, as in the report of an earlier release.
 pub fn events(report: &Report) -> Option<Table> {
     (!report.events.is_empty()).then(|| Table {
         id: "events",
@@ -178,7 +85,7 @@ fn event_line(event: &Event) -> Line {
 }
 
 /// The tables of rate limits, clients and slow calls, except those that are empty.
-pub fn tables(report: &Report) -> Vec<Table> {
+pub fn call_tables(report: &Report) -> Vec<Table> {
     let all = [
         Table {
             id: "limits",
@@ -205,11 +112,10 @@ pub fn tables(report: &Report) -> Vec<Table> {
                 "lists",
             ],
             lines: report.clients.iter().map(client_line).collect(),
-            note:
-                "Rates are measured over 10 s. Calls in flight include open streams. Refused calls \
-                   are those that got \"too many requests\" in the last minute. The prefix is that \
-                   of a recent list."
-                    .to_owned(),
+            note: "Rates are measured over 10 s. Calls in flight include open streams. Refused \
+                   calls are those that got \"too many requests\" in the last minute. The prefix \
+                   is that of a recent list."
+                .to_owned(),
         },
         Table {
             id: "slow",
@@ -223,13 +129,9 @@ pub fn tables(report: &Report) -> Vec<Table> {
     all.into_iter().filter(|table| !table.lines.is_empty()).collect()
 }
 
-/// A member that is silent for more than 3 s is shown as a warning: members ping each other every
-/// 2 s.
-const SILENT_MS: u64 = 3000;
-
 /// Whether the member has never started, or has not been heard from for [`SILENT_MS`].
 fn is_silent(member: &ClusterMember) -> bool {
-    member.contact_age_ms.is_some_and(|age| age > SILENT_MS) || member.role == "not started"
+    member.contact_age_ms.is_some_and(|age| age > SILENT_MS) || member.role == ROLE_NOT_STARTED
 }
 
 /// The text of the column `status`; `None` if the role `not started` already says everything.
@@ -242,7 +144,7 @@ fn member_status(member: &ClusterMember) -> Option<String> {
             None => format!("needs {missing}"),
         });
     }
-    if member.role == "not started" {
+    if member.role == ROLE_NOT_STARTED {
         return None;
     }
     let status = if is_silent(member) {
@@ -256,7 +158,8 @@ fn member_status(member: &ClusterMember) -> Option<String> {
 }
 
 fn member_line(member: &ClusterMember) -> Line {
-    let role = if member.role == "voter" { "follower" } else { &member.role };
+    // The leader votes too, so the table calls the other voters followers.
+    let role = if member.role == ROLE_VOTER { "follower" } else { &member.role };
     // Each fact becomes a cell of the HTML table. For a terminal, the known facts are joined into
     // one phrase, each after its label.
     let facts = [

@@ -14,28 +14,33 @@ use crate::findings::{self, Diagnosis, diagnose};
 use crate::health::{Observation, Verdict, evaluate};
 use crate::kubernetes::pod::PodState;
 use crate::metrics::Metrics;
-use crate::report::{Facts, LastHour, Report, compose};
+use crate::report::{self, LastHour, Report, compose};
 use crate::tunable::Tunable;
 use crate::wall_clock::{WallClock, unix_ms};
 
-/// The methods hold several borrows at once, in no fixed order. That is safe because they, and all
-/// writers except those of `backup`, run on one thread. `backup` must not be borrowed twice at
-/// once.
+/// The receiving ends of the background tasks' channels.
+///
+/// Borrowing a channel takes its read lock, and the methods hold several such locks in no fixed
+/// order. That is safe because the methods run on the same thread as the writers. The exception is
+/// `backup`, which is written on another thread: borrowing it twice at once could deadlock.
 #[derive(Clone)]
 pub struct AppState {
+    /// What the sidecar has last observed of core.
     pub observed: watch::Receiver<Observation>,
+    /// The settings that can change while the sidecar runs.
     pub tunable: watch::Receiver<Tunable>,
     pub disk: watch::Receiver<DiskState>,
     pub compaction: watch::Receiver<CompactionState>,
-    /// Warnings about the configuration, one sentence each.
+    /// The sidecar's warnings about the configuration, one sentence each.
     pub warnings: watch::Receiver<Arc<[String]>>,
     /// Settings that are not effective in core, one sentence each.
-    pub core_settings: watch::Receiver<Arc<[String]>>,
+    pub core_settings_warnings: watch::Receiver<Arc<[String]>>,
     /// What hinders scaling, one sentence each.
     pub scaling: watch::Receiver<Arc<[String]>>,
     pub pod: watch::Receiver<PodState>,
     pub backup: watch::Receiver<BackupState>,
     pub core_metrics: watch::Receiver<Bytes>,
+    /// The samples of the last hour.
     pub hour: watch::Receiver<LastHour>,
     pub metrics: Arc<Metrics>,
     pub clock: WallClock,
@@ -73,7 +78,7 @@ impl AppState {
     /// The warnings about the settings of core and the sidecar.
     pub fn settings_warnings(&self) -> Vec<String> {
         let mut all = self.warnings.borrow().to_vec();
-        for warning in self.core_settings.borrow().iter() {
+        for warning in self.core_settings_warnings.borrow().iter() {
             // Both programs may warn of the same setting.
             if !all.contains(warning) {
                 all.push(warning.clone());
@@ -84,11 +89,10 @@ impl AppState {
 
     pub fn report(&self, now: Instant) -> Report {
         let hour = self.hour.borrow();
-        // These two calls borrow the same channels as `Facts` below, so they must finish first.
-        // Borrowing a channel twice could deadlock with a writer on another thread.
+        // `diagnosis` borrows `backup`, so it must finish before `backup` is borrowed below.
         let verdict = self.verdict(now);
         let diagnosis = self.diagnosis(&verdict);
-        compose(&Facts {
+        compose(&report::Facts {
             observation: &self.observed.borrow(),
             verdict: &verdict,
             tunable: &self.tunable.borrow(),

@@ -29,7 +29,7 @@ pub fn observe(
     waiting_proposals: usize,
 ) -> pb::ObserveResponse {
     pb::ObserveResponse {
-        process: Some(process_of(status, process)),
+        process: Some(describe_process(status, process)),
         consensus: Some(consensus(status, process)),
         history: Some(history(status)),
         disk: Some(pb::Disk {
@@ -71,7 +71,7 @@ pub fn observe(
     }
 }
 
-fn process_of(status: &MemberStatus, process: &Process) -> pb::Process {
+fn describe_process(status: &MemberStatus, process: &Process) -> pb::Process {
     let phase = match status.phase() {
         Phase::Starting => pb::Phase::Starting,
         Phase::Opening => pb::Phase::Opening,
@@ -115,7 +115,7 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
         commit_index: status.commit_index(),
         applied_index: status.applied_index(),
         client_urls: member.map(|member| member.client_urls.clone()).unwrap_or_default(),
-        // `service.rs` adds these five when the store is open.
+        // `service.rs` adds the fields from `members` to `accept_failure` when the store is open.
         members: Vec::new(),
         stop_check: None,
         voluntary_transfer: None,
@@ -125,6 +125,7 @@ fn consensus(status: &MemberStatus, process: &Process) -> pb::Consensus {
         has_no_data: Some(waiting.has_no_data),
         silent_pods: waiting.silent_pods,
         leader_commit_index: status.leader_commit_index(),
+        // The field gives the reason why this member refuses clients, and is empty if it serves.
         unfit: match status.unfit() {
             Some(why) => why.to_string(),
             None => status.withholds_data().map(|why| why.to_string()).unwrap_or_default(),
@@ -148,12 +149,12 @@ pub(super) fn history(status: &MemberStatus) -> pb::History {
 /// A mark for the newest revision is appended to the replicated marks. Without it, revisions that
 /// were written shortly after the last replicated mark would not be covered until the next write.
 fn marks(status: &MemberStatus) -> Vec<pb::TimeMark> {
-    let (settled_at, settled_revision) = status.settled();
+    let (newest_at, newest_revision) = status.readable_mark();
     let marks = status.marks();
     // There is no mark before the store is open.
     let (last_mark_at, last_mark_revision) = marks.last().copied().unwrap_or_default();
-    let is_new = settled_at >= last_mark_at && settled_revision > last_mark_revision;
-    let newest = is_new.then_some((settled_at, settled_revision));
+    let is_new = newest_at >= last_mark_at && newest_revision > last_mark_revision;
+    let newest = is_new.then_some((newest_at, newest_revision));
     let mark = |(unix_ms, revision)| pb::TimeMark { unix_ms, revision };
     marks.iter().copied().chain(newest).map(mark).collect()
 }
@@ -176,7 +177,7 @@ fn liveness(status: &MemberStatus) -> pb::Liveness {
     let has_work = status.commit_index() > status.applied_index();
     pb::Liveness {
         tick_age_ms: age(ticked_at),
-        // Without entries to apply, the thread cannot be late.
+        // The age counts only while committed entries wait to be applied.
         apply_age_ms: if has_work { age(applied_at) } else { 0 },
         local_read_ok,
         local_read_age_ms: age(local_read_at),

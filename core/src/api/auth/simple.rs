@@ -13,18 +13,18 @@ use sha2::{Digest, Sha256};
 
 /// The length of a token. It has 190 random bits, so a fast hash is enough to hide it from anyone
 /// who reads the disk.
-const LETTERS: usize = 32;
+const TOKEN_LEN: usize = 32;
 const PERIOD_MIN: Duration = Duration::from_millis(100);
 const PERIOD_MAX: Duration = Duration::from_secs(30);
 
 /// A new token.
 pub fn generate() -> String {
-    Alphanumeric.sample_string(&mut rand::rng(), LETTERS)
+    Alphanumeric.sample_string(&mut rand::rng(), TOKEN_LEN)
 }
 
 /// `None` if `token` cannot be a simple token.
 pub fn hash(token: &[u8]) -> Option<TokenHash> {
-    (token.len() == LETTERS).then(|| Sha256::digest(token).into())
+    (token.len() == TOKEN_LEN).then(|| Sha256::digest(token).into())
 }
 
 /// How often members report the tokens that are in use, and how long the cluster keeps a token

@@ -1,10 +1,13 @@
 //! Charges the memory of a call to a budget, and refuses the call if it does not fit.
 //!
-//! A call is normally charged to its client's share of the member's memory budget. While auth is
-//! on, a call without a valid user is charged to its connection instead, under the much smaller
-//! budget for unauthenticated callers. Such a connection is called *limited* until one of its calls
-//! names a valid user.
+//! A call is normally charged to its client's share of the member's memory budget. A *client* is a
+//! user, a certificate or an address, together with all its connections.
+//!
+//! While auth is on, a call without a valid user is charged to its connection instead, under the
+//! much smaller budget for unauthenticated callers. Such a connection is called *limited* until one
+//! of its calls names a valid user.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,30 +25,32 @@ use crate::api::worker::context::Context;
 
 /// The fixed charge of an unauthenticated call: [`CALL_BYTES`] with a margin, because the caller is
 /// not trusted.
-const UNAUTHENTICATED_CALL_BYTES: usize = 7 << 10;
+const UNAUTHENTICATED_CALL_BYTES: usize = CALL_BYTES + (2 << 10);
 /// A message of up to this length is covered by [`CALL_BYTES`], and is not charged separately.
 pub(super) const INCLUDED_BYTES: usize = 1 << 10;
 /// The memory of a header's entry in the header map, besides its name and value.
 const HEADER_BYTES: usize = 128;
-/// A call with more metadata than this gets no preference when memory is short, and its metadata is
-/// copied out of the read buffer.
-const ORDINARY_METADATA_MAX: usize = 4 << 10;
+/// A call's metadata, which consists of its URI and its headers, counts as short up to this size.
+const SHORT_METADATA_MAX: usize = 4 << 10;
 /// The overhead that is charged for a queued response, in addition to its bytes.
 const RESPONSE_BYTES: usize = 512;
 /// The longest compressed message of an unauthenticated caller, before and after its expansion.
 /// Expansion takes processor time, and a login needs far less.
 const UNAUTHENTICATED_GZIP_MAX: usize = 64 << 10;
-/// Calls of one client that may be open on one connection.
+/// The most calls that may be open on one connection.
 const OPEN_CALLS_MAX: u64 = 1 << 16;
-/// This many calls of each connection are exempt from their client's share, because thousands of
-/// programs can count as one client.
+/// This many open calls of each connection may exceed their client's share. Thousands of programs
+/// can count as one client, for example if they log in as the same user.
 const FIRST_CALLS: u64 = 4;
+/// The lengths of the response frames that keep their call charged until they are sent. Shorter
+/// frames are counted in `server/net/traffic.rs`, and longer frames carry their own charge.
+const FRAME_LENS_CHARGED_TO_CALL: Range<usize> = INCLUDED_BYTES..CALL_BYTES;
 
 /// The memory of a call. It is free again when the request and the response have both ended.
 #[derive(Debug)]
 pub struct CallMemory {
     account: Account,
-    /// The error for a call that exceeds its budget.
+    /// The error to return if a later charge of this call does not fit.
     pub refusal: StaticStatus,
 }
 
@@ -55,8 +60,62 @@ enum Account {
     Client { _share: Share },
 }
 
+/// The properties of a call that determine how it is charged to its client.
+struct CallProfile {
+    is_unary: bool,
+    /// The call is a stream, or waits for a lock or an election.
+    is_long_lived: bool,
+    /// The RPC is in the class `Free`, which includes lease renewals, revocations and health
+    /// checks.
+    is_urgent: bool,
+    metadata_bytes: usize,
+}
+
+impl CallProfile {
+    fn of(call: &Call) -> Self {
+        let rpc = call.record.rpc.rpc;
+        let is_unary = rpc.kind == Kind::Unary;
+        Self {
+            is_unary,
+            is_long_lived: !is_unary || matches!(rpc.method, "Lock" | "Campaign"),
+            is_urgent: rpc.class == Class::Free,
+            metadata_bytes: metadata_bytes(&call.metadata),
+        }
+    }
+
+    fn has_short_metadata(&self) -> bool {
+        self.metadata_bytes <= SHORT_METADATA_MAX
+    }
+
+    /// The error for a charge that does not fit. The text of `TOO_MANY_STREAMS` tells the client to
+    /// close some streams or to send less metadata.
+    fn refusal(&self) -> StaticStatus {
+        if self.is_unary && self.has_short_metadata() {
+            status::TOO_MANY_REQUESTS
+        } else {
+            status::TOO_MANY_STREAMS
+        }
+    }
+
+    /// Adds the call's memory to `share`, and returns whether it fits. `open_calls` is the number
+    /// of open calls on its connection.
+    fn try_charge(&self, share: &mut Share, open_calls: u64) -> bool {
+        let bytes = CALL_BYTES + self.metadata_bytes;
+        let may_exceed_client_share = open_calls <= FIRST_CALLS && self.has_short_metadata();
+        if !may_exceed_client_share {
+            share.grow(bytes)
+        } else if self.is_long_lived && !self.is_urgent {
+            // The limit on the streams of all clients still applies.
+            share.grow_ignoring_holdings(bytes)
+        } else {
+            // Only the member's whole budget limits such a call.
+            share.grow_essential(bytes)
+        }
+    }
+}
+
 impl CallMemory {
-    /// Charges a new call, or returns the error with which it is refused.
+    /// Charges a new gRPC call, or returns the error with which it is refused.
     pub fn of_call(call: &mut Call) -> Result<Arc<Self>, StaticStatus> {
         if call.is_unauthenticated {
             let refusal = unauthenticated_refusal(call);
@@ -64,48 +123,27 @@ impl CallMemory {
             return Self::unauthenticated(&connection, &mut call.metadata, refusal);
         }
 
-        let rpc = call.record.rpc.rpc;
         let open_calls = call.record.connection.open_calls();
         if open_calls > OPEN_CALLS_MAX {
             return Err(status::TOO_MANY_STREAMS);
         }
-        let is_unary = rpc.kind == Kind::Unary;
-        let is_long_lived = !is_unary || matches!(rpc.method, "Lock" | "Campaign");
-        let metadata_len = metadata_bytes(&call.metadata);
-        let has_short_metadata = metadata_len <= ORDINARY_METADATA_MAX;
-        let refusal = if is_unary && has_short_metadata {
-            status::TOO_MANY_REQUESTS
-        } else {
-            status::TOO_MANY_STREAMS
-        };
-
-        let mut share = call.memory(if is_long_lived { Held::Streams } else { Held::Calls });
-        let bytes = CALL_BYTES + metadata_len;
-        let is_among_first = has_short_metadata && open_calls <= FIRST_CALLS;
-        // The class `Free` includes lease renewals, revocations and health checks.
-        let is_urgent = has_short_metadata && rpc.class == Class::Free;
-        // The first calls of a connection may exceed their client's share. If they are urgent or
-        // short-lived, they may also exceed the cap on all calls or streams.
-        let fits = if is_among_first && (is_urgent || !is_long_lived) {
-            share.grow_essential(bytes)
-        } else if is_among_first {
-            share.grow_ignoring_holdings(bytes)
-        } else {
-            share.grow(bytes)
-        };
-        if !fits {
+        let profile = CallProfile::of(call);
+        let refusal = profile.refusal();
+        let mut share =
+            call.memory(if profile.is_long_lived { Held::Streams } else { Held::Calls });
+        if !profile.try_charge(&mut share, open_calls) {
             return Err(refusal);
         }
-        if is_long_lived || !has_short_metadata {
+        if profile.is_long_lived || !profile.has_short_metadata() {
             copy_out_of_read_buffer(&mut call.metadata);
         }
         Ok(Arc::new(Self { account: Account::Client { _share: share }, refusal }))
     }
 
-    /// Charges a request whose caller is not known yet, or that never has one. Returns `None` for
-    /// HTTP/1 on a connection that is not limited: the connection carries one request at a time,
-    /// and its own charge covers that request.
-    pub fn of_request(
+    /// Charges a request that is not a [`Call`]: a plain HTTP request, or a gRPC request for an
+    /// unknown method. Returns `None` for HTTP/1 on a connection that is not limited: the
+    /// connection carries one request at a time, and its own charge covers that request.
+    pub fn of_http_request(
         context: &Context,
         remote: &Remote,
         head: &mut Parts,
@@ -152,18 +190,21 @@ impl CallMemory {
     /// Charges received bytes until the call ends, if the connection is limited. They count twice,
     /// because the handler may keep a decoded copy.
     pub fn charge_received(&self, bytes: usize) -> Result<(), StaticStatus> {
-        let fits = self.limited_charge().is_none_or(|charge| charge.try_add(2 * bytes));
-        if fits { Ok(()) } else { Err(self.refusal) }
+        self.charge_if_limited(2 * bytes)
     }
 
     /// Charges the response to a received message in advance, because it may wait in the queue of a
     /// stream.
     pub fn charge_queued_response(&self) -> Result<(), StaticStatus> {
-        // `charge_received` counts its bytes twice.
-        self.charge_received(RESPONSE_BYTES / 2)
+        self.charge_if_limited(RESPONSE_BYTES)
     }
 
-    /// A limit for compressed messages that is lower than the limit for all messages.
+    fn charge_if_limited(&self, bytes: usize) -> Result<(), StaticStatus> {
+        let fits = self.limited_charge().is_none_or(|charge| charge.try_add(bytes));
+        if fits { Ok(()) } else { Err(self.refusal) }
+    }
+
+    /// The lower limit that applies to compressed messages while the connection is limited.
     pub fn gzip_limit(&self) -> Option<usize> {
         self.is_limited().then_some(UNAUTHENTICATED_GZIP_MAX)
     }
@@ -175,10 +216,11 @@ impl CallMemory {
             charge.add(RESPONSE_BYTES + bytes.len());
             return guarded(bytes, charge);
         }
-        // Shorter frames are counted in `server/net/traffic.rs`, and longer frames carry their own
-        // charge.
-        let is_uncharged = (INCLUDED_BYTES..CALL_BYTES).contains(&bytes.len());
-        if is_uncharged { guarded(bytes, Arc::clone(self)) } else { bytes }
+        if FRAME_LENS_CHARGED_TO_CALL.contains(&bytes.len()) {
+            guarded(bytes, Arc::clone(self))
+        } else {
+            bytes
+        }
     }
 }
 
@@ -186,17 +228,20 @@ impl CallMemory {
 /// `InvalidToken` if the RPC requires a login, because that error makes a client log in again and
 /// repeat the call.
 fn unauthenticated_refusal(call: &Call) -> StaticStatus {
-    let has_token = match call.caller() {
-        Some(Caller::User { issued_at, .. }) => issued_at.is_some(),
-        Some(_) => false,
-        // The call's token is invalid.
-        None => true,
-    };
-    if has_token && !matches!(call.record.rpc.rpc.right, Right::Open) {
+    let requires_login = !matches!(call.record.rpc.rpc.right, Right::Open);
+    if has_sent_token(call) && requires_login {
         status::auth(AuthError::InvalidToken)
     } else {
         status::TOO_MUCH_UNAUTHENTICATED
     }
+}
+
+/// Whether the call carries a token, be it valid or not.
+fn has_sent_token(call: &Call) -> bool {
+    // Only an invalid token leaves a call without a caller.
+    let Some(caller) = call.caller() else { return true };
+    // A user whom a certificate identifies has no `issued_at`.
+    matches!(caller, Caller::User { issued_at: Some(_), .. })
 }
 
 fn metadata_bytes(head: &Parts) -> usize {

@@ -342,7 +342,7 @@ impl Codec {
     /// The size of the grant to request for the incomplete message.
     fn memory_needed(&self, reader: &BodyReader) -> usize {
         match self {
-            Self::Grpc(framing) => framing.expected(),
+            Self::Grpc(framing) => framing.announced_len(),
             Self::Json(requests) => reader.estimate_json_memory(requests.held()),
         }
     }

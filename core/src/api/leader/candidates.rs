@@ -17,7 +17,7 @@ use crate::clock;
 
 /// Records another member's response to a ping that began at `sent_at`.
 pub(crate) fn record(context: &Context, peer: &Peer, response: &Introduction, sent_at: Instant) {
-    peer.facts.lock().record_response(sent_at.elapsed());
+    peer.facts.lock().record_round_trip(sent_at.elapsed());
     // The address may belong to another member by now.
     if response.member_id != peer.id || response.cluster_id != context.identity.cluster_id {
         return;

@@ -100,7 +100,7 @@ pub(super) fn record_introduction(context: &Context, peer: &Peer, response: &Int
     // The address may belong to a member of another cluster by now.
     if response.member_id == peer.id && response.cluster_id == context.identity.cluster_id {
         let applied = context.newest_applied_index();
-        peer.facts.lock().record(response, applied, clock::monotonic_ms());
+        peer.facts.lock().record_introduction(response, applied, clock::monotonic_ms());
     }
     context.replica.status.notify();
 }

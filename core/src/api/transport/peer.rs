@@ -386,7 +386,7 @@ mod tests {
         let peer = Peer::new(2, Vec::new(), None);
         peer.set_shortest_round_trip(Duration::from_millis(1));
         assert_eq!(peer.distance(), None);
-        peer.facts.lock().record_response(Duration::from_millis(98));
+        peer.facts.lock().record_round_trip(Duration::from_millis(98));
         for (throttled_permille, expected_ms) in [(0, 98), (900, 1)] {
             let facts =
                 metastore_messages::admin::MemberFacts { throttled_permille, ..<_>::default() };

@@ -22,11 +22,12 @@ const FACTS_BYTES_MAX: usize = 16 << 10;
 /// and still reflects a changed network route within 6 s.
 const RECENT_ROUND_TRIPS: usize = 3;
 
+/// Cuts an error text to the length that a report may contain.
 pub(crate) fn shortened(reason: &str) -> String {
     reason.chars().take(REASON_MAX).collect()
 }
 
-/// Times are on the monotonic clock.
+/// What this member knows about one peer. Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct PeerFacts {
     /// The random id of the peer's current process.
@@ -36,11 +37,14 @@ pub(crate) struct PeerFacts {
     /// Whether the peer's release sends reports.
     pub will_report: bool,
     pub applied_index: u64,
+    /// For how long the peer has been behind without receiving entries.
     pub stall: Stall,
-    /// A lower bound for how far the peer's clock is ahead of this member's. It is negative if the
-    /// peer's clock is behind.
+    /// How far the peer's clock is ahead of this member's, or behind if it is negative. The true
+    /// difference is at least this large.
     pub clock_offset_ms: Option<i64>,
+    /// The duration of the newest ping, whether or not it was answered.
     pub last_round_trip: Option<Duration>,
+    /// The durations of all pings of the last minute.
     pub round_trip_us: Sustained,
     /// The round trips of the newest answered pings.
     recent_round_trips: VecDeque<Duration>,
@@ -64,7 +68,12 @@ pub(crate) struct ConnectionState {
 impl PeerFacts {
     /// Records the peer's response to a ping. `applied` is the highest index that any member has
     /// applied.
-    pub(crate) fn record(&mut self, introduction: &Introduction, applied: u64, now_ms: i64) {
+    pub(crate) fn record_introduction(
+        &mut self,
+        introduction: &Introduction,
+        applied: u64,
+        now_ms: i64,
+    ) {
         let boot = introduction.boot;
         if self.boot != boot {
             self.boot = boot;
@@ -90,11 +99,11 @@ impl PeerFacts {
     /// Whether the peer is not stalled, and has reported that it is ready and can reach the member
     /// `own_id`.
     pub(crate) fn is_sound(&self, own_id: u64, now_ms: i64) -> bool {
-        let is_sound = |ReportedFacts { facts, .. }: &ReportedFacts| {
+        let reports_no_problem = |ReportedFacts { facts, .. }: &ReportedFacts| {
             facts.unready.is_empty()
                 && facts.links.iter().any(|link| link.to == own_id && link.works)
         };
-        !self.is_stalled(now_ms) && self.reported.as_ref().is_some_and(is_sound)
+        !self.is_stalled(now_ms) && self.reported.as_ref().is_some_and(reports_no_problem)
     }
 
     /// Records the duration of a ping, whether or not it was answered.
@@ -104,7 +113,7 @@ impl PeerFacts {
     }
 
     /// Records the round trip of an answered ping.
-    pub(crate) fn record_response(&mut self, took: Duration) {
+    pub(crate) fn record_round_trip(&mut self, took: Duration) {
         self.recent_round_trips.push_front(took);
         self.recent_round_trips.truncate(RECENT_ROUND_TRIPS);
     }
@@ -143,7 +152,11 @@ mod tests {
             (3, 7, Some(huge), Some(1)),
             (4, 8, None, None),
         ] {
-            peer.record(&Introduction { boot, facts, ..Introduction::default() }, 0, now_ms);
+            peer.record_introduction(
+                &Introduction { boot, facts, ..Introduction::default() },
+                0,
+                now_ms,
+            );
             assert_eq!(peer.reported.as_ref().map(|it| it.at_ms), expected);
         }
     }

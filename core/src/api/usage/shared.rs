@@ -30,6 +30,7 @@ pub struct QueuedQuery {
     pub reply: oneshot::Sender<Result<pb::UsageReport, Fault>>,
 }
 
+/// The requests to the thread `usage`, and its results.
 #[derive(Debug, Default)]
 pub struct Usage {
     /// `None` while writes are not sampled.
@@ -38,8 +39,11 @@ pub struct Usage {
     queries: Mutex<VecDeque<QueuedQuery>>,
     /// Notified when `signals` changes.
     signals_changed: Condvar,
+    /// Wakes the callers of [`Self::refresh`] when a scan has ended.
     refreshed: watch::Sender<Refreshed>,
+    /// The shared report; `None` before the first scan has ended.
     newest: Mutex<Option<MeasuredReport>>,
+    /// The progress of the current scan.
     pub scanned_percent: AtomicU32,
 }
 
@@ -50,7 +54,7 @@ struct MeasuredReport {
     measured_at: Instant,
 }
 
-/// The end of the last scan for the shared report.
+/// The outcome of the last scan for the shared report.
 #[derive(Debug, Default)]
 struct Refreshed {
     /// The refreshes up to this number have ended.
@@ -93,7 +97,7 @@ impl Usage {
         }
     }
 
-    pub fn writes(&self) -> Option<WriteSample> {
+    pub fn write_sample(&self) -> Option<WriteSample> {
         self.writes.lock().clone()
     }
 

@@ -41,7 +41,7 @@ impl Framing {
     }
 
     /// The length of the incomplete first message with its prefix, once that prefix has been read.
-    pub fn expected(&self) -> usize {
+    pub fn announced_len(&self) -> usize {
         self.announced_len
     }
 

@@ -39,7 +39,7 @@ pub(super) fn save(
 
     let bytes = write_atomically(&snapshot, |file, path| download(settings, plan, file, path))?;
     write_atomically(&members, |mut file, path| {
-        writeln!(file, "{:#}", document(plan)).map_err(|it| io_fault(path, "write", &it))
+        writeln!(file, "{:#}", member_list_json(plan)).map_err(|it| io_fault(path, "write", &it))
     })?;
     let synced = File::open(directory).and_then(|it| it.sync_all());
     synced.map_err(|it| io_fault(directory, "sync", &it))?;
@@ -106,7 +106,7 @@ fn download(
 
 /// The member list as JSON, with the same keys as `etcdctl member list -w json`. Ids are
 /// hexadecimal, which is what `etcdctl member remove` expects.
-fn document(plan: &TakeOverPlan) -> serde_json::Value {
+fn member_list_json(plan: &TakeOverPlan) -> serde_json::Value {
     let member = |member: &SourceMember| {
         json!({
             "ID": format!("{:x}", member.id),

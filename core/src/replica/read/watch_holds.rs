@@ -41,6 +41,7 @@ struct HeldStream {
 impl WatchHolds {
     /// Holds the events from the revision `from` on, unless an earlier hold of the stream lasts.
     pub(super) fn begin(&mut self, stream: StreamId, hold: &Hold, from: i64) {
+        // A hold cannot protect what was already compacted when it was created.
         let from = from.max(hold.compacted());
         let new = || HeldStream { hold: hold.clone(), from, lagging: BTreeSet::new() };
         let state = self.0.entry(stream).or_insert_with(new);
@@ -63,7 +64,8 @@ impl WatchHolds {
     }
 
     /// Forgets a cancelled watcher, and ends the stream's hold if no other watcher of the stream
-    /// lags. The hold is ended here, because the stream may have no watchers left.
+    /// lags. This does not wait for [`Self::release_finished`], because the stream may have no
+    /// watchers left.
     pub(super) fn remove_watcher(&mut self, stream: StreamId, id: WatcherId) {
         self.record_caught_up(stream, id);
         if self.0.get(&stream).is_some_and(|state| state.lagging.is_empty()) {

@@ -31,7 +31,8 @@ impl MemberStatus {
         self.revisions.reads_are_linear.load(Ordering::Acquire)
     }
 
-    /// When a large change last made progress, in milliseconds of the monotonic clock.
+    /// When a *large change*, which is applied in parts, last made progress, in milliseconds of the
+    /// monotonic clock.
     pub fn large_change_at(&self) -> Option<i64> {
         Some(self.revisions.large_change_at.load(Ordering::Relaxed)).filter(|at_ms| *at_ms > 0)
     }
@@ -39,6 +40,7 @@ impl MemberStatus {
     /// Records that a part of a large change was applied. It uses the time of the last tick,
     /// because the replica bases decisions on this value and never reads a clock itself.
     pub(in crate::replica) fn advance_large_change(&self) {
+        // The value 0 means that there has been no large change.
         self.revisions.large_change_at.store(self.ticked_at().max(1), Ordering::Relaxed);
     }
 
@@ -60,10 +62,10 @@ impl MemberStatus {
         self.time.steady_ms.load(Ordering::Acquire)
     }
 
-    /// Returns a steady time, and a revision that was already readable at that time. The revision
-    /// is normally the newest, but after a write it stays behind until the consensus loop has run
-    /// again.
-    pub fn settled(&self) -> (i64, i64) {
+    /// Returns a time mark: a steady time, and a revision that was already readable at that time.
+    /// The revision is normally the newest, but after a write it stays behind until the consensus
+    /// loop has run again.
+    pub fn readable_mark(&self) -> (i64, i64) {
         let revision = self.time.settled_revision.load(Ordering::Acquire);
         (self.time.settled_steady_ms.load(Ordering::Acquire), revision)
     }

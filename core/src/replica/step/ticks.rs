@@ -1,5 +1,6 @@
-//! What a member does on each tick: it revokes expired leases, promotes joining members, transfers
-//! the leadership if its disk hangs, and publishes the members for which the cluster waits.
+//! What a member does on each tick of the consensus clock. Every member publishes the state of
+//! replication and checks its disk space. The leader also transfers the leadership if its disk
+//! hangs, requests repairs, promotes joining members and revokes expired leases.
 
 use std::sync::atomic::Ordering;
 
@@ -24,13 +25,28 @@ const PERIODIC_CHECK_MS: i64 = 500;
 const POLLS_PER_CHECKPOINT: i64 = 30;
 /// A call to the store counts as stuck after this many election timeouts, plus the time for a
 /// flush, because a write may have to wait for a flush.
-const STORE_TIMEOUTS: i64 = 3;
+const STORE_STUCK_ELECTION_TIMEOUTS: i64 = 3;
 /// The time for a flush is estimated as this many syncs. A flush takes one sync for each column
 /// family, and a few more.
 const FLUSH_SYNCS: i64 = 20;
 /// How often a transfer away from a stuck log is restarted after it times out. The same successor
 /// is tried again, because its disk may be slow too, and a second candidate would split the votes.
 const TRANSFER_REPEATS: u32 = 2;
+
+/// The state that the steps of one tick share.
+struct Tick<'t> {
+    raft_status: &'t RaftStatus,
+    followers: &'t [Follower],
+    /// This tick also does the work that is due every [`PERIODIC_CHECK_MS`].
+    is_periodic: bool,
+}
+
+/// The part of a leader that makes no progress.
+#[derive(Clone, Copy)]
+enum StuckPart {
+    Log,
+    Store,
+}
 
 impl Replica {
     /// One tick of the consensus clock.
@@ -42,29 +58,42 @@ impl Replica {
         let raft_status = self.driver.raft_status();
         let followers = self.driver.followers();
         self.successors.tick(self.now_ms, raft_status.commit, failed_transfer);
-        if raft_status.role == Role::Leader {
-            self.publish_followers(&followers);
-        }
-        self.publish_late(&raft_status, &followers, outputs);
-        self.react_to_disk_space(&raft_status, &followers);
 
-        let is_periodic_check_due = self.now_ms >= self.periodic_check_at + PERIODIC_CHECK_MS;
-        if is_periodic_check_due {
-            self.propose_disk_alarms(&raft_status, &followers);
-        }
+        let is_periodic = self.now_ms >= self.periodic_check_at + PERIODIC_CHECK_MS;
+        let tick = Tick { raft_status: &raft_status, followers: &followers, is_periodic };
+        self.publish_replication(&tick, outputs);
+        self.check_disk_space(&tick);
         if raft_status.role == Role::Leader {
-            self.transfer_leadership_if_stuck(raft_status.commit, &followers);
-            if is_periodic_check_due {
-                self.publish_progress(&raft_status, &followers);
-            }
-            self.request_repair(outputs);
+            self.tick_as_leader(&tick, outputs);
         } else {
             self.probe_leader_if_overdue(&raft_status, outputs);
         }
-        if is_periodic_check_due {
+        if is_periodic {
             self.periodic_check_at = self.now_ms;
-            self.propose_as_leader();
+            self.propose_upkeep_if_leader();
         }
+    }
+
+    fn publish_replication(&mut self, tick: &Tick<'_>, outputs: &mut Outputs) {
+        if tick.raft_status.role == Role::Leader {
+            self.publish_followers(tick.followers);
+        }
+        self.publish_awaited_members(tick.raft_status, tick.followers, outputs);
+    }
+
+    fn check_disk_space(&mut self, tick: &Tick<'_>) {
+        self.react_to_disk_space(tick.raft_status, tick.followers);
+        if tick.is_periodic {
+            self.propose_disk_alarms(tick.raft_status, tick.followers);
+        }
+    }
+
+    fn tick_as_leader(&mut self, tick: &Tick<'_>, outputs: &mut Outputs) {
+        self.transfer_leadership_if_stuck(tick.raft_status.commit, tick.followers);
+        if tick.is_periodic {
+            self.publish_progress(tick.raft_status, tick.followers);
+        }
+        self.request_repair(outputs);
     }
 
     /// Updates the metric of late heartbeats. A leader sends a heartbeat to each member at each
@@ -94,6 +123,7 @@ impl Replica {
         let slow_leader = &mut self.leadership.get_or_insert_default().slow_leader;
         let is_log_stuck = match slow_leader.judge(log, self.now_ms, timeout_ms) {
             Verdict::Probe => {
+                // The time that the others take to commit this entry shows whether they are faster.
                 self.append_no_op();
                 return;
             }
@@ -101,34 +131,46 @@ impl Replica {
             Verdict::Stay => false,
         };
         let flush_ms = FLUSH_SYNCS * (self.status.last_sync_us() / 1000).cast_signed();
-        let is_store_stuck = self.status.apply_call_ms() > STORE_TIMEOUTS * timeout_ms + flush_ms;
-        if !is_log_stuck && !is_store_stuck {
-            return;
+        let is_store_stuck =
+            self.status.apply_call_ms() > STORE_STUCK_ELECTION_TIMEOUTS * timeout_ms + flush_ms;
+        if is_log_stuck {
+            self.transfer_leadership_because(StuckPart::Log, followers);
+        } else if is_store_stuck {
+            self.transfer_leadership_because(StuckPart::Store, followers);
         }
+    }
 
-        // A successor must have more entries than this member has synced (if the log is stuck) or
-        // applied (if the store is stuck).
-        let stuck_at = if is_log_stuck { self.driver.durable() } else { self.applied.index };
+    /// Transfers the leadership to a voter that has entries beyond the one at which this member is
+    /// stuck. Does nothing if there is no such voter.
+    fn transfer_leadership_because(&mut self, stuck: StuckPart, followers: &[Follower]) {
+        let stuck_at = match stuck {
+            StuckPart::Log => self.driver.durable(),
+            StuckPart::Store => self.applied.index,
+        };
         let eligible =
             followers.iter().filter(|it| it.votes && it.is_active && it.matched > stuck_at);
         let eligible: Vec<_> = eligible.map(|voter| voter.id).collect();
-        let Some(next) = self.best_successor(&eligible) else { return };
-        if is_log_stuck {
-            tracing::warn!(
-                "a sync of the log takes longer than an election timeout, so the leadership is transferred"
-            );
-        } else {
-            tracing::warn!(
-                "a call to the store takes several election timeouts, so the leadership is transferred"
-            );
+        let Some(successor) = self.best_successor(&eligible) else { return };
+        match stuck {
+            StuckPart::Log => {
+                tracing::warn!(
+                    "a sync of the log takes longer than an election timeout, so the leadership is transferred"
+                );
+                self.driver.transfer(successor, TRANSFER_REPEATS);
+            }
+            StuckPart::Store => {
+                tracing::warn!(
+                    "a call to the store takes several election timeouts, so the leadership is transferred"
+                );
+                let repeats = 0;
+                self.driver.transfer(successor, repeats);
+            }
         }
-        let repeats = if is_log_stuck { TRANSFER_REPEATS } else { 0 };
-        self.driver.transfer(next, repeats);
     }
 
     /// Publishes the members for which the cluster waits. The leader sends the list to its
     /// followers.
-    fn publish_late(
+    fn publish_awaited_members(
         &mut self,
         raft_status: &RaftStatus,
         followers: &[Follower],
@@ -155,8 +197,8 @@ impl Replica {
         self.status.record_late(&late, self.now_ms);
     }
 
-    /// Publishes the followers' progress, and sends it with this tick's heartbeat, so that an
-    /// operator sees it at any member.
+    /// Publishes the followers' progress, so that an operator sees it at any member. It is also
+    /// left in `unsent_progress`, which `iteration.rs` sends with the next raft messages.
     fn publish_progress(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let first_in_log = self.driver.first_index();
         // A follower's position is unknown until its first response.
@@ -173,8 +215,9 @@ impl Replica {
 
     /// On the leader: proposes the steps of a join, lease checkpoints, and the revocation of
     /// expired leases.
-    fn propose_as_leader(&mut self) {
-        if !self.leases.is_kept_here() {
+    fn propose_upkeep_if_leader(&mut self) {
+        let is_leader = self.leases.is_kept_here();
+        if !is_leader {
             return;
         }
         if let Some(change) = self.next_join_step() {
@@ -189,7 +232,8 @@ impl Replica {
         }
         self.propose_due_checkpoints();
         self.is_expiry_due = true;
-        self.revoke_expired(&KeyCounts::default());
+        let nothing_counted = KeyCounts::default();
+        self.revoke_expired(&nothing_counted);
     }
 
     fn propose_due_checkpoints(&mut self) {
@@ -208,8 +252,10 @@ impl Replica {
         }
     }
 
-    /// Proposes the revocation of expired leases, if that is due. This needs the state machine, so
-    /// it does nothing while an apply job is running, and is called again when the job ends.
+    /// Proposes the revocation of expired leases if `is_expiry_due` is set, and clears that flag.
+    /// This needs the state machine, so while an apply job is running, the flag stays set and the
+    /// end of the job calls this again. `counted` says how many keys of each expired lease the disk
+    /// has space to delete, if the job has counted them.
     pub(super) fn revoke_expired(&mut self, counted: &KeyCounts) {
         let Some(applier) = &self.applier else { return };
         let was_due = std::mem::take(&mut self.is_expiry_due);
@@ -225,9 +271,9 @@ impl Replica {
         }
     }
 
-    /// A member that has lost its volume joins as a learner with the same URL. Returns the next
-    /// step: first remove the old member at that URL, then promote the learner when it has caught
-    /// up.
+    /// Returns the next change for a learner that is joining. If it has the URL of an old member,
+    /// as after the loss of a volume, the old member is removed first. The learner is promoted when
+    /// it has caught up.
     fn next_join_step(&self) -> Option<MemberChange> {
         let members = &self.membership.members;
         let joining = || members.values().filter(|member| member.is_joining);

@@ -120,7 +120,7 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
     };
     // If this directory was copied from another cluster, that cluster's URLs must not be dialled.
     // This member has no stored id or member list yet, so it passes 0 and an empty list.
-    let former_urls = relocation::at_start(settings, 0, &[]);
+    let former_urls = relocation::former_urls_at_start(settings, 0, &[]);
     let source = SnapshotSource::choose(settings, &former_urls, &leader_urls);
     let never_give_up = std::future::pending();
     let applied_and_members =

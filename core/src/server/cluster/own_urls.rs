@@ -43,7 +43,7 @@ pub(super) async fn record_former_urls(
 ) -> Result<Incarnation, Fault> {
     remove_obsolete_addresses(directory);
     let last_start = directory.ensure_incarnation()?;
-    let urls = relocation::after_replay(&worker.context, &last_start).await;
+    let urls = relocation::former_urls_after_replay(&worker.context, &last_start).await;
     worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
     let may_be_copy = !urls.is_empty();
     if urls != last_start.former_urls {

@@ -2,13 +2,14 @@
 //! was copied from, so the URLs in its stored member list become *former URLs*, which are not
 //! dialled. `domain/src/cluster/links/` contains the rules.
 //!
-//! How the directory is shown to be in its original place depends on where this member's peer URL
-//! comes from:
+//! There are two ways to establish that the directory is not a copy:
 //!
-//! | the member's peer URL | the directory is in place if |
-//! |---|---|
-//! | is configured | the last start had that URL, the member list has it or another name of it, or the settings name the same cluster |
-//! | is taken from the directory, and so is the same in a copy | another member calls it at that URL, or connects from its own stored URL |
+//! * If the settings contain this member's peer URL, `find_former_urls` compares the settings
+//!   with the stored state. The directory is not a copy if the previous start had the same URL.
+//!   Outside a pod, it is also enough that the stored member list contains that URL or another
+//!   name for it, or that the settings describe the stored cluster.
+//! * Otherwise the peer URL is read from the directory, so a copy would have the same URL.
+//!   [`confirm_place`] then waits for a call that only the original would receive.
 
 use std::sync::Arc;
 
@@ -27,78 +28,96 @@ use crate::api::transport::{
 use crate::rpc::names::have_same_address;
 use crate::store::directory::{Incarnation, read_incarnation};
 
-/// Returns the former URLs for this start. `last` is the record of the previous start, and
-/// `aliases` are other names for the configured peer URLs.
+/// Returns the former URLs for this start. `previous` is the record of the previous start, and
+/// `resolved_aliases` are stored URLs of this member that resolve to a configured address.
 fn find_former_urls(
     settings: &Settings,
-    last: &Incarnation,
-    id: u64,
+    previous: &Incarnation,
+    own_id: u64,
     members: &[Member],
-    aliases: &[String],
+    resolved_aliases: &[String],
 ) -> FormerUrls {
     let advertised = &settings.member.advertise_peer_urls;
-    let aliases = [advertised, settings.member.listed_peer_urls(), aliases].concat();
-    let first_urls: Vec<_> = match &last.environment {
-        Some(first) => first.members.iter().flat_map(|(_name, urls)| urls.clone()).collect(),
+    let initial_cluster_urls = settings.member.listed_peer_urls();
+    let all_own_urls = [advertised, initial_cluster_urls, resolved_aliases].concat();
+    // `environment` contains the settings with which the cluster was bootstrapped.
+    let bootstrap_urls: Vec<_> = match &previous.environment {
+        Some(bootstrap) => {
+            bootstrap.members.iter().flat_map(|(_name, urls)| urls.clone()).collect()
+        }
         None => Vec::new(),
     };
+    let unused_applied_index = 0;
     former_urls(&Start {
-        id,
-        list: &member_list(members, 0, settings),
+        id: own_id,
+        list: &member_list(members, unused_applied_index, settings),
         advertised,
-        aliases: &aliases,
-        first_urls: &first_urls,
+        aliases: &all_own_urls,
+        first_urls: &bootstrap_urls,
         is_pod: settings.pod.is_some(),
-        last_advertised: &last.advertised,
-        last_former_urls: &last.former_urls,
+        last_advertised: &previous.advertised,
+        last_former_urls: &previous.former_urls,
     })
 }
 
-/// The URLs that are not dialled until the log is replayed. `members` is the stored list, if that
-/// has been read, and `id` is this member.
-pub(crate) fn at_start(settings: &Settings, id: u64, members: &[Member]) -> FormerUrls {
+/// Returns the former URLs as far as they are known before the log is replayed. `members` is the
+/// stored member list, or empty if that list has not been read yet.
+pub(crate) fn former_urls_at_start(
+    settings: &Settings,
+    own_id: u64,
+    members: &[Member],
+) -> FormerUrls {
     // An error is ignored here, because another step of the start fails on an unreadable record.
-    let last = read_incarnation(&settings.member.data_dir).ok().flatten().unwrap_or_default();
-    find_former_urls(settings, &last, id, members, &[])
+    let previous = read_incarnation(&settings.member.data_dir).ok().flatten().unwrap_or_default();
+    find_former_urls(settings, &previous, own_id, members, &[])
 }
 
 /// Returns the `urls` at which a starting member may ask for a snapshot. It leaves out those that
 /// may lead to the cluster from which this directory was copied.
 pub(super) fn snapshot_sources(
     settings: &Settings,
-    id: u64,
+    own_id: u64,
     members: &[Member],
     urls: impl IntoIterator<Item = String>,
 ) -> Vec<String> {
-    let former = at_start(settings, id, members);
+    let former = former_urls_at_start(settings, own_id, members);
     urls.into_iter().filter(|url| !may_lead_to_original_cluster(url, &former, settings)).collect()
 }
 
-/// The URLs that are not dialled once the log is replayed.
-pub(super) async fn after_replay(context: &Context, last: &Incarnation) -> Vec<String> {
+/// Returns the former URLs after the replay of the log, when the member list is complete.
+/// `previous` is the record of the previous start.
+pub(super) async fn former_urls_after_replay(
+    context: &Context,
+    previous: &Incarnation,
+) -> Vec<String> {
     let settings = Arc::clone(&context.settings());
     let members = context.replica.status.members();
-    let id = context.identity.member_id;
+    let own_id = context.identity.member_id;
+    let has_other_members = members.len() > 1;
+    let has_new_urls = previous.advertised != settings.member.advertise_peer_urls;
     let mut aliases = Vec::new();
-    if members.len() > 1 && last.advertised != settings.member.advertise_peer_urls {
-        // If the names do not resolve in time, no alias is assumed.
-        aliases = timeout(RESPONSE_TIMEOUT, listed_aliases(context)).await.unwrap_or_default();
+    if has_other_members && has_new_urls {
+        // A new URL may be only another name for the same address. If the names do not resolve in
+        // time, no alias is assumed.
+        aliases = timeout(RESPONSE_TIMEOUT, resolve_aliases(context)).await.unwrap_or_default();
     }
-    match find_former_urls(&settings, last, id, &members, &aliases) {
+    match find_former_urls(&settings, previous, own_id, &members, &aliases) {
         FormerUrls::Listed(urls) => urls,
-        // A member that was removed has no list.
+        // `All` results only from an empty member list. After the replay, that means that this
+        // member was removed, so there is no stored URL to avoid.
         FormerUrls::All => Vec::new(),
     }
 }
 
-/// The listed URLs of this member that resolve to the same address as a configured one.
-async fn listed_aliases(context: &Context) -> Vec<String> {
+/// Returns this member's URLs in the stored member list that resolve to the same address as a
+/// configured URL.
+async fn resolve_aliases(context: &Context) -> Vec<String> {
     let advertised = context.settings().member.advertise_peer_urls.clone();
     let mut aliases = Vec::new();
-    for listed in own_entry(context).unwrap_or_default().peer_urls {
-        for url in advertised.iter().filter(|it| **it != listed) {
-            if have_same_address(&listed, url).await {
-                aliases.push(listed.clone());
+    for stored in own_entry(context).unwrap_or_default().peer_urls {
+        for url in advertised.iter().filter(|it| **it != stored) {
+            if have_same_address(&stored, url).await {
+                aliases.push(stored.clone());
             }
         }
     }
@@ -111,8 +130,8 @@ pub(super) fn own_entry(context: &Context) -> Option<Member> {
     members.iter().find(|it| it.id == context.identity.member_id).cloned()
 }
 
-pub(super) fn urls_of_others(members: &[Member], own: u64) -> Vec<String> {
-    members.iter().filter(|it| it.id != own).flat_map(|it| it.peer_urls.clone()).collect()
+pub(super) fn urls_of_others(members: &[Member], own_id: u64) -> Vec<String> {
+    members.iter().filter(|it| it.id != own_id).flat_map(|it| it.peer_urls.clone()).collect()
 }
 
 /// Returns the URLs of the other members that are in the stored member list, but not in the
@@ -121,41 +140,46 @@ fn unconfigured_urls(context: &Context) -> Vec<String> {
     let settings = context.settings();
     let members = context.replica.status.members();
     let stored = urls_of_others(&members, context.identity.member_id);
+    // With `FormerUrls::All`, this test passes every URL that the settings do not contain.
     stored
         .into_iter()
         .filter(|url| may_lead_to_original_cluster(url, &FormerUrls::All, &settings))
         .collect()
 }
 
-/// Waits up to 3 s for a call that arrives at one of the URLs `own`, or that comes from a member at
-/// one of the URLs `others`. Returns whether such a call arrived, which shows that this directory
-/// is not a copy.
-///
-/// After a restart of all members, the other members may be waiting for a call too. So this
-/// function also calls the RPC `Meet` at their URLs, which has no effect on a member that is not
-/// waiting.
-pub(super) async fn is_called(calls: &LatestCall, own: &[String], others: &[String]) -> bool {
-    let mut probes = JoinSet::new();
-    for url in others {
+/// Waits up to 3 s for a call that arrives at one of `own_urls`, or that comes from a member at one
+/// of `other_urls`. Returns whether such a call arrived, which shows that this directory is not a
+/// copy.
+pub(super) async fn wait_for_confirming_call(
+    latest_call: &LatestCall,
+    own_urls: &[String],
+    other_urls: &[String],
+) -> bool {
+    // After a restart of all members, the others may be waiting for a call too, so this member
+    // calls them. That has no effect on a member that is not waiting. The responses are not needed,
+    // and unfinished calls are cancelled on return.
+    let mut outgoing_calls = JoinSet::new();
+    for url in other_urls {
         let url = url.clone();
-        probes.spawn(async move { handshake(&url, Introduction::default()).await });
+        outgoing_calls.spawn(async move { handshake(&url, Introduction::default()).await });
     }
-    timeout(RESPONSE_TIMEOUT, calls.wait_for(own, others)).await.is_ok()
+    timeout(RESPONSE_TIMEOUT, latest_call.wait_for(own_urls, other_urls)).await.is_ok()
 }
 
-/// Waits until [`is_called`] confirms that this directory is in its original place, and then allows
-/// connections to the other members. This is needed if no peer URL is configured.
-pub(crate) async fn confirm_place(context: Arc<Context>, calls: LatestCall) {
-    let own = || {
-        let listed = own_entry(&context).unwrap_or_default().peer_urls;
-        [listed, context.settings().member.advertise_peer_urls.clone()].concat()
+/// Waits until a call confirms that this directory is not a copy, and then allows connections to
+/// the other members. This is needed if no peer URL is configured.
+pub(crate) async fn confirm_place(context: Arc<Context>, latest_call: LatestCall) {
+    let own_urls = || {
+        let stored = own_entry(&context).unwrap_or_default().peer_urls;
+        [stored, context.settings().member.advertise_peer_urls.clone()].concat()
     };
-    let mut questions = JoinSet::new();
-    while !is_called(&calls, &own(), &unconfigured_urls(&context)).await {
-        // Nobody calls a member that was removed, so this member asks whether it was removed.
-        questions.shutdown().await;
+    let mut removal_checks = JoinSet::new();
+    while !wait_for_confirming_call(&latest_call, &own_urls(), &unconfigured_urls(&context)).await {
+        // Nobody calls a member that was removed, so this member asks whether it was removed. The
+        // new checks replace any that are left from the previous round.
+        removal_checks.shutdown().await;
         for url in unconfigured_urls(&context) {
-            questions.spawn(ask_if_removed(Arc::clone(&context), url));
+            removal_checks.spawn(ask_if_removed(Arc::clone(&context), url));
         }
     }
     context.peers.set_unconfirmed(false);

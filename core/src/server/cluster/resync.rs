@@ -26,7 +26,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::block_check;
-use super::relocation::{is_called, snapshot_sources, urls_of_others};
+use super::relocation::{snapshot_sources, urls_of_others, wait_for_confirming_call};
 use super::transfer::{FetchError, fetch, report_damage};
 use crate::api::Context;
 use crate::api::transport::{UNCONFIRMED, may_lead_to_original_cluster};
@@ -389,7 +389,7 @@ pub(super) async fn fetch_at_start(
 ) -> Result<(), FetchError> {
     let Opening { settings, calls, .. } = opening;
     let own_urls = &settings.member.advertise_peer_urls;
-    if settings.has_stored_peer_urls() && !is_called(calls, own_urls, urls).await {
+    if settings.has_stored_peer_urls() && !wait_for_confirming_call(calls, own_urls, urls).await {
         return Err(FetchError::transfer(UNCONFIRMED));
     }
     fetch_from_any_url(settings, urls, request, applied_min).await

@@ -230,7 +230,7 @@ impl Scanner {
     /// Builds the report from the result of a scan, and adds the current writes and watchers.
     fn build_report(&self, scanned: &Scanned, took: Duration) -> UsageReport {
         let mut activity =
-            Activity::new(scanned, self.context.usage.writes(), clock::monotonic_ms());
+            Activity::new(scanned, self.context.usage.write_sample(), clock::monotonic_ms());
         for worker in &self.workers {
             worker.watching.visit_starts(|key| activity.add_watcher(key));
         }

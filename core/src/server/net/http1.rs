@@ -58,9 +58,8 @@ impl Http1 {
     pub(super) fn new(stream: Connection, http_worker: Arc<Worker>, remote: Arc<Remote>) -> Self {
         let budget = &http_worker.context.admission.memory;
         let socket_memory = budget.common_share(Held::Sockets);
-        let receive_buffer = stream
-            .tcp_socket()
-            .and_then(|socket| ReceiveBuffer::limit(&socket, socket_memory).ok());
+        let receive_buffer =
+            stream.tcp_socket().and_then(|socket| ReceiveBuffer::new(&socket, socket_memory).ok());
         let stream = BoundedWrites::new(stream, &http_worker.context, &remote);
         let response_memory = budget.share(Held::Buffers, &remote.connection.client.memory);
         let shared = Arc::new(Shared {

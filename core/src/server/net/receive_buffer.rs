@@ -41,7 +41,8 @@ const SOCK_RCVBUF_LOCK: u32 = 2;
 pub(super) fn start_small(listener: &SockRef<'_>) -> io::Result<()> {
     set_size(listener, RECEIVE_BUFFER_BYTES)?;
     // Since Linux 7.1, the size also clamps the window. The handshake would then choose a window
-    // scale of 0, which limits a connection to 64 KiB for each round trip.
+    // scale of 0, which limits a connection to 64 KiB for each round trip. The value 0 removes
+    // the clamp.
     set_option(listener, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, 0)
 }
 
@@ -65,7 +66,7 @@ pub(super) struct ReceiveBuffer {
 impl ReceiveBuffer {
     /// Makes the buffer of `socket` small. `memory` is an empty share of the budget for sockets.
     /// Fails on kernels that [`set_size`] does not support.
-    pub(super) fn limit(socket: &SockRef<'_>, memory: Share) -> io::Result<Self> {
+    pub(super) fn new(socket: &SockRef<'_>, memory: Share) -> io::Result<Self> {
         // The buffer may have grown during the TLS handshake.
         set_size(socket, RECEIVE_BUFFER_BYTES)?;
         Ok(Self { memory, has_only_short_requests: true, is_autotuning_paused: false })
@@ -202,7 +203,7 @@ mod tests {
         let (stream, _address) = listener.accept().unwrap();
         let socket = SockRef::from(&stream);
         let mut others = Budget::new(1 << 30).common_share(Held::Sockets);
-        let mut buffer = ReceiveBuffer::limit(&socket, others.another()).unwrap();
+        let mut buffer = ReceiveBuffer::new(&socket, others.another()).unwrap();
         let mut receive = |len: usize| {
             std::thread::scope(|threads| {
                 threads.spawn(|| (&client).write_all(&vec![0; len]).unwrap());

@@ -98,6 +98,7 @@ impl UsageScan {
                 next = Next::Event(event.at);
                 return Ok(ControlFlow::Break(()));
             }
+            // `ended` is the version that the event has replaced or deleted, if there was one.
             if !event.ended.is_empty() {
                 let damaged = || codec::damaged_row(Column::Events, &encode_position(event.at));
                 let ended = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
@@ -173,15 +174,15 @@ pub fn scan_prefix(
     let range = KeyRange::with_prefix(prefix.clone());
     let mut cursor = reads.scan(Column::Latest, prefix, range.end().map(Bytes::as_ref))?;
     let mut sum = Amount::ZERO;
-    let mut read = 0;
+    let mut slice_bytes = 0;
     while let Some((key, row)) = cursor.row() {
         sum += Amount::of_row(codec::row_of_latest(key, row)?);
-        read += key.len() + row.len() + ROW_BYTES;
-        if read >= SLICE_BYTES {
+        slice_bytes += key.len() + row.len() + ROW_BYTES;
+        if slice_bytes >= SLICE_BYTES {
             if !should_continue() {
                 return Ok(None);
             }
-            read = 0;
+            slice_bytes = 0;
         }
         cursor.advance()?;
     }

@@ -4,6 +4,8 @@
 
 mod addresses;
 pub(super) mod advice;
+mod advice_cluster;
+mod advice_retention;
 pub(super) mod first_start;
 pub(super) mod invalid;
 pub(super) mod rules;

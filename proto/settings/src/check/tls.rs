@@ -268,7 +268,7 @@ pub(super) fn protocol_errors(fields: &Fields, settings: &Settings) -> Vec<Confi
     }
     if !tls.cipher_suites.iter().any(is_usable) {
         let reason = "core can use none of these suites";
-        return vec![fields.cipher_suites.finding(reason, ciphers::REMEDY)];
+        return vec![fields.cipher_suites.finding(reason, ciphers::SUITES_REMEDY)];
     }
     Vec::new()
 }

@@ -47,7 +47,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Rc<Node>>, Malformed> {
 }
 
 /// etcd accepts a comment directly after a quote or a bracket, as in `name: 'a'# first`. The parser
-/// does not, so this inserts a space wherever it reports one.
+/// does not, so this inserts a space before each comment that the parser rejects for that reason.
 fn with_spaced_comments(text: &str) -> String {
     let mut text = text.to_owned();
     for _ in 0..TIGHT_COMMENTS_MAX {
@@ -74,11 +74,12 @@ impl<'t> Builder<'t> {
         let Some((event, line)) = self.next_event()? else { return Ok(None) };
         let malformed = |reason: &str| Malformed { line, reason: reason.to_owned() };
         if depth > DEPTH_MAX {
-            return Err(malformed("it has more than 16 levels"));
+            return Err(malformed(&format!("it has more than {DEPTH_MAX} levels")));
         }
         let bytes_before = self.bytes;
         let (value, anchor) = match event {
             Event::Alias { anchor_id, .. } => {
+                // An anchor is recorded when its node ends, so it is missing inside that node.
                 let anchored = self.anchors.get(&anchor_id).cloned();
                 let (node, bytes) =
                     anchored.ok_or_else(|| malformed("an alias contains itself"))?;

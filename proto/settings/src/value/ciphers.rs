@@ -61,7 +61,7 @@ const WEAK: [&str; 16] = [
 ];
 
 /// What to write in place of a list that cannot be used.
-pub(crate) const REMEDY: &str =
+pub(crate) const SUITES_REMEDY: &str =
     "list suites with ECDHE and GCM or CHACHA20, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
 
 /// A comma-separated list, which may be empty.
@@ -77,6 +77,6 @@ fn suite(name: &str) -> Parsed<CipherSuite> {
     } else if let Some(weak) = WEAK.into_iter().find(|it| *it == name) {
         Ok(CipherSuite::Weak(weak))
     } else {
-        Err(refusal("not a list of Go's names of cipher suites", REMEDY))
+        Err(refusal("not a list of Go's names of cipher suites", SUITES_REMEDY))
     }
 }

@@ -131,7 +131,7 @@ fn spawn(
         disk,
         compaction,
         warnings,
-        core_settings: settings_findings,
+        core_settings_warnings: settings_findings,
         scaling: scaling_findings,
         pod,
         backup: backups.state.clone(),

@@ -15,7 +15,7 @@ use crate::report::quotas;
 use crate::report::rows::{
     Level, Row, Section, format_reading, level_and_word, sections, staleness_note,
 };
-use crate::report::traffic::{Bar, Table, events, members, tables};
+use crate::report::traffic::{Bar, Table, call_tables, events, members};
 use crate::report::usage;
 
 pub(super) const STYLE: &str = include_str!("page.css");
@@ -54,7 +54,7 @@ pub(super) fn render(report: &Report) -> String {
     write_tables(&mut page, "recent", events(report));
     write_tables(&mut page, "prefixes", report.usage.as_ref().map(usage::table));
     columns(&mut page, report);
-    write_tables(&mut page, "traffic", other_quotas.into_iter().chain(tables(report)));
+    write_tables(&mut page, "traffic", other_quotas.into_iter().chain(call_tables(report)));
     checks(&mut page, &report.checks);
     page.raw("</main>").raw(FOOTER).raw("</div><script>").raw(SCRIPT);
     page.raw("</script></body></html>\n");

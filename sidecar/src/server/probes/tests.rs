@@ -41,7 +41,7 @@ fn state(response: Option<ObserveResponse>) -> AppState {
         .1,
         compaction: watch::channel(CompactionState::default()).1,
         warnings: watch::channel(Arc::from([])).1,
-        core_settings: watch::channel(Arc::from([])).1,
+        core_settings_warnings: watch::channel(Arc::from([])).1,
         pod: watch::channel(crate::kubernetes::pod::PodState::default()).1,
         scaling: watch::channel(Arc::from([])).1,
         backup: watch::channel(crate::backup::BackupState::default()).1,

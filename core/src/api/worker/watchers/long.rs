@@ -6,7 +6,7 @@
 //! * [`Measuring`] reads them once for all watchers, to find the length of each watcher's message.
 //! * They are read again for each watcher while its client receives the message, but only from the
 //!   watcher's first event to its last. A watcher that accepts fragments gets a message for each
-//!   slice ([`Fragments`]), and any other watcher gets one message ([`whole`]).
+//!   slice ([`Fragments`]), and any other watcher gets one message ([`single_response`]).
 //!
 //! If a watcher gets only a few of the events, the first read keeps them in memory. They need no
 //! second read, and can share a response with the watcher's other revisions.
@@ -43,7 +43,7 @@ pub(super) struct Measuring {
     registry: Registry,
     tallies: HashMap<GroupId, Tally>,
     /// The bytes that are still available for keeping events in memory. All groups share them.
-    space: usize,
+    spare_bytes: usize,
     events: LongEvents,
 }
 
@@ -74,16 +74,16 @@ impl Tally {
         }
     }
 
-    /// Counts an event, and keeps it if it fits into `space`. If it does not fit, the group drops
-    /// all events that it has kept, and returns their bytes to `space`.
-    fn add(&mut self, event: &Event, prev_kv: bool, space: &mut usize) {
+    /// Counts an event, and keeps it if it fits into `spare_bytes`. If it does not fit, the group
+    /// drops all events that it has kept, and returns their bytes to `spare_bytes`.
+    fn add(&mut self, event: &Event, prev_kv: bool, spare_bytes: &mut usize) {
         let len = encode::event_field_len(event, prev_kv);
-        if len > *space && self.kept.is_some() {
+        if len > *spare_bytes && self.kept.is_some() {
             self.kept = None;
-            *space += self.total_bytes;
+            *spare_bytes += self.total_bytes;
         }
         if let Some(kept) = &mut self.kept {
-            *space -= len;
+            *spare_bytes -= len;
             encode::push(kept, event, prev_kv);
         }
         self.total_bytes += len;
@@ -120,7 +120,7 @@ impl Measuring {
             registry.add(spec, *id);
         }
         let watchers = watchers.into_iter().map(|(_, id)| id).collect();
-        Self { watchers, registry, tallies: HashMap::new(), space: BATCH_BYTES_MAX, events }
+        Self { watchers, registry, tallies: HashMap::new(), spare_bytes: BATCH_BYTES_MAX, events }
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -129,7 +129,7 @@ impl Measuring {
 
     /// Reads a slice, and adds its events to the tallies of the groups that want them.
     pub(super) fn step(&mut self) -> Result<Step, Unreadable> {
-        let Self { registry, tallies, space, events, .. } = self;
+        let Self { registry, tallies, spare_bytes, events, .. } = self;
         let mut groups = Vec::new();
         let slice = events.read(SLICE_BYTES, &mut |event| {
             registry.find(event.key, &mut groups);
@@ -142,14 +142,15 @@ impl Measuring {
                     && spec.wants(event.is_delete())
                 {
                     let tally = tallies.entry(*id).or_insert_with(|| Tally::new(event.at));
-                    tally.add(event, spec.prev_kv, space);
+                    tally.add(event, spec.prev_kv, spare_bytes);
                 }
             }
         }
         Ok(if events.has_more() { Step::MoreSlices } else { Step::Finished })
     }
 
-    /// Returns the result for each group of watchers. Call this after the last slice.
+    /// Returns the result for each group of watchers. Call this after the last slice. A group
+    /// keeps its events only if `memory`'s budget has room for them.
     pub(super) fn finish(&mut self, memory: &Share) -> Vec<Measured> {
         let mut measured = Vec::new();
         for (id, Tally { total_bytes, longest_event_bytes, count, first, last, kept }) in
@@ -177,7 +178,7 @@ impl Measuring {
 }
 
 /// A response whose events are read while it is sent.
-pub(super) fn whole(
+pub(super) fn single_response(
     header: pb::ResponseHeader,
     watch_id: i64,
     group: &Measured,
@@ -264,7 +265,8 @@ impl Fragments {
             if is_part {
                 return Ok((response, Some(self)));
             }
-            let _watcher_is_gone = self.completed.send(());
+            // Sending fails only if nobody waits for the signal any longer.
+            let _unheard = self.completed.send(());
             return Ok((response, None));
         }
         // The events have ended before they reached the length that was measured.

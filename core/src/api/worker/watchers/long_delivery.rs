@@ -91,7 +91,9 @@ impl Inner {
         let count = usize::try_from(group.count).unwrap_or_default();
         let memory = owner.stream_client.memory.another();
         if !owner.accepts_fragments {
-            owner.outbox.push_events(long::whole(header, owner.watch_id, group, memory), count);
+            owner
+                .outbox
+                .push_events(long::single_response(header, owner.watch_id, group, memory), count);
             return;
         }
         let (completed, outcome) = oneshot::channel();

@@ -24,6 +24,8 @@ use crate::store::{Applied, Batch, Column, Rows, Store};
 /// A group ends at [`KEYS_MAX`] changes, or when their bbolt pages add up to this size. A change
 /// keeps its whole page in memory until its group is converted into mutations.
 const GROUP_BYTES: usize = 4 << 20;
+/// The value of [`Import::events_from`] with which no revision keeps its events.
+const NO_EVENTS: i64 = i64::MAX;
 
 /// Imports the database `bolt`, whose summary is `contents`. If `keeps_history` is false, the store
 /// is compacted to its newest revision. `progress` is called with the bytes of the changes imported
@@ -36,12 +38,14 @@ pub fn import(
     progress: &dyn Fn(u64),
 ) -> Result<(), Fault> {
     store.initialise(&mut Batch::default())?;
+    let events_from = if keeps_history { contents.compacted } else { NO_EVENTS };
+    let compacted = if keeps_history { contents.compacted } else { contents.revision };
     std::thread::scope(|threads| {
         let mut import = Import {
             bolt,
             contents,
             store,
-            events_from: if keeps_history { contents.compacted } else { i64::MAX },
+            events_from,
             totals: Totals::default(),
             batch: Batch::default(),
             threads,
@@ -49,23 +53,23 @@ pub fn import(
             spare_batch: Batch::default(),
         };
         import.write_changes(progress)?;
-        import.finish(if keeps_history { contents.compacted } else { contents.revision })
+        import.finish(compacted)
     })
 }
 
-struct Import<'i, 'e> {
-    bolt: &'i Bolt<'i>,
-    contents: &'i Contents,
-    store: &'i Store,
+struct Import<'scope, 'env> {
+    bolt: &'scope Bolt<'scope>,
+    contents: &'scope Contents,
+    store: &'scope Store,
     /// The first revision whose history is kept. Of earlier revisions, only the versions that are
     /// still live are kept.
     events_from: i64,
     totals: Totals,
     batch: Batch,
-    threads: &'i Scope<'i, 'e>,
+    threads: &'scope Scope<'scope, 'env>,
     /// The thread that writes the previous group while the next group is read. It returns its
     /// emptied batch for reuse.
-    write_thread: Option<ScopedJoinHandle<'i, Result<Batch, Fault>>>,
+    write_thread: Option<ScopedJoinHandle<'scope, Result<Batch, Fault>>>,
     /// A batch whose memory is used again.
     spare_batch: Batch,
 }
@@ -120,23 +124,39 @@ impl Import<'_, '_> {
                 // No change of the group reads an earlier one, so the overlay need not grow.
                 overlay = Overlay::new(&rows);
             }
-            // A compaction keeps the events of its own revision, but the versions that they ended
-            // count as compacted. That is why this is `<=`, whereas `add_to_batch` uses `<`.
-            let is_compacted = change.at.main <= self.events_from;
-            for mutation in self.apply_change(&mut overlay, change)? {
-                self.add_to_batch(&mutation);
-            }
-            if is_compacted {
-                self.totals.forget(self.totals.dead);
-            }
+            self.import_change(&mut overlay, change)?;
         }
+        self.start_write()
+    }
 
+    /// Applies one change, and adds its mutations to the batch.
+    fn import_change(
+        &mut self,
+        overlay: &mut Overlay<'_, Rows<'_>>,
+        change: Change,
+    ) -> Result<(), Fault> {
+        // A compaction at a revision keeps the events of that revision, but not the versions that
+        // they have ended. So this test includes `events_from`, and those in `add_to_batch` do not.
+        let is_ended_version_compacted = change.at.main <= self.events_from;
+        for mutation in self.apply_change(overlay, change)? {
+            self.add_to_batch(&mutation);
+        }
+        if is_ended_version_compacted {
+            // Every version that has ended so far counts as compacted.
+            self.totals.forget(self.totals.dead);
+        }
+        Ok(())
+    }
+
+    /// Waits for the previous write, and then starts a thread that writes the current batch.
+    fn start_write(&mut self) -> Result<(), Fault> {
+        let store = self.store;
         self.wait_for_write()?;
         let empty_batch = std::mem::take(&mut self.spare_batch);
         let mut batch = std::mem::replace(&mut self.batch, empty_batch);
         let thread = Builder::new().spawn_scoped(self.threads, move || {
-            // The batch is not sorted, because the rows already ascend in every column that is
-            // keyed by revision.
+            // `Batch::sort` would make the write cheaper for unordered rows. It is not called,
+            // because the rows already ascend in every column that is keyed by revision.
             store.engine().write(&batch)?;
             batch.clear();
             Ok(batch)
@@ -185,12 +205,13 @@ impl Import<'_, '_> {
     fn add_to_batch(&mut self, mutation: &Mutation) {
         match mutation {
             Mutation::LogEvent(event) if event.at.main < self.events_from => {
-                // The event is not kept, so the large value of the version that it replaced is not
-                // needed either.
+                // The event is not kept, so the version that it replaced is not needed either. If
+                // that version's value is large, it lies apart in its own row, which is deleted.
                 if let Some(ended) = event.ended.as_ref().filter(|it| it.fields().apart.is_some()) {
                     self.batch.delete(Column::Values, &[&encode_position(ended.modified)]);
                 }
             }
+            // The record that a key was created or deleted is history too.
             Mutation::LogBirth { at, .. } if at.main < self.events_from => {}
             // As in etcd, a key whose lease is gone stays, and is attached to nothing.
             Mutation::Attach { lease, .. } | Mutation::Detach { lease, .. }

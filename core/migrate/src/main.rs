@@ -2,8 +2,8 @@
 //! (docs/reference/metastore-migrate.md). The operator runs a series of steps on each host.
 //!
 //! For each step, [`steps`] gathers facts from [`host`] and [`cluster`], lets the pure functions of
-//! [`rules`] decide, and performs the resulting actions. It also contains the commands that are not
-//! part of that series.
+//! [`rules`] decide, and performs the resulting actions. [`steps`] also contains the commands that
+//! are not part of that series.
 
 mod arguments;
 mod cluster;
@@ -63,7 +63,7 @@ fn execute(command: Command) -> Result<()> {
         Command::Kubeadm(Kubeadm::ChangeImage { image }) => kubeadm::change_image(&image),
         Command::LeaveDropIn => drop_in::leave(),
         Command::CheckPurge => purge::check(),
-        Command::ScriptCommand(part) => execute_part(part),
+        Command::ScriptCommand(command) => execute_for_script(command),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(
@@ -78,8 +78,9 @@ fn execute(command: Command) -> Result<()> {
     }
 }
 
-fn execute_part(part: ScriptCommand) -> Result<()> {
-    match part {
+/// Runs a command for scripts. Each of these commands performs one part of a migration.
+fn execute_for_script(command: ScriptCommand) -> Result<()> {
+    match command {
         ScriptCommand::DataDir { unit } => parts::data_dir(&unit),
         ScriptCommand::CheckEtcd { unit, alone } => parts::check_etcd(unit.route(), alone),
         ScriptCommand::CheckMetastore => parts::check_metastore(),

@@ -66,7 +66,7 @@ impl SourceArguments {
             identity_file,
             skip_hash_check: self.skip_hash_check,
             wal_dir: None,
-            command: Command::Line { before: words_before, rest: words_after },
+            command: Command::Line { words_before, words_after },
         })
     }
 }

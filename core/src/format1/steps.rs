@@ -20,7 +20,7 @@ use metastore_settings::Settings;
 
 use super::databases;
 use super::entries::OldLog;
-use super::rows::{self, OldRows};
+use super::rows::{FORMAT as OLD_FORMAT, OldRows};
 use super::space::{Sizes, Space, directory_bytes};
 use crate::clock::monotonic_ms;
 use crate::disk::ballast::Ballast;
@@ -39,7 +39,7 @@ const CACHE_BYTES: usize = 8 << 20;
 /// after its commit point. `format` is the format that `IDENTITY` records.
 pub fn is_due(data_dir: &Path, format: u32) -> bool {
     let stage = Stage::of(data_dir, Name::Migration);
-    format == rows::FORMAT || (format == FORMAT && is_left_by_migration(&stage))
+    format == OLD_FORMAT || (format == FORMAT && is_left_by_migration(&stage))
 }
 
 /// Whether a migration has written `stage` completely, and has not removed it yet. The directory
@@ -64,7 +64,7 @@ pub fn migrate(
 ) -> Result<(), Fault> {
     let stage = directory.stage(Name::Migration);
     let old_identity =
-        identity_of_any_format(directory.path())?.filter(|it| it.format == rows::FORMAT);
+        identity_of_any_format(directory.path())?.filter(|it| it.format == OLD_FORMAT);
     if let Some(identity) = old_identity {
         let began_ms = monotonic_ms();
         stage.refuse_foreign()?;
@@ -118,6 +118,7 @@ fn write_new(
         "core migrates the data from storage format 1"
     );
     let mut progress = Progress::begin(status, total);
+    // The steps are in a closure so that a full disk in any of them is reported in the same way.
     let write = || {
         stage.create()?;
         let base = LogPosition { index: applied.index, term: applied.term };
@@ -133,7 +134,8 @@ fn write_new(
             unapplied.bytes,
             &mut progress,
         )?;
-        // This call creates the file `VOLUME`, which format 1 did not have.
+        // Asking for the directory's incarnation, a random number that identifies it, creates the
+        // file `VOLUME`, which format 1 did not have.
         directory.ensure_incarnation()?;
         stage.record(Name::Complete).mark()
     };
@@ -172,16 +174,21 @@ pub(super) struct Progress<'b> {
 
 impl<'b> Progress<'b> {
     fn begin(status: &'b MemberStatus, total: u64) -> Self {
+        // The status has one counter of progress, which the replay of the log uses too.
         status.set_replay(0, total);
         status.update(|state| state.phase = Phase::Migrating);
         Self { status, total, logged_at: monotonic_ms() }
     }
 
-    fn report(&mut self, rows: u64) {
-        self.status.set_replay(rows, self.total);
+    fn report(&mut self, converted_rows: u64) {
+        self.status.set_replay(converted_rows, self.total);
         if monotonic_ms() - self.logged_at >= LOG_INTERVAL_MS {
             self.logged_at = monotonic_ms();
-            tracing::info!(rows, total = self.total, "the migration of the data is in progress");
+            tracing::info!(
+                rows = converted_rows,
+                total = self.total,
+                "the migration of the data is in progress"
+            );
         }
     }
 }

@@ -69,7 +69,7 @@ pub(super) fn start(
     let (worker, worker_receiver) = oneshot::channel::<Arc<Worker>>();
     let thread_service = service.clone();
     let settings = settings.clone();
-    let serving_threads = serving::threads(settings.listen.serving_threads);
+    let serving_threads = serving::grpc_thread_count(settings.listen.serving_threads);
     let threads = (serving_threads / SERVING_THREADS_PER_PEER_THREAD).min(THREADS_MAX);
     spawn_serving_on_threads("peers".to_owned(), threads, BLOCKING_THREADS, move |runtime| {
         runtime.block_on(async {

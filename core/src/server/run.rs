@@ -77,7 +77,7 @@ async fn start_and_serve(
     let status = Arc::new(MemberStatus::new());
     let limits = limits::Limits::raise_and_read(settings)?;
     let connections_max =
-        limits.connections_max(serving::threads(settings.listen.serving_threads))?;
+        limits.connections_max(serving::grpc_thread_count(settings.listen.serving_threads))?;
     report_limits(&status, &limits, settings, warnings);
     // The thread `trim` starts now, and gets the budget once the member is running.
     let memory_budget = Arc::new(OnceLock::new());
@@ -256,7 +256,7 @@ async fn serve_until_end(
         Some(fault) = faults.recv() => return Err(fault),
         _ = stop.recv() => End::Stopped,
         // The member must install a snapshot, or was removed from the cluster.
-        end = leaving::due(context) => end?,
+        end = leaving::when_must_end(context) => end?,
         // A recovery was requested, and the majority is lost.
         requested = recover::request_when_due(context) => requested.map(|()| End::Restart)?,
     };

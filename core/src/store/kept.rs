@@ -91,6 +91,7 @@ impl Readers {
             std::thread::sleep(POLL_INTERVAL);
         }
         previous.is_over.store(true, Ordering::Release);
+        // With a timeout of zero there was no wait, so no client has delayed anything.
         if has_readers() && !timeout.is_zero() {
             tracing::warn!(
                 waited_s = since.elapsed().as_secs(),

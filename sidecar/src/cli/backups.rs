@@ -92,7 +92,7 @@ fn describe_cluster(archive: &Archive) -> Result<Cluster> {
         backups.push(backup);
     }
 
-    let catalog = catalog.with_backups(|name| intact.binary_search(name).is_ok());
+    let catalog = catalog.filter_backups(|name| intact.binary_search(name).is_ok());
     let restorable = |span: Span| Restorable {
         from: shown_time(span.first_ms),
         to: shown_time(span.last_ms),

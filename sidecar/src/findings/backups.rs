@@ -9,16 +9,16 @@ use super::{Facts, Finding, Kind, Severity};
 use crate::backup::BackupState;
 use crate::backup::state::{Ahead, BackupStep};
 
-/// A failure to store the log remains a notice for at least this long, because the entries are
-/// stored after a short outage.
+/// A failure to store the log remains a notice for at least this long, because a short outage
+/// loses nothing: the entries are stored when it ends.
 const LOG_OUTAGE_MAX: Duration = Duration::from_secs(60);
 
-const FAILING: &str = "A restore would lose the writes that are not stored. Check the object store, \
+const FAILING_ADVICE: &str = "A restore would lose the writes that are not stored. Check the object store, \
     the credentials and the log of each sidecar, and then run: metastore-sidecar backup.";
-const NOT_DELETED: &str = "No backup is lost, but the object store grows. If it refuses deletions, and \
+const NOT_DELETED_ADVICE: &str = "No backup is lost, but the object store grows. If it refuses deletions, and \
     you do not forbid them on purpose, check the credentials.";
-const DAMAGED: &str = "Do not rely on that backup. Wait for a full one, and verify it.";
-const HISTORY: &str = "List the timelines with: metastore-sidecar backups.";
+const DAMAGED_ADVICE: &str = "Do not rely on that backup. Wait for a full one, and verify it.";
+const HISTORY_ADVICE: &str = "List the timelines with: metastore-sidecar backups.";
 
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let state = facts.backup;
@@ -28,13 +28,14 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     for (step, why) in &state.failures {
         let is_problem = is_overdue(state, *step, now_ms);
-        let advice = if *step == BackupStep::Retention { NOT_DELETED } else { FAILING };
+        let advice =
+            if *step == BackupStep::Retention { NOT_DELETED_ADVICE } else { FAILING_ADVICE };
         let finding = failing(format!("{}: {why}", step.failure()), advice);
         let level = if is_problem { Severity::Warning } else { Severity::Notice };
         found.push(finding.about(facts.own_name()).at(level));
     }
     if let Some(age) = state.age_if_late(now_ms) {
-        found.push(failing(format!("the last backup is {} old", duration(age)), FAILING));
+        found.push(failing(format!("the last backup is {} old", duration(age)), FAILING_ADVICE));
     }
     if let Some(Damage { found_ms, has_full_backup }) = state.damage {
         let next = if has_full_backup {
@@ -43,7 +44,10 @@ pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
             "a full backup is due"
         };
         let at = shown_time(found_ms);
-        found.push(failing(format!("verify has found a damaged backup at {at}; {next}"), DAMAGED));
+        found.push(failing(
+            format!("verify has found a damaged backup at {at}; {next}"),
+            DAMAGED_ADVICE,
+        ));
     }
     found.extend(of_history(state));
     found
@@ -67,17 +71,19 @@ fn is_overdue(state: &BackupState, step: BackupStep, now_ms: i64) -> bool {
     }
 }
 
-/// Notices that the object store contains writes that this member lacks, or that another cluster
-/// writes to the same prefix.
+/// Returns a notice if the object store contains writes that this member lacks, and one if another
+/// cluster writes to the same prefix.
 fn of_history(state: &BackupState) -> impl Iterator<Item = Finding> {
-    let shared = state.shared_id.map(|cluster| {
+    let store_is_ahead = state.ahead.as_ref().map(Ahead::warning);
+    let prefix_is_shared = state.shared_id.map(|cluster| {
         format!(
             "another cluster with the id {} writes to the same METASTORE_BACKUP_URL, so a restore \
              must name a timeline and no old backup is deleted: give each cluster its own prefix",
             id(cluster)
         )
     });
-    state.ahead.as_ref().map(Ahead::warning).into_iter().chain(shared).map(|evidence| {
-        Finding::new(Kind::BackupHistory, "Backups differ", evidence, HISTORY).at(Severity::Notice)
+    store_is_ahead.into_iter().chain(prefix_is_shared).map(|evidence| {
+        Finding::new(Kind::BackupHistory, "Backups differ", evidence, HISTORY_ADVICE)
+            .at(Severity::Notice)
     })
 }

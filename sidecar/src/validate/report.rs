@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use metastore_settings::{
-    Finding, Process, Review, Settings, Variable, Warning, misses_unit_settings,
+    Finding, Process, Review, Settings, Variable, Warning, runs_without_unit_settings,
 };
 use tokio::time::{Instant, sleep};
 
@@ -32,7 +32,7 @@ pub async fn report(review: Review) -> Report {
     // If the host has a settings file for the systemd units but this process was given no settings,
     // a check of the defaults would mislead. For example, it would report the default port as
     // occupied, although the units' own core holds it.
-    let machine = if misses_unit_settings(settings) {
+    let machine = if runs_without_unit_settings(settings) {
         MachineFindings::default()
     } else {
         machine::check(settings).await
@@ -54,8 +54,8 @@ pub(super) fn combine(review: Review, machine: MachineFindings, core: CoreState)
         errors.extend(machine.errors.into_iter().filter(has_valid_variable));
     }
 
-    // Drop a warning that an error repeats. The check of the machine raises a warning to an error
-    // if core would create an empty store.
+    // If core would create an empty store, the check of the machine repeats a warning about the
+    // settings as an error. Only the error is kept.
     warnings.retain(|it| !it.is_among(&errors));
     warnings.extend(machine.warnings.into_iter().filter(has_valid_variable));
     warnings.extend(core.warning(&settings));
@@ -67,9 +67,9 @@ pub(super) fn combine(review: Review, machine: MachineFindings, core: CoreState)
 pub async fn at_start(settings: &Settings) -> Result<Vec<Warning>, Vec<Finding>> {
     let MachineFindings { errors, warnings, .. } = machine::check(settings).await;
     if !errors.is_empty()
-        && let Err(core) = wait_for_core(settings).await
+        && let Err(absent_core) = wait_for_core(settings).await
     {
-        return Err(errors.into_iter().chain(core.warning(settings)).collect());
+        return Err(errors.into_iter().chain(absent_core.warning(settings)).collect());
     }
     Ok(warnings)
 }

@@ -38,17 +38,19 @@ enum Owner {
 }
 
 /// Probes the peer URLs of `members` in parallel. `services` are the settings of this host's etcd
-/// and metastore, which provide the peer certificates.
+/// and metastore, which provide the peer certificates. Returns each member's name, and what was
+/// seen at its URLs.
 pub(crate) fn look_at_members(members: &[&Member], services: &[&Service]) -> Vec<Other> {
-    let look = |member: &Member| {
-        let all: Vec<_> =
+    let look_at = |member: &Member| {
+        let responses: Vec<_> =
             member.peer_urls.iter().map(|url| probe(url, services, Owner::OtherHost)).collect();
-        Other { name: member.name.clone(), seen: verdict(all) }
+        Other { name: member.name.clone(), seen: verdict(responses) }
     };
-    std::thread::scope(|threads| {
-        let looking: Vec<_> = members.iter().map(|member| threads.spawn(|| look(member))).collect();
-        let joined = looking.into_iter().map(|thread| thread.join());
-        joined.map(|other| other.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    std::thread::scope(|scope| {
+        let threads: Vec<_> =
+            members.iter().map(|member| scope.spawn(|| look_at(member))).collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results.map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
     })
 }
 
@@ -66,7 +68,7 @@ pub(crate) fn look_at_client_ports(member: &Member) -> Seen {
                          a single member does"
                     ));
                 }
-                unknown => return unknown,
+                failed_probe => return failed_probe,
             }
         }
     }
@@ -101,7 +103,7 @@ pub(crate) fn etcd_cluster_ids(members: &[&Member], services: &[&Service]) -> Ve
     members.iter().filter_map(|member| member.peer_urls.iter().find_map(id)).collect()
 }
 
-/// Whether the host of `url` accepts a connection, at `port` if that is given.
+/// Connects to the host of `url`, at `port` if that is given, without identifying the server.
 pub(crate) fn look_at_port(url: &str, port: Option<u16>) -> Seen {
     let mut addresses = match resolve(url) {
         Ok((_parsed, addresses)) => addresses,
@@ -137,11 +139,13 @@ fn connect(addresses: &[SocketAddr]) -> Result<Option<TcpStream>, String> {
             Ok(stream) => return Ok(Some(stream)),
             Err(error) => error,
         };
-        let cause = Some(format!("cannot connect to {address}: {error}"));
+        let cause = format!("cannot connect to {address}: {error}");
         match error.kind() {
             ErrorKind::ConnectionRefused => is_refused = true,
-            ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => unreachable = cause,
-            _ => other_failure = cause,
+            ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => {
+                unreachable = Some(cause);
+            }
+            _ => other_failure = Some(cause),
         }
     }
     match other_failure {

@@ -21,7 +21,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
     let peers = members.iter().filter_map(|member| context.peers.get(member.id));
     let shorten =
         |port: pb::TlsPort| pb::TlsPort { reload_failure: shortened(&port.reload_failure), ..port };
-    let without_levels = pb::MemberFacts {
+    let without_measurements = pb::MemberFacts {
         unready: shortened(&unready_reason(context).unwrap_or_default()),
         tls_ports: tls_ports().into_iter().map(shorten).collect(),
         unix_ms: clock::unix_ms(),
@@ -34,12 +34,14 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         sidecar: Some(sidecar(context)),
         leader_priority: context.settings().leader_priority(),
         majority_round_trip_us: majority_round_trip(context).map(|took| took.as_micros() as u64),
+        // A member whose data differs from the majority's is about to restart to replace it.
         is_stopping: matches!(status.phase(), Phase::Draining | Phase::Faulted)
             || status.state().is_different,
+        // A standby's task `Lag` asks the source for its revision.
         lacks_source: status.is_standby() && context.following.is_failing(Task::Lag),
         ..pb::MemberFacts::default()
     };
-    // The smoothed measurements are added last, so that their lock is held only to read them.
+    // The smoothed measurements (*levels*) come last, so that their lock is held only briefly.
     let levels = context.measured.levels.lock();
     pb::MemberFacts {
         sync_us: levels.sync_us.level(now_ms),
@@ -47,13 +49,13 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
         knows_throttling: levels.throttled_permille.known_level(now_ms).is_some(),
         timed_out_permille: levels.timed_out_permille.level(now_ms),
         lag_ms: levels.lag_ms.level(now_ms),
-        ..without_levels
+        ..without_measurements
     }
 }
 
 /// The round trip in which this member would reach a majority if it were the leader. Returns `None`
-/// if a linked voter has not been measured yet. The current leader is included even if it is about
-/// to stop, because it usually returns.
+/// if a connected voter has not been measured yet. Every connected voter counts, even a leader that
+/// is about to stop, because it usually returns.
 fn majority_round_trip(context: &Context) -> Option<Duration> {
     let voters = context.voter_ids();
     let linked = voters.iter().filter_map(|id| context.peers.get(*id)).filter(|it| it.is_linked());

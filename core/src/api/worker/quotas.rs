@@ -16,7 +16,7 @@ use crate::api::error::RequestError;
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::replica::Reader;
-use crate::replica::prefix_quota::{Reservation, count_for_trial, is_near_trial};
+use crate::replica::prefix_quota::{Reservation, count_for_trial, may_exceed_trial};
 
 /// How long a write waits for proposals in flight that have reserved the last space.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -32,7 +32,11 @@ impl Worker {
     pub(super) fn reserve_in_ample_prefixes(&self, command: &Command) -> Option<Reservation> {
         // `lists` contains the enforced quotas and the trial quotas.
         let lists = self.context.replica.status.quotas.lists();
-        if is_near_trial(&lists, command) { None } else { Reservation::if_ample(&lists, command) }
+        if may_exceed_trial(&lists, command) {
+            None
+        } else {
+            Reservation::if_ample(&lists, command)
+        }
     }
 
     /// Reserves the space for a command, and reads the store if necessary.
@@ -48,7 +52,7 @@ impl Worker {
     ) -> Result<Reservation, RequestError> {
         let member_status = &self.context.replica.status;
         let lists = Arc::clone(&member_status.quotas.lists());
-        if is_near_trial(&lists, command) {
+        if may_exceed_trial(&lists, command) {
             let lists = Arc::clone(&lists);
             let count = move |reader: &_, command: &_| count_for_trial(reader, &lists, command);
             // A trial never fails a write.
@@ -56,6 +60,7 @@ impl Worker {
         }
         let wait_end = Instant::now() + WAIT_MAX;
         let mut pause = Duration::from_millis(1);
+        // If reads need no ReadIndex request, the store contains every acknowledged write.
         let mut is_caught_up = member_status.reads_are_linear();
         loop {
             if let Some(reservation) = Reservation::if_ample(&lists, command) {
@@ -99,6 +104,7 @@ impl Worker {
         }
         let reader = reader.clone();
         let command = command.clone();
+        // These reads share the pool of those that evaluate the comparisons of transactions.
         let pool = &self.context.admission.read_pools.compares;
         let deadline = call.and_then(|it| it.deadline);
         pool.read(deadline, move || Ok(read(&reader, &command)?)).await

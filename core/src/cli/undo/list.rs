@@ -28,6 +28,7 @@ impl Undo {
         let settings = admin_call::required_settings()?;
         let core = RunningCore { socket: &settings.admin.socket, scope };
         let backups = own_backups(&settings, core.state()?.cluster_id);
+        // A time also selects a copy, which is then the store's own backups.
         if self.is_from_copy() {
             return self.list_copy(scope, backups, progress);
         }
@@ -43,13 +44,19 @@ impl Undo {
         own_backups: Option<String>,
         progress: &dyn Fn(Progress),
     ) -> Result<Listing, Fault> {
-        let (source, temporary) = self.source(own_backups)?;
+        let (source, temporary_directory) = self.source(own_backups)?;
         // The times in a copy are taken as exact.
         let time_error_ms = 0;
         let mut bursts = Bursts::new(self.limit as usize, self.include_leased, time_error_ms);
-        let covered =
-            restore::list_deletions(&source, self.since, scope, &mut bursts, temporary, progress)
-                .map_err(|fault| self.with_advice_to_use_from(fault))?;
+        let covered = restore::list_deletions(
+            &source,
+            self.since,
+            scope,
+            &mut bursts,
+            temporary_directory,
+            progress,
+        )
+        .map_err(|fault| self.with_advice_to_use_from(fault))?;
         warn(NAME, &covered.warnings);
         let command = |revision| self.undo_line(Some(&source.location), revision);
         Ok(Listing::new(&scope.prefix, &covered, &bursts, Clock::TimeOfDay, &command))
@@ -73,6 +80,7 @@ impl Undo {
         let mut warnings = Vec::new();
         loop {
             read_bytes += page.read_bytes;
+            // The total is not known in advance.
             progress(Progress { stage: Stage::Scanning, done: read_bytes, total: 0 });
             for listed in page.deletions.iter().filter(|listed| listed.revision <= last) {
                 bursts.add(&deletion(listed), listed.mark_ms);

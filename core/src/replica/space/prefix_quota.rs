@@ -128,7 +128,7 @@ impl Refusal {
 }
 
 /// Whether a trial quota may have no space for the command. Reads nothing.
-pub fn is_near_trial(lists: &QuotaLists, command: &Command) -> bool {
+pub fn may_exceed_trial(lists: &QuotaLists, command: &Command) -> bool {
     // One total is kept for all quotas. It can only overestimate the growth of each.
     let mut at_most = Amount::ZERO;
     let mut is_near = false;

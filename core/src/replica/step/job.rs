@@ -1,5 +1,8 @@
 //! The state machine with its store, and the job of applying one group of entries to them.
 //!
+//! A job first *decides* each entry: it runs the entry's command in the state machine, which
+//! yields the changes and the outcome. It then writes the changes of the whole group.
+//!
 //! A [`Job`] owns the [`Applier`] while it exists. So it can run on any thread without a lock, and
 //! there is never more than one.
 
@@ -45,23 +48,27 @@ impl Applier {
     ) -> Result<Self, Fault> {
         let status = Arc::clone(status);
         let leases = Arc::clone(leases);
+        // These deadlines are provisional, because a new leader restarts them (`publishing.rs`).
+        let now_ms = 0;
         for (id, ttl) in machine.leases.iter() {
-            leases.start_deadline(id, ttl, 0);
-            leases.checkpoint(id, machine.leases.left(id), 0);
+            let seconds_left = machine.leases.left(id);
+            leases.start_deadline(id, ttl, now_ms);
+            leases.checkpoint(id, seconds_left, now_ms);
         }
         let checksums = Checksums::new(config.compared_entries, applied.index);
         let mut writer =
             StoreWriter::new(store.clone(), Arc::clone(&status), config.sizes, checksums);
         writer.resume_revisions(applied.index)?;
         status.set_auth(&machine.auth);
+        // Nothing is written here, but `publish` requires that the revision has been announced.
         status.begin_write(machine.revision);
         let applier = Self { store, status, leases, machine, writer, applied };
         applier.publish();
         Ok(applier)
     }
 
-    /// Writes all changes that were decided at once, with the applied index, and then makes the new
-    /// revision visible.
+    /// Writes the decided changes together with the applied index, and then makes the new revision
+    /// visible.
     fn write(&mut self, now_ms: i64) -> Result<(), Fault> {
         // The rights are published before the write, so that a reader that sees the new rows also
         // sees the rights that apply to them.
@@ -76,6 +83,7 @@ impl Applier {
     /// Publishes the revision and the totals. This must precede the outcomes, because a client may
     /// request these numbers as soon as it has its response.
     fn publish(&self) {
+        // "I3" is the invariant "One write" of ARCHITECTURE.md.
         debug_assert_eq!(
             self.status.writing_revision(),
             self.machine.revision,
@@ -87,21 +95,20 @@ impl Applier {
     }
 }
 
-/// One group of committed entries to apply. The job *decides* each entry, which means that it runs
-/// the entry's command, and then writes the changes of the whole group.
+/// One group of committed entries to decide and write.
 pub struct Job {
     pub(super) applier: Box<Applier>,
-    /// The entries that are not decided. A large group leaves some for the next job.
-    pub(super) left: std::vec::IntoIter<BacklogEntry>,
+    /// A large group leaves some of these entries for the next job.
+    pub(super) undecided: std::vec::IntoIter<BacklogEntry>,
     /// Set if the group was formed ahead, so that another thread could read its rows.
     pub(super) prefetched: Option<NextGroup>,
     pub(super) decisions: Decisions,
-    /// The updated checksums of the log's newest terms, if a term begins in the group.
+    /// The updated record of the leaders that wrote the log, if a term begins in the group.
     pub(super) lineage: Option<Lineage>,
     /// The new voters and learners. The job sets this field if the group changes a member.
     pub(super) members: Option<Members>,
-    /// Expired leases whose keys are counted after the group.
-    pub(super) counts: KeyCounts,
+    /// A request to count the keys of expired leases after the group, and its result.
+    pub(super) key_counts: KeyCounts,
     pub(super) now_ms: i64,
 }
 
@@ -109,40 +116,42 @@ impl Job {
     /// Whether the job may take longer than the two thread switches that running it on another
     /// thread would cost.
     pub(super) fn is_long(&self) -> bool {
-        let work: usize = self.left.as_slice().iter().map(|entry| entry.work).sum();
-        work >= LONG_WORK || self.counts.is_requested()
+        let work: usize = self.undecided.as_slice().iter().map(|entry| entry.work).sum();
+        work >= LONG_WORK || self.key_counts.is_requested()
     }
 
-    /// The number of entries that are not decided.
-    pub fn entries(&self) -> usize {
-        self.left.len()
+    /// The number of entries that are not decided yet.
+    pub fn undecided_count(&self) -> usize {
+        self.undecided.len()
     }
 
     /// Decides the entries, and writes their changes. To be called once.
     pub fn run(&mut self) -> Result<(), Fault> {
-        if self.entries() > 0 {
+        if self.undecided_count() > 0 {
             Failpoint::BeforeApply.reach();
             let status = Arc::clone(&self.applier.status);
-            let (_writing, changes) = status.quotas.begin_write();
-            self.applier.writer.quota_changes = changes;
+            // The guard keeps scans of the quotas' usage from beginning during the write. The
+            // writer records in `quota_changes` how the write changes that usage.
+            let (_quota_guard, quota_changes) = status.quotas.begin_write();
+            self.applier.writer.quota_changes = quota_changes;
             self.apply()?;
         }
-        self.counts.count(&self.applier.store, &self.applier.status)
+        self.key_counts.count(&self.applier.store, &self.applier.status)
     }
 
     fn apply(&mut self) -> Result<(), Fault> {
         let Applier { store, status, leases, machine, writer, applied } = &mut *self.applier;
-        let before = applied.index;
+        let index_before = applied.index;
         writer.checksums.is_on = machine.membership.members.len() > 1;
-        // The whole decision is reported as a disk read. So the liveness probe would not notice a
-        // command that never returns, but a restart would not help either, because it would apply
-        // the same entry again.
+        // The whole decision is reported as a disk read, although it also runs the commands. A
+        // command that never returns therefore looks like a hanging disk, which does not fail the
+        // liveness probe. A restart would not help, because it would apply the same entry again.
         status.enter_apply(Operation::StoreRead);
         let rows = match self.prefetched.take() {
             Some(group) => group.into_rows(),
-            None => Arc::new(plan_prefetch(self.left.as_slice())),
+            None => Arc::new(plan_prefetch(self.undecided.as_slice())),
         };
-        self.decisions = decide(store, machine, writer, applied, &mut self.left, &rows)?;
+        self.decisions = decide(store, machine, writer, applied, &mut self.undecided, &rows)?;
         status.leave_apply();
 
         // The deadlines are updated before the write, so that a client that finds the keys of a
@@ -156,10 +165,12 @@ impl Job {
         };
         if mutations.iter().any(changes_members) {
             let Roles { voters, learners } = machine.membership.roles();
-            writer.set_configuration(self.members.insert(Members { voters, learners }));
+            let members = Members { voters, learners };
+            writer.set_configuration(&members);
+            self.members = Some(members);
         }
         if let Some(lineage) = self.lineage.take()
-            && let Some(stored) = lineage.encode_if_changed(before, applied.index)
+            && let Some(stored) = lineage.encode_if_changed(index_before, applied.index)
         {
             writer.set_lineage(&stored);
         }

@@ -7,6 +7,7 @@ mod consistency;
 mod full_disk;
 mod iteration;
 pub(super) mod job;
+mod outcomes;
 mod packets;
 mod publishing;
 pub(super) mod replica;

@@ -33,7 +33,7 @@ use crate::replica::outputs::Outputs;
 use crate::replica::space::alarms::AlarmLog;
 use crate::replica::status::delays::Delays;
 use crate::replica::status::{MemberStatus, Operation, ReplayProgress};
-use crate::replica::timing::stages::{ReadyTimes, ReplicationTimes, WriteTimes};
+use crate::replica::timing::stages::{IterationTimes, ReplicationTimes, WriteTimes};
 use crate::replica::timing::steady_time::SteadyTime;
 use crate::replica::write::backlog::Backlog;
 use crate::replica::write::forwarded_proposals::ForwardedProposals;
@@ -158,7 +158,7 @@ pub struct Replica {
 
     // The stages of writes.
     /// When recent entries were appended, synced and committed.
-    pub(super) entry_times: ReadyTimes,
+    pub(super) entry_times: IterationTimes,
     /// The traces of commands that this member has applied, but has not synced yet.
     pub(super) unsynced_traces: Vec<(TraceContext, WriteTimes)>,
 }
@@ -256,7 +256,7 @@ impl Replica {
             lease_checkpoints_polled_at: 0,
             unsent_progress: Vec::new(),
             replications: ReplicationTimes::default(),
-            entry_times: ReadyTimes::default(),
+            entry_times: IterationTimes::default(),
             unsynced_traces: Vec::new(),
         }
     }

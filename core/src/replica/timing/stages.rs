@@ -23,12 +23,12 @@ pub struct WriteTimes {
 /// The times of the iterations whose entries are not applied yet. A time is 0 until the iteration
 /// has reached that stage.
 #[derive(Debug, Default)]
-pub(crate) struct ReadyTimes {
+pub(crate) struct IterationTimes {
     /// The last log index of each iteration, and the times of that iteration.
     iterations: VecDeque<(u64, WriteTimes)>,
 }
 
-impl ReadyTimes {
+impl IterationTimes {
     /// Records the times of an iteration after which the log ends at the index `last`. An iteration
     /// that has appended no entry is not recorded.
     pub(crate) fn record_append(&mut self, last: u64, taken: i64, appended: i64) {
@@ -53,11 +53,12 @@ impl ReadyTimes {
 
     /// Records that the entries up to `index` were committed at the time `at`.
     pub(crate) fn record_commit(&mut self, index: u64, at: i64) {
+        // These are positions in `iterations`.
         let first_uncommitted = self.iterations.partition_point(|(_, times)| times.committed != 0);
-        let containing_index = self.iterations.partition_point(|(last, _)| *last < index);
+        let with_entry = self.iterations.partition_point(|(last, _)| *last < index);
         // The iteration with this entry gets the time even if a part of it was committed before.
-        let first = first_uncommitted.min(containing_index);
-        for (_, times) in self.iterations.iter_mut().take(containing_index + 1).skip(first) {
+        let first = first_uncommitted.min(with_entry);
+        for (_, times) in self.iterations.iter_mut().take(with_entry + 1).skip(first) {
             times.committed = at;
         }
     }

@@ -7,9 +7,10 @@ use std::path::Path;
 use metastore_backups::{Archive, BackupName, Id, Identities, Restore, Retry, Until};
 use metastore_domain::Fault;
 
+use super::command::Command;
 use super::log_replay::LogEnd;
 use super::new_store::{NewStore, Observer};
-use super::source::{BackupSource, Command, fault, retrying};
+use super::source::{BackupSource, fault, retrying};
 use crate::restore::progress::{Progress, Stage};
 
 /// Describes the state that [`fetch`] has restored.
@@ -107,7 +108,7 @@ impl Fetch<'_> {
         let lock_holder = writes_lock.then(|| Id(rand::random()));
         let may_replace_damaged = matches!(goal, Goal::Restore(_));
         let suggest_command = |source_url: &str, revision| match goal {
-            Goal::Restore(command) => command.of(source_url, revision),
+            Goal::Restore(command) => command.for_revision(source_url, revision),
             Goal::Verification => String::new(),
         };
         let restore = Restore {

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use metastore_backups::{Error, ErrorKind, Identities, Location, Repository, Retry};
 use metastore_domain::{Fault, FaultKind};
-use metastore_messages::words::shell_quoted;
 
 use crate::disk::volume::check_space;
 use crate::restore::progress::{Progress, Stage};
@@ -17,31 +16,15 @@ pub struct BackupSource {
     pub identity_file: Option<PathBuf>,
 }
 
-/// A template for the command with which an operator restores a specific revision. Messages use it
-/// to suggest what to run.
-#[derive(Debug, Clone)]
-pub enum Command {
-    /// `metastore-core BEFORE SOURCE --to-revision R REST`
-    Line { before: Vec<String>, rest: Vec<String> },
-    /// Values for the Helm chart.
-    Chart,
-}
-
-impl Command {
-    /// Returns the command line, or the chart values, that restore `revision` from `source`.
-    pub fn of(&self, source: &str, revision: i64) -> String {
-        let Self::Line { before, rest } = self else {
-            return format!("restore.from={source},restore.to={revision}");
-        };
-        let own = [source, "--to-revision", &revision.to_string()].map(str::to_owned);
-        command_line(before.iter().chain(&own).chain(rest))
+impl BackupSource {
+    /// Opens the object store, and reads the private keys if there is a file with them.
+    pub(super) fn open(&self) -> Result<(Repository, Identities), Fault> {
+        let read_identities = self.identity_file.as_deref().map(Identities::read).transpose();
+        // If both fail, the error of the location is reported.
+        let repository = open(&self.location)?;
+        let identities = read_identities.map_err(fault)?.unwrap_or_default();
+        Ok((repository, identities))
     }
-}
-
-/// `metastore-core` with these arguments, as a line for a shell.
-pub fn command_line<'w>(arguments: impl Iterator<Item = &'w String>) -> String {
-    let words: Vec<_> = arguments.map(|word| shell_quoted(word)).collect();
-    format!("metastore-core {}", words.join(" "))
 }
 
 /// Runs `requests` with a [`Retry`] that waits during an outage of the object store, and that
@@ -53,13 +36,6 @@ pub(super) fn retrying<T>(
 ) -> T {
     let notify = |why: &str| progress(Stage::Waiting(why.to_owned()).into());
     requests(&Retry::new(repository.location(), repository.clocks(), &notify))
-}
-
-impl BackupSource {
-    pub(super) fn open(&self) -> Result<(Repository, Identities), Fault> {
-        let identities = self.identity_file.as_deref().map(Identities::read).transpose();
-        Ok((open(&self.location)?, identities.map_err(fault)?.unwrap_or_default()))
-    }
 }
 
 fn open(location: &str) -> Result<Repository, Fault> {
@@ -76,6 +52,8 @@ pub fn is_object(url: &str, progress: &dyn Fn(Progress)) -> Result<bool, Fault> 
 /// Whether `location`, a local path that does not exist, names a timeline (one history of backups)
 /// of a cluster whose directory does exist.
 pub fn is_timeline(location: &str) -> bool {
+    // `check_root` accepts a missing directory only if the path ends with the id of a timeline, and
+    // the cluster's directory exists.
     open(location).is_ok_and(|repository| repository.check_root().is_ok())
 }
 

@@ -9,7 +9,7 @@ use metastore_messages::data_dir::renamed_member;
 use metastore_settings::source_urls;
 
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
-use super::snapshot::{self, Reading};
+use super::snapshot::{self, ReadOptions};
 use super::{etcd_member, running, stopped};
 use crate::disk::faults::io_fault;
 use crate::restore::backup::{self, BackupSource, Mode};
@@ -36,7 +36,7 @@ enum Kind {
 }
 
 /// Returns the path of a source on this machine, or `None` for a remote source.
-pub(in crate::restore) fn local(source: &RestoreSource) -> Result<Option<PathBuf>, Fault> {
+pub(in crate::restore) fn local_path(source: &RestoreSource) -> Result<Option<PathBuf>, Fault> {
     if RestoreSource::names_running_cluster(&source.location) {
         return Ok(None);
     }
@@ -46,6 +46,7 @@ pub(in crate::restore) fn local(source: &RestoreSource) -> Result<Option<PathBuf
     Ok(Some(PathBuf::from(&source.location)))
 }
 
+/// Whether the source is a location of backups, which can provide more than one state.
 pub(in crate::restore) fn is_backups(
     source: &RestoreSource,
     progress: &dyn Fn(Progress),
@@ -53,11 +54,12 @@ pub(in crate::restore) fn is_backups(
     Ok(matches!(detect_kind(source, progress)?, Kind::Backups))
 }
 
+/// Examines the location of `source`, and refuses one that is ambiguous or cannot be a source.
 fn detect_kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Kind, Fault> {
     if RestoreSource::names_running_cluster(&source.location) {
         return source_urls(&source.location).map(Kind::Running).map_err(Fault::setting);
     }
-    let Some(path) = local(source)? else {
+    let Some(path) = local_path(source)? else {
         let is_object = backup::is_object(&source.location, progress)?;
         return Ok(if is_object { Kind::Object } else { Kind::Backups });
     };
@@ -83,6 +85,10 @@ fn detect_kind(source: &RestoreSource, progress: &dyn Fn(Progress)) -> Result<Ki
             path.display()
         )));
     }
+    detect_directory_kind(path)
+}
+
+fn detect_directory_kind(path: PathBuf) -> Result<Kind, Fault> {
     // Fails early if the directory is unreadable. It would otherwise be mistaken for a backup
     // location that contains no backups.
     path.read_dir().map_err(|error| unreadable(&path, &error))?;
@@ -122,13 +128,14 @@ fn refuse_two_stores(path: &Path) -> Result<(), Fault> {
 /// `member`. Debian keeps the data in `/var/lib/etcd/default`, and Red Hat in
 /// `/var/lib/etcd/default.etcd`.
 fn find_etcd_below(path: &Path) -> Result<Option<PathBuf>, Fault> {
+    // An unreadable directory or entry is skipped.
     let entries = || path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     // Backups take precedence, because an operator may keep a copy of etcd's directory beside them.
     let has_backups = |path: PathBuf| path.join("backups").is_dir() && path.join("files").is_dir();
     if entries().chain([path.to_owned()]).any(has_backups) {
         return Ok(None);
     }
-    let mut found: Vec<_> = entries().filter(|it| it.join("member").is_dir()).collect();
+    let mut found: Vec<_> = entries().filter(|it| it.join(Name::EtcdMember).is_dir()).collect();
     found.sort();
     if found.len() > 1 {
         let names: Vec<_> =
@@ -141,7 +148,7 @@ fn find_etcd_below(path: &Path) -> Result<Option<PathBuf>, Fault> {
     }
     let Some(data_dir) = found.pop() else { return Ok(None) };
     refuse_two_stores(&data_dir)?;
-    Ok(Some(data_dir.join("member")))
+    Ok(Some(data_dir.join(Name::EtcdMember)))
 }
 
 /// Loads `source` into a new store in `scratch`.
@@ -166,7 +173,7 @@ fn load_kind(
 ) -> Result<Loaded, Fault> {
     let RestoreSource { location, until, identity_file, skip_hash_check, wal_dir, command, access } =
         source.clone();
-    let reading = Reading { name: &location, skip_hash_check, purpose };
+    let reading = ReadOptions { name: &location, skip_hash_check, purpose };
     let kind = detect_kind(source, scratch.progress)?;
     if wal_dir.is_some() && !matches!(kind, Kind::Etcd(_)) {
         return Err(Fault::setting(format!(
@@ -182,8 +189,12 @@ fn load_kind(
     match kind {
         Kind::Backups => {
             let source = BackupSource { location, identity_file };
-            let mode =
-                if purpose == Purpose::Inspection { Mode::ReadOnly(None) } else { Mode::Locked };
+            let observer = None;
+            let mode = if purpose == Purpose::Inspection {
+                Mode::ReadOnly(observer)
+            } else {
+                Mode::Locked
+            };
             let state = scratch.state();
             let fetched = backup::fetch(&source, until, &command, mode, &state, scratch.progress)?;
             let cluster_id = Some(fetched.cluster_id);
@@ -204,6 +215,8 @@ fn load_kind(
                 running::download(&urls, &access, is_for_standby, &path, scratch)?;
             let mut loaded = load_downloaded(&path, reading, scratch)?;
             loaded.origin.cluster_id = Some(cluster_id);
+            // metastore's snapshots lack the revision of an earlier `--bump-revision`, so the
+            // cluster reports it separately.
             loaded.origin.bump = bump.or(loaded.origin.bump);
             Ok(loaded)
         }
@@ -217,7 +230,7 @@ fn load_kind(
 
 fn load_downloaded(
     path: &Path,
-    reading: Reading<'_>,
+    reading: ReadOptions<'_>,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
     let loaded = snapshot::load(path, reading, scratch)?;
@@ -231,7 +244,7 @@ pub(in crate::restore) fn refuse_inside(
     source: &RestoreSource,
     target: &Path,
 ) -> Result<(), Fault> {
-    let Some(protected) = local(source)?.and_then(|path| protected_path(&path)) else {
+    let Some(protected) = local_path(source)?.and_then(|path| protected_path(&path)) else {
         return Ok(());
     };
     // A target that cannot be made absolute is not checked.

@@ -23,7 +23,7 @@ use crate::store::etcd::read::{Bolt, Contents, Description, Input, check_hash, h
 
 /// How a snapshot is read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Reading<'r> {
+pub(super) struct ReadOptions<'r> {
     /// The name of the file in error messages.
     pub name: &'r str,
     pub skip_hash_check: bool,
@@ -32,36 +32,38 @@ pub(super) struct Reading<'r> {
 
 pub(super) fn load(
     path: &Path,
-    reading: Reading<'_>,
+    options: ReadOptions<'_>,
     scratch: Scratch<'_>,
 ) -> Result<Loaded, Fault> {
-    let name = reading.name;
+    let name = options.name;
     let file = unpack_if_compressed(open_stopped(path, "etcd")?, name, scratch)?;
     let len = file.metadata().map_err(|error| unreadable(path, &error))?.len();
     let bolt = Bolt::open(&file, len, name)?;
     // The hash is verified on a second thread, while this thread checks the pages.
-    let (contents, hashed) = std::thread::scope(|threads| {
-        let hash = || if reading.skip_hash_check { Ok(()) } else { check_hash(&file, len, name) };
+    let (contents, hash_check) = std::thread::scope(|threads| {
+        let hash = || if options.skip_hash_check { Ok(()) } else { check_hash(&file, len, name) };
         let hashing = std::thread::Builder::new().spawn_scoped(threads, hash);
         let contents = check(&bolt, scratch);
         // If the hashing thread could not start or has panicked, the hash is computed here.
-        let hashed = hashing.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(hash);
-        (contents, hashed)
+        let hash_check = hashing.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(hash);
+        (contents, hash_check)
     });
     // A damaged page is reported before a wrong hash, because its error says where the damage is.
     let contents = contents?;
-    hashed?;
+    hash_check?;
     // The description takes another pass over the file, so it is read only for an inspection.
     let etcd =
-        if reading.purpose == Purpose::Inspection { Some(Description::read(&bolt)?) } else { None };
+        if options.purpose == Purpose::Inspection { Some(Description::read(&bolt)?) } else { None };
+    // A file without a hash is a database from the data directory of an etcd member. `Origin`
+    // records the size of that cluster for a data directory, but not for a saved snapshot.
+    let is_saved_snapshot = has_hash(len);
     let origin = Origin {
         etcd,
         bump: contents.bump,
-        // A file without a hash is a copy of one member's database, rather than a saved snapshot.
-        etcd_members: if has_hash(len) { 1 } else { contents.members.len() },
+        etcd_members: if is_saved_snapshot { 1 } else { contents.members.len() },
         ..OriginKind::EtcdSnapshot.into()
     };
-    let store = write(&bolt, &contents, reading.purpose, scratch)?;
+    let store = write(&bolt, &contents, options.purpose, scratch)?;
     Ok(Loaded { store, origin, warnings: Vec::new() })
 }
 
@@ -81,7 +83,8 @@ pub(super) fn write(
 ) -> Result<Store, Fault> {
     let total = contents.change_bytes;
     let keeps_history = purpose != Purpose::LiveKeys;
-    check_space(scratch.path, total + if keeps_history { contents.event_bytes } else { 0 })?;
+    let history_bytes = if keeps_history { contents.event_bytes } else { 0 };
+    check_space(scratch.path, total + history_bytes)?;
     scratch.report(Stage::Importing, 0, total);
     let store = scratch.create_store()?;
     let progress = |done| scratch.report(Stage::Importing, done, total);

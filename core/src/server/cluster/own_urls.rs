@@ -44,7 +44,7 @@ pub(super) async fn record_former_urls(
     remove_obsolete_addresses(directory);
     let last_start = directory.ensure_incarnation()?;
     let urls = relocation::former_urls_after_replay(&worker.context, &last_start).await;
-    worker.context.peers.set_former_urls(FormerUrls::Listed(urls.clone()));
+    worker.context.peers.set_former_urls(FormerUrls::Only(urls.clone()));
     let may_be_copy = !urls.is_empty();
     if urls != last_start.former_urls {
         update_record(Arc::clone(directory), |it| it.former_urls = urls).await;
@@ -69,7 +69,7 @@ async fn forget_former(context: Arc<Context>, directory: Arc<Directory>) {
     while !context.view().has_link_at_former_url() {
         sleep(LINK_INTERVAL).await;
     }
-    context.peers.set_former_urls(FormerUrls::Listed(Vec::new()));
+    context.peers.set_former_urls(FormerUrls::Only(Vec::new()));
     update_record(directory, |it| it.former_urls.clear()).await;
 }
 

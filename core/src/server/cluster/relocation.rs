@@ -53,7 +53,7 @@ fn find_former_urls(
         list: &member_list(members, unused_applied_index, settings),
         advertised,
         aliases: &all_own_urls,
-        first_urls: &bootstrap_urls,
+        bootstrap_urls: &bootstrap_urls,
         is_pod: settings.pod.is_some(),
         last_advertised: &previous.advertised,
         last_former_urls: &previous.former_urls,
@@ -102,7 +102,7 @@ pub(super) async fn former_urls_after_replay(
         aliases = timeout(RESPONSE_TIMEOUT, resolve_aliases(context)).await.unwrap_or_default();
     }
     match find_former_urls(&settings, previous, own_id, &members, &aliases) {
-        FormerUrls::Listed(urls) => urls,
+        FormerUrls::Only(urls) => urls,
         // `All` results only from an empty member list. After the replay, that means that this
         // member was removed, so there is no stored URL to avoid.
         FormerUrls::All => Vec::new(),

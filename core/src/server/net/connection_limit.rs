@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::handshake::Stage;
-use super::serving::ConnectionSlot;
+use super::slots::ConnectionSlot;
 use crate::api::Context;
 use crate::api::facts::resident_bytes;
 use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_bytes};

@@ -7,7 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::api::limits::{Budget, STALL_TIMEOUT, Share};
+use crate::api::Context;
+use crate::api::auth::Remote;
+use crate::api::limits::{Budget, Held, STALL_TIMEOUT, Share};
 
 /// How long a stream may be unable to send while the client reads other streams of the connection.
 const BUSY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,6 +30,28 @@ pub(super) struct Accounting {
 }
 
 impl Accounting {
+    /// Creates the accounting for the connection of the client `remote`.
+    pub(super) fn new(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Self> {
+        let budget = Arc::clone(&context.admission.memory);
+        let buffers = Arc::new(budget.share(Held::Buffers, &remote.connection.client.memory));
+        let connection_memory = Arc::clone(&remote.memory);
+        let note_buffers = Box::new(move |bytes| connection_memory.note_buffers(bytes));
+        let confirm_reset = Box::new(move |stalled| {
+            let must_reset = remote.must_be_reset(&context.admission.memory, stalled);
+            if must_reset {
+                context.telemetry.note_stall(remote.connection.address);
+            }
+            must_reset
+        });
+        Arc::new(Self {
+            budget,
+            buffers,
+            note_buffers,
+            confirm_reset,
+            last_unblocked: Mutex::new(None),
+        })
+    }
+
     /// Decides whether to reset a stream that has been unable to send for the time `stalled`.
     ///
     /// h2 does not report whether a stream waits for its own window or for its turn on the

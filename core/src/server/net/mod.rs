@@ -16,6 +16,8 @@ pub(super) mod listener;
 pub(super) mod mailboxes;
 mod receive_buffer;
 pub(super) mod serving;
+mod serving_thread;
+mod slots;
 pub(super) mod sockets;
 pub(super) mod srv;
 pub(super) mod systemd;

@@ -49,7 +49,7 @@ pub struct Manifest {
     /// no log, or runs an earlier release.
     #[serde(default)]
     pub log_interval_ms: i64,
-    /// -1 before the first compaction.
+    /// The revision up to which the history is compacted, or -1 before the first compaction.
     pub compacted_revision: i64,
     /// HashKV at `name.revision`.
     pub hash_kv: u32,
@@ -199,12 +199,12 @@ pub(crate) fn decode<T: DeserializeOwned>(path: &str, bytes: &[u8]) -> Result<T>
         return Err(Error::damaged(path, "its checksum is wrong"));
     }
     let damaged = |error: serde_json::Error| Error::damaged(path, error);
-    match serde_json::from_slice(line).map_err(damaged)? {
-        Format { format: FORMAT | FORMAT_OF_SMALL_PIECES } => {
-            serde_json::from_slice(line).map_err(damaged)
-        }
-        Format { format } => Err(newer_format_error(path, format)),
+    // The format is read by itself, because a newer document may not have the fields of `T`.
+    let Format { format } = serde_json::from_slice(line).map_err(damaged)?;
+    if !matches!(format, FORMAT | FORMAT_OF_SMALL_PIECES) {
+        return Err(newer_format_error(path, format));
     }
+    serde_json::from_slice(line).map_err(damaged)
 }
 
 #[cfg(test)]

@@ -13,9 +13,10 @@
 //!    a clock was set back, which is called a *step*.
 //! 2. The writes around each crossing are read (`writes.rs`), and their times decide.
 
-use super::catalog::{Catalog, Stretch};
+use super::catalog::Catalog;
 use super::labels::{AFTER_STRETCH, Label, Labels};
 use super::links::{Link, Links};
+use super::stretch::Stretch;
 use super::writes::{Contents, NextWrite, Write, WriteReader};
 use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
 use crate::error::Result;

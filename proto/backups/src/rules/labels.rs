@@ -14,8 +14,9 @@
 
 use std::collections::BTreeSet;
 
-use super::catalog::{Catalog, Stretch};
+use super::catalog::Catalog;
 use super::links::{Link, Links};
+use super::stretch::Stretch;
 use crate::clock::STEP_BACK_MS;
 use crate::format::names::{BackupName, Heartbeat};
 

@@ -8,10 +8,11 @@
 //! If the moment could belong to several histories, the restore is refused, or the plan carries a
 //! warning (`timelines.rs`). `plan_errors.rs` explains a moment that is not stored or is ambiguous.
 
-use super::catalog::{Catalog, Span, Stretch};
+use super::catalog::Catalog;
 use super::cut::{Choice, Cut, cut_at_end, cuts};
 use super::links::{Link, Links};
 use super::plan_errors::{Candidate, ambiguous_time_error, gap_error, not_stored_error};
+use super::stretch::{Span, Stretch};
 use super::timelines::{check_newest, orphan_warning, other_histories_warning, summarize};
 use super::writes::Contents;
 use crate::error::Result;

@@ -2,8 +2,8 @@
 //!
 //! A *stretch* is a backup together with the log and the backups that follow it without a gap.
 
-use super::catalog::{Span, Stretch};
 use super::cut::{Basis, Uncertainty};
+use super::stretch::{Span, Stretch};
 use crate::error::{Error, ErrorKind};
 use crate::format::names::Id;
 use crate::moment::{Until, shown_time};

@@ -6,8 +6,9 @@
 use std::cell::LazyCell;
 use std::cmp::Ordering;
 
-use super::catalog::{Catalog, Span, Stretch};
+use super::catalog::Catalog;
 use super::plan_errors::end_of;
+use super::stretch::{Span, Stretch};
 use super::writes::Contents;
 use crate::clock::STEP_BACK_MS;
 use crate::error::{Error, ErrorKind, Result};

@@ -54,8 +54,8 @@ impl Unusable {
 
     /// Returns `catalog` without the segments and backups that are excluded.
     pub(crate) fn rest_of(&self, catalog: &Catalog) -> Catalog {
-        let rest = catalog.clone().with_backups(|it| !self.excluded_backups.contains(it));
-        rest.with_segments(|it| !self.excluded_segments.contains(it))
+        let rest = catalog.clone().filter_backups(|it| !self.excluded_backups.contains(it));
+        rest.filter_segments(|it| !self.excluded_segments.contains(it))
     }
 
     /// Whether a download of this backup is known to fail.

@@ -1,9 +1,9 @@
 //! Reads the writes of a stretch (a backup and the log segments, or links, that follow it) with
 //! their times and revisions, for the search in `cut.rs`.
 
-use super::catalog::Stretch;
 use super::labels::Label;
 use super::links::Link;
+use super::stretch::Stretch;
 use crate::clock::Reading;
 use crate::error::Result;
 use crate::format::documents::Manifest;

@@ -1,5 +1,6 @@
 //! Turns the lines of the settings file (METASTORE_ENV_FILE) into variables, and reports errors
-//! with their line numbers. `syntax.rs` defines the grammar of a single line.
+//! with their line numbers. `syntax.rs` defines the grammar of a single line. *The table* is the
+//! list of all variables that metastore knows.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +31,8 @@ pub(crate) struct Lines {
     /// Set if the file does not set METASTORE_DATA_DIR and there is a sign that it was meant to:
     /// the value is empty, a line has no effect, or the file sets nothing.
     pub(crate) lacks_data_dir: Option<Finding>,
-    /// See [`legacy::data_dir`].
+    /// METASTORE_DATA_DIR as older releases read it, which took values literally. It is `None` if
+    /// they refuse the file ([`legacy::data_dir`]).
     pub(crate) legacy_data_dir: Option<String>,
 }
 
@@ -50,6 +52,17 @@ enum OpenList {
     EndsWithComma,
     /// The initial cluster, whose items (`b=http://b:2380`) look like assignments.
     Members,
+}
+
+impl OpenList {
+    /// The list that the line `name=text` leaves open, if any.
+    fn after(name: &str, text: &str) -> Option<Self> {
+        if text.ends_with(',') {
+            return Some(Self::EndsWithComma);
+        }
+        matches!(name, "METASTORE_INITIAL_CLUSTER" | "ETCD_INITIAL_CLUSTER")
+            .then_some(Self::Members)
+    }
 }
 
 /// Reads the content of the file at `path`, or reports why there is none.
@@ -85,57 +98,59 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
 }
 
 impl Reader<'_> {
+    /// Handles the line `name=raw`.
     fn assign(&mut self, number: usize, name: &str, raw: &str) {
         // The last line for a variable wins, so the error of an earlier line no longer applies.
         self.lines.errors_if_used.remove(name);
-        let text = match syntax::value(raw) {
-            Ok(text) => text,
+        let Some(text) = self.read_value(number, name, raw) else { return };
+
+        if name == ENV_FILE {
+            let remedy = "write everything into one file";
+            self.refuse(number, None, refusal("names another file", remedy));
+        } else if self.continues_list(name, &text) {
+            let reason = "continues a list: a value must be on one line";
+            let remedy = "write the whole list in the line of its variable";
+            self.refuse(number, None, refusal(reason, remedy));
+        } else if has_known_prefix(name) {
+            self.open_list = OpenList::after(name, &text);
+            self.set_variable(number, name, &text);
+        } else if is_foreign(name) {
+            self.first_foreign_line = self.first_foreign_line.or(Some(number));
+            self.open_list = None;
+        } else {
+            let reason = format!("is not understood: its name does not begin with {PREFIX}");
+            let remedy = "correct the name, or remove the line";
+            self.refuse(number, Some(name), refusal(reason, remedy));
+        }
+    }
+
+    /// Parses the value of a line. After a syntax error in a `METASTORE_` variable, this refuses
+    /// the line and returns `None`. The invalid value of any other variable is taken literally.
+    fn read_value(&mut self, number: usize, name: &str, raw: &str) -> Option<String> {
+        match syntax::value(raw) {
+            Ok(text) => Some(text),
             Err(refusal) if name.starts_with(PREFIX) => {
-                return self.refuse(number, Some(name), refusal);
+                self.refuse(number, Some(name), refusal);
+                None
             }
             Err(Refusal { reason, remedy }) if name.starts_with(ETCD_PREFIX) => {
                 let error = self.finding(format!("line {number} ({name}) {reason}"), remedy);
                 self.lines.errors_if_used.insert(name.to_owned(), error);
-                raw.trim().to_owned()
+                Some(raw.trim().to_owned())
             }
             // Another program reads this value, by its own rules.
-            Err(_) => raw.trim().to_owned(),
-        };
+            Err(_) => Some(raw.trim().to_owned()),
+        }
+    }
 
-        if name == ENV_FILE {
-            let refusal = refusal("names another file", "write everything into one file");
-            return self.refuse(number, None, refusal);
-        }
-        if self.continues_list(name, &text) {
-            let reason = "continues a list: a value must be on one line";
-            let remedy = "write the whole list in the line of its variable";
-            return self.refuse(number, None, refusal(reason, remedy));
-        }
-        if !name.starts_with(PREFIX) && !name.starts_with(ETCD_PREFIX) {
-            if is_foreign(name) {
-                self.first_foreign_line = self.first_foreign_line.or(Some(number));
-                self.open_list = None;
-                return;
-            }
-            let reason = format!("is not understood: its name does not begin with {PREFIX}");
-            return self.refuse(
-                number,
-                Some(name),
-                refusal(reason, "correct the name, or remove the line"),
-            );
-        }
-
-        self.open_list = match name {
-            _ if text.ends_with(',') => Some(OpenList::EndsWithComma),
-            "METASTORE_INITIAL_CLUSTER" | "ETCD_INITIAL_CLUSTER" => Some(OpenList::Members),
-            _ => None,
-        };
-        let before = self.lines.variables.insert(name.to_owned(), (number, text.clone()));
-        if let Some((first, earlier_text)) = before
+    /// Stores a value, and warns if it overrides a different value of a variable of the table.
+    fn set_variable(&mut self, number: usize, name: &str, text: &str) {
+        let overridden = self.lines.variables.insert(name.to_owned(), (number, text.to_owned()));
+        if let Some((earlier_number, earlier_text)) = overridden
             && earlier_text != text
             && Variable::find(name).is_some()
         {
-            let reason = format!("line {number} overrides {name} of line {first}");
+            let reason = format!("line {number} overrides {name} of line {earlier_number}");
             let warning = self.finding(reason, "remove one of them");
             self.findings.warning(warning);
         }
@@ -143,10 +158,7 @@ impl Reader<'_> {
 
     /// Whether the line is an item of the list before it: `b=http://host-b:2380,` or `write=500`.
     fn continues_list(&self, name: &str, text: &str) -> bool {
-        let is_variable = name.starts_with(PREFIX)
-            || name.starts_with(ETCD_PREFIX)
-            || name.ends_with("_URLS")
-            || is_proxy(name);
+        let is_variable = has_known_prefix(name) || name.ends_with("_URLS") || is_proxy(name);
         if is_variable {
             return false;
         }
@@ -170,27 +182,27 @@ impl Reader<'_> {
     /// invalid. `name` is `None` if the line was not meant to set a variable of the table.
     fn refuse(&mut self, number: usize, name: Option<&str>, refusal: Refusal) {
         self.has_error = true;
-        let exact = name.and_then(Variable::find).map(|row| row.name);
+        let named = name.and_then(Variable::find).map(|row| row.name);
         // Searching for a similar name is slow, and a file may have half a million lines, so the
         // search stops once further errors are only counted.
-        let intended = if exact.is_none() && self.findings.has_room_for_error() {
-            name.and_then(intended_variable)
-        } else {
-            exact
-        };
-        if let Some(name) = intended
-            && !self.lines.reported_invalid.contains(&name)
+        let may_guess = named.is_none() && self.findings.has_room_for_error();
+        let guessed = if may_guess { name.and_then(intended_variable) } else { None };
+        if let Some(variable) = named.or(guessed)
+            && !self.lines.reported_invalid.contains(&variable)
         {
-            self.lines.reported_invalid.push(name);
+            self.lines.reported_invalid.push(variable);
         }
+
         let Refusal { reason, remedy } = refusal;
         let path = self.path;
-        self.findings.error(|| match (exact, intended) {
-            (Some(name), _) => {
-                file_finding(path, format!("line {number} ({name}) {reason}"), remedy)
+        self.findings.error(|| match (named, guessed) {
+            (Some(variable), _) => {
+                file_finding(path, format!("line {number} ({variable}) {reason}"), remedy)
             }
-            (None, Some(name)) => {
-                file_finding(path, format!("line {number} {reason}"), format!("write {name}=VALUE"))
+            // The name is misspelled, so the remedy is the correct name.
+            (None, Some(variable)) => {
+                let correction = format!("write {variable}=VALUE");
+                file_finding(path, format!("line {number} {reason}"), correction)
             }
             (None, None) => file_finding(path, format!("line {number} {reason}"), remedy),
         });
@@ -205,10 +217,10 @@ impl Reader<'_> {
             self.findings.warning(warning);
         }
 
-        if let Some(lack) = self.why_data_dir_seems_lost()
+        if let Some(sign) = self.why_data_dir_seems_lost()
             && !self.has_error
         {
-            let reason = format!("{lack}, and {DATA_DIR} is not set");
+            let reason = format!("{sign}, and {DATA_DIR} is not set");
             self.lines.lacks_data_dir = Some(self.finding(reason, format!("set {DATA_DIR}")));
         }
         self.lines
@@ -235,6 +247,10 @@ impl Reader<'_> {
 fn file_finding(path: &Path, reason: String, remedy: impl Into<String>) -> Finding {
     let value = Some(redact_name_or_path(&path.to_string_lossy()));
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
+}
+
+fn has_known_prefix(name: &str) -> bool {
+    name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX)
 }
 
 /// Whether a name without our prefix is that of another program's variable, and not a typo.

@@ -42,7 +42,7 @@ pub struct HealthSettings {
 /// When the sidecar warns about the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskSettings {
-    /// Bytes; 0: the whole file system.
+    /// The space that the store may use. 0 means the whole file system.
     pub capacity_bytes: u64,
     /// The free part of the volume below which there is a warning.
     pub warn_free: Share,
@@ -55,7 +55,7 @@ pub struct CompactionSettings {
     pub auto_compact: bool,
     /// METASTORE_AUTO_COMPACTION_RETENTION is above 0. Only then does a core compact by itself.
     pub has_retention: bool,
-    /// The number of the newest revisions; at least 1.
+    /// This many of the newest revisions are kept; at least 1.
     pub keep_revisions: i64,
     /// Revisions that are younger than this are kept. Zero disables this rule.
     pub keep_duration: Duration,

@@ -5,7 +5,8 @@
 //! URLs*, which the member does not dial on its own initiative.
 //!
 //! A member's *listed* URLs are those in the stored member list. Its *configured* URLs are those
-//! that this process's settings give for it. URLs are compared by host and port.
+//! that this process's settings give for it. URLs are compared by their *place*, which is the host
+//! and the port.
 //!
 //! # Examples
 //!
@@ -30,14 +31,15 @@ pub enum FormerUrls {
     /// list is not known before then.
     #[default]
     All,
-    Listed(Vec<String>),
+    /// Only these URLs are former URLs.
+    Only(Vec<String>),
 }
 
 impl FormerUrls {
     pub fn contains(&self, url: &str) -> bool {
         match self {
             Self::All => true,
-            Self::Listed(urls) => is_among(url, urls),
+            Self::Only(urls) => is_among(url, urls),
         }
     }
 }
@@ -55,7 +57,7 @@ pub struct Start<'s> {
     /// resolves to the same address as an advertised URL.
     pub aliases: &'s [String],
     /// The URLs with which the cluster was bootstrapped. Empty for a member that has joined.
-    pub first_urls: &'s [String],
+    pub bootstrap_urls: &'s [String],
     pub is_pod: bool,
     /// This member's peer URLs, as an earlier start has recorded them.
     pub last_advertised: &'s [String],
@@ -71,12 +73,12 @@ pub fn former_urls(start: &Start<'_>) -> FormerUrls {
         if members.is_empty() {
             return FormerUrls::All;
         }
-        return FormerUrls::Listed(members.values().flat_map(|it| it.listed.clone()).collect());
+        return FormerUrls::Only(members.values().flat_map(|it| it.listed.clone()).collect());
     }
     if is_back_at_original_url(start) || has_no_member_to_dial(start) {
-        FormerUrls::Listed(Vec::new())
+        FormerUrls::Only(Vec::new())
     } else {
-        FormerUrls::Listed(start.last_former_urls.to_vec())
+        FormerUrls::Only(start.last_former_urls.to_vec())
     }
 }
 
@@ -114,9 +116,11 @@ fn has_no_member_to_dial(start: &Start<'_>) -> bool {
     let can_dial = |entry: &Entry| {
         !entry.configured.is_empty() || !shares_place(&entry.listed, last_former_urls)
     };
+    if list.members.is_empty() {
+        return false;
+    }
     let mut others = list.members.iter().filter(|(other, _)| **other != id);
-    let has_member_to_dial = others.any(|(_, entry)| can_dial(entry));
-    !list.members.is_empty() && !has_member_to_dial
+    !others.any(|(_, entry)| can_dial(entry))
 }
 
 /// Whether the settings show that the operator means the cluster in the stored member list. They do
@@ -124,9 +128,9 @@ fn has_no_member_to_dial(start: &Start<'_>) -> bool {
 /// listed URL.
 fn settings_name_stored_cluster(start: &Start<'_>) -> bool {
     let mut others = start.list.members.iter().filter(|(id, _)| **id != start.id);
-    shares_place(start.advertised, start.first_urls)
+    shares_place(start.advertised, start.bootstrap_urls)
         || others.any(|(_, entry)| {
             shares_place(&entry.configured, &entry.listed)
-                || shares_place(&entry.configured, start.first_urls)
+                || shares_place(&entry.configured, start.bootstrap_urls)
         })
 }

@@ -294,7 +294,7 @@ mod tests {
         list.members.get_mut(&2).unwrap().configured = urls(configured);
         View {
             own: Process { id: 1, boot: 1, advertised: urls(&["own"]), list, ..Process::default() },
-            former: FormerUrls::Listed(Vec::new()),
+            former: FormerUrls::Only(Vec::new()),
             others: Vec::new(),
             claims: [(2, Claim { boot: 7, urls: urls(claimed) })].into(),
         }

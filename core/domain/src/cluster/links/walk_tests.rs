@@ -113,7 +113,7 @@ impl World {
         let partners = self.partners(links, at).into_iter();
         View {
             own: self.process(at, links),
-            former: FormerUrls::Listed(urls(self.directories[at].former)),
+            former: FormerUrls::Only(urls(self.directories[at].former)),
             others: partners.map(|other| self.process(other, links).list).collect(),
             claims: processes.map(claim).collect(),
         }
@@ -250,12 +250,12 @@ impl World {
             list: &process.list,
             advertised: &process.advertised,
             aliases: &process.advertised,
-            first_urls: &urls(7),
+            bootstrap_urls: &urls(7),
             is_pod: false,
             last_advertised: &urls(directory.advertised),
             last_former_urls: &urls(directory.former),
         };
-        let FormerUrls::Listed(former) = former_urls(&start) else { panic!("the list is known") };
+        let FormerUrls::Only(former) = former_urls(&start) else { panic!("the list is known") };
         if rules != Rules::KeepFormerUrls || !former.is_empty() {
             directory.former = places(&former);
         }

@@ -1,5 +1,5 @@
 //! Decides which calls are traced, and queues their records for the thread `traces`, which builds
-//! the spans and exports them to the collector.
+//! the spans and exports them to the collector. It also logs finished calls with their trace ids.
 //!
 //! If a call has a `traceparent` header, the header's "sampled" flag decides; such a trace is
 //! *demanded*. Calls without the header are sampled at random. A slow call is traced even if it was
@@ -31,8 +31,8 @@ use crate::replica::{Replicated, TraceContext, WriteTimes};
 /// has taken the call's record from the queue. At the limit, new calls are not traced at all,
 /// because dropping their records later would leave spans without their parents.
 const OPEN_MAX: usize = 4096;
-/// The slots of the queue that other parts must leave free, so that the record of every open call
-/// fits. That record becomes the parent of the spans of the call's write.
+/// This many slots of the queue are reserved for [`Part::Call`], so that the record of every open
+/// trace fits. It must not be dropped, because it becomes the parent of the spans of its write.
 const RESERVED_SLOTS: usize = OPEN_MAX;
 /// The capacity of the queue: the reserve, and two slots for each open trace, one for its call and
 /// one for its write.
@@ -229,7 +229,8 @@ impl Traces {
 
     /// Queues the timing of a traced command that this member has applied. This never waits.
     pub fn written(&self, context: TraceContext, times: WriteTimes) {
-        self.enqueue_or_drop(Part::Write { context, times }, Span::of_write(times).len());
+        let span_count = Span::of_write(times).len();
+        self.enqueue_or_drop(Part::Write { context, times }, span_count);
     }
 
     /// Queues a span for the leader's replication of a traced command to `member`. This never
@@ -262,7 +263,7 @@ impl Traces {
         self.unsent.fetch_sub(parts, Ordering::Relaxed);
     }
 
-    /// Waits until the collector has all spans, at most for 500 ms, because the collector may hang.
+    /// Waits until the collector has all spans, for at most 500 ms, because the collector may hang.
     pub async fn flush(&self) {
         let until = Instant::now() + FLUSH_LIMIT;
         while self.unsent.load(Ordering::Relaxed) > 0 && Instant::now() < until {

@@ -1,6 +1,10 @@
 //! Checks whether a standby (a live copy of another cluster) could take over from its source. The
 //! result is a plan, which lists any *obstacles* as sentences for the operator. The source is
 //! *fenced* if an earlier attempt has already made it unwritable. Nothing here changes the source.
+//!
+//! [`Members`] holds the connections to the source's members, and a [`Survey`] asks all of them for
+//! their state. `survey.source` is the best of their reports, and `survey.session.source` is the
+//! connection to the member that has sent it.
 
 use std::time::Duration;
 
@@ -19,17 +23,18 @@ use crate::server::standby::history::HistoryTasks;
 use crate::server::standby::session::Failure;
 use crate::source::{Described, standing, voter_url};
 
-/// etcd removes no member unless the others have been connected for 5 seconds.
+/// etcd removes no member unless the others have been connected for 5 seconds. This is that time
+/// plus a margin.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(5200);
 /// How long the leader may take to copy a recent change of users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most messages that are taken from one list that another process has sent.
 const MESSAGES_MAX: usize = 8;
 
-const OLDER: &str = "the source runs an older release of metastore, which cannot hand over, so nothing \
-                     was changed; upgrade the source first";
-const UNFINISHED: &str = "this cluster has handed over to its source, which has not finished that \
-                          take-over; run the command there again";
+const SOURCE_IS_TOO_OLD: &str = "the source runs an older release of metastore, which cannot hand \
+                                 over, so nothing was changed; upgrade the source first";
+const SOURCE_HAS_NOT_TAKEN_OVER: &str = "this cluster has handed over to its source, which has \
+                                         not finished that take-over; run the command there again";
 
 /// Examines the source, and returns the plan and the source's state. With `is_thorough`, the data
 /// of both sides is compared too. An error means that the source could not be examined.
@@ -42,7 +47,7 @@ pub(super) async fn plan<'w>(
     let described = survey.session.source.describe_for(own_cluster_id).await;
     match described.map_err(|error| error.to_string())? {
         Described::Etcd => etcd_plan(members, survey, is_thorough).await,
-        Described::OlderMetastore => Err(OLDER.to_owned()),
+        Described::OlderMetastore => Err(SOURCE_IS_TOO_OLD.to_owned()),
         Described::Metastore(description) => {
             let plan = metastore_plan(&survey, &description, is_thorough).await;
             Ok((plan, Survey { description: Some(description), ..survey }))
@@ -61,7 +66,8 @@ async fn etcd_plan<'w>(
     let mut obstacles = standby_obstacles(members.worker, LEVEL_TAKE_OVER).await;
     obstacles.extend(etcd_obstacles(members, &survey));
     if obstacles.is_empty() && is_thorough && !is_fenced {
-        // Every voter responds at some URL, or there would be an obstacle.
+        // Later surveys need not try the URLs that do not respond: every voter responds at some
+        // other URL, or there would be an obstacle.
         members.forget_silent();
         // The members must stay connected for `HEALTH_INTERVAL` before one can be removed. The
         // comparison of the data counts towards that time.
@@ -75,7 +81,7 @@ async fn etcd_plan<'w>(
         survey = survey_source(members).await?;
         obstacles.extend(etcd_obstacles(members, &survey));
     }
-    // A take-over removes all of etcd's members except the one that has reported.
+    // A take-over removes all of etcd's members except the one whose report the survey chose.
     let kept_id = survey.source.reporter;
     let voter_url = voter_url(own_cluster_id);
     let source_version = survey.session.source.version.clone();
@@ -92,17 +98,20 @@ async fn metastore_plan(
 ) -> pb::TakeOverPlan {
     let worker = survey.session.worker;
     let context = survey.session.context;
+    // A source records the standby to which it hands over as its *successor*. Its *standing* says
+    // whether it is still the primary, has handed over to this standby, or is otherwise a standby.
     let successor =
         Successor::of(context.identity.cluster_id, context.replica.status.state().hand_over);
     let standing = standing(source, successor);
     let mut obstacles = standby_obstacles(worker, LEVEL_HAND_OVER).await;
-    match (standing, source.standby_of) {
-        (Standing::HandedOver, _) => {}
-        (Standing::Primary, _) => obstacles.extend(sanitized(&source.obstacles)),
-        (Standing::Standby, id) if id == successor.cluster_id => {
-            obstacles.push(UNFINISHED.to_owned());
+    match standing {
+        Standing::HandedOver => {}
+        Standing::Primary => obstacles.extend(sanitized(&source.obstacles)),
+        // The source follows this cluster, so each of the two is a standby of the other.
+        Standing::Standby if source.standby_of == successor.cluster_id => {
+            obstacles.push(SOURCE_HAS_NOT_TAKEN_OVER.to_owned());
         }
-        (Standing::Standby, id) => obstacles.push(taken_over_by(id)),
+        Standing::Standby => obstacles.push(taken_over_by(source.standby_of)),
     }
     let is_primary = standing == Standing::Primary;
     if obstacles.is_empty() && is_thorough && is_primary {
@@ -212,13 +221,13 @@ async fn find_difference(Survey { session, .. }: &Survey<'_>) -> Result<Option<S
     }
     let at_source = session.source.auth_status().await?.unwrap_or_default();
     let status = &session.context.replica.status;
-    let copied = session.context.until(|_state| {
-        // Enabling auth is the only change that does not raise the auth revision, so the flag is
-        // compared if the revisions are equal.
+    let until_users_are_copied = session.context.until(|_state| {
+        // Enabling auth is the only change that does not raise the auth revision. At the same
+        // revision, a state with auth enabled is therefore the newer one.
         let at_standby = status.auth().version();
         (at_standby.revision, at_standby.is_enabled) >= (at_source.revision, at_source.is_enabled)
     });
-    if timeout(USERS_TIMEOUT, copied).await.is_ok() {
+    if timeout(USERS_TIMEOUT, until_users_are_copied).await.is_ok() {
         return Ok(None);
     }
     let why = "the standby has not copied the source's newest users; run the command again, or see \

@@ -4,8 +4,8 @@ use super::attempt::Attempt;
 use super::download::UNENCRYPTED;
 use super::request::Restore;
 use crate::format::names::BackupName;
-use crate::rules::catalog::Span;
 use crate::rules::plan::Plan;
+use crate::rules::stretch::Span;
 
 impl Attempt<'_> {
     /// Returns the warnings for the operator, after `plan` was replayed from `backup`.

@@ -32,7 +32,7 @@ pub fn temporary_for(source: &RestoreSource, parent: &Path) -> Result<Temporary,
         Fault::setting(format!("{} {why}; name another directory with --scratch", parent.display()))
     };
     let absolute = parent.canonicalize().map_err(|_missing| refusal("does not exist"))?;
-    let source_path = sources::local(source)?.and_then(|it| it.canonicalize().ok());
+    let source_path = sources::local_path(source)?.and_then(|it| it.canonicalize().ok());
     if source_path.is_some_and(|it| absolute.starts_with(it)) {
         return Err(refusal("is inside the source"));
     }

@@ -77,14 +77,14 @@ pub(crate) async fn resolve(authority: &str) -> Result<Resolution, DialError> {
         return Ok(Resolution { addresses: vec![address], ..Resolution::default() });
     }
     let mut updates = start_look_up(authority)?;
-    let is_new = updates.borrow().addresses.is_empty();
-    let limit = if is_new { LOOKUP_TIMEOUT } else { REFRESH_TIMEOUT };
-    let is_late = timeout(limit, updates.wait_for(|name| !name.is_pending)).await.is_err();
-    let name = updates.borrow().clone();
-    if !name.addresses.is_empty() {
-        return Ok(name);
+    let has_no_addresses = updates.borrow().addresses.is_empty();
+    let limit = if has_no_addresses { LOOKUP_TIMEOUT } else { REFRESH_TIMEOUT };
+    let is_late = timeout(limit, updates.wait_for(|it| !it.is_pending)).await.is_err();
+    let resolution = updates.borrow().clone();
+    if !resolution.addresses.is_empty() {
+        return Ok(resolution);
     }
-    match name.error {
+    match resolution.error {
         Some(error) if !is_late => Err(error),
         _ => Err(resolution_error(&format!(
             "timeout after {LOOKUP_TIMEOUT:?}; check the name servers"
@@ -95,16 +95,16 @@ pub(crate) async fn resolve(authority: &str) -> Result<Resolution, DialError> {
 /// Records the address at which the member with this `host:port` has answered. All callers use that
 /// address until the next successful look-up.
 pub(crate) fn learn(authority: &str, address: SocketAddr) {
-    if let Some(name) = NAMES.lock().get(authority) {
-        name.send_modify(|name| name.addresses = vec![address]);
+    if let Some(entry) = NAMES.lock().get(authority) {
+        entry.send_modify(|resolution| resolution.addresses = vec![address]);
     }
 }
 
 /// Whether a peer URL works only on this host: it is a Unix socket, or has a loopback address.
 pub async fn is_local(url: &str) -> bool {
     let Some(("http" | "https", authority)) = url.split_once("://") else { return true };
-    let Ok(name) = resolve(authority).await else { return false };
-    name.addresses.iter().all(|address| address.ip().is_loopback())
+    let Ok(resolution) = resolve(authority).await else { return false };
+    resolution.addresses.iter().all(|address| address.ip().is_loopback())
 }
 
 /// Whether two peer URLs resolve to a common address and port.
@@ -159,28 +159,29 @@ fn resolution_error(cause: &str) -> DialError {
     DialError { failure, text: format!("the name does not resolve: {cause}") }
 }
 
-/// Starts a look-up, unless one is under way. Returns a receiver for its result.
+/// Starts a look-up, unless one is under way. Returns a receiver for its result, or the text of
+/// an error if too many look-ups are under way.
 fn start_look_up(authority: &str) -> Result<watch::Receiver<Resolution>, String> {
     let mut names = NAMES.lock();
     if names.len() >= NAMES_MAX && !names.contains_key(authority) {
-        names.retain(|_, name| name.borrow().is_pending);
+        names.retain(|_, entry| entry.borrow().is_pending);
         if names.len() >= NAMES_MAX {
             return Err(
                 "too many look-ups of names are under way; check the name servers".to_owned()
             );
         }
     }
-    let name = names.entry(authority.to_owned()).or_default();
-    if !name.borrow().is_pending {
-        name.send_modify(|name| name.is_pending = true);
+    let entry = names.entry(authority.to_owned()).or_default();
+    if !entry.borrow().is_pending {
+        entry.send_modify(|resolution| resolution.is_pending = true);
         let authority = authority.to_owned();
-        let cache_entry = name.clone();
-        let work = move || record_result(&cache_entry, look_up_blocking(&authority));
+        let thread_entry = entry.clone();
+        let work = move || record_result(&thread_entry, look_up_blocking(&authority));
         if let Err(error) = std::thread::Builder::new().name("lookup".to_owned()).spawn(work) {
-            record_result(name, Err(error));
+            record_result(entry, Err(error));
         }
     }
-    Ok(name.subscribe())
+    Ok(entry.subscribe())
 }
 
 fn look_up_blocking(authority: &str) -> std::io::Result<Vec<SocketAddr>> {
@@ -189,7 +190,7 @@ fn look_up_blocking(authority: &str) -> std::io::Result<Vec<SocketAddr>> {
 }
 
 /// Whether `text` contains the fully qualified name of a Kubernetes pod or Service.
-pub(crate) fn is_of_kubernetes(text: &str) -> bool {
+pub(crate) fn contains_kubernetes_name(text: &str) -> bool {
     text.contains(".svc.")
 }
 
@@ -202,7 +203,7 @@ pub(crate) fn is_of_kubernetes(text: &str) -> bool {
 fn with_final_dot(authority: &str, hosts: impl FnOnce() -> String) -> String {
     match authority.rsplit_once(':') {
         Some((host, port))
-            if is_of_kubernetes(host)
+            if contains_kubernetes_name(host)
                 && !host.ends_with('.')
                 && !hosts().split_whitespace().any(|name| name.eq_ignore_ascii_case(host)) =>
         {
@@ -212,15 +213,15 @@ fn with_final_dot(authority: &str, hosts: impl FnOnce() -> String) -> String {
     }
 }
 
-fn record_result(name: &watch::Sender<Resolution>, found: std::io::Result<Vec<SocketAddr>>) {
-    name.send_modify(|name| {
-        name.is_pending = false;
+fn record_result(entry: &watch::Sender<Resolution>, found: std::io::Result<Vec<SocketAddr>>) {
+    entry.send_modify(|resolution| {
+        resolution.is_pending = false;
         match found {
             Ok(addresses) => {
-                name.addresses = addresses;
-                name.error = None;
+                resolution.addresses = addresses;
+                resolution.error = None;
             }
-            Err(error) => name.error = Some(resolution_error(&error.to_string())),
+            Err(error) => resolution.error = Some(resolution_error(&error.to_string())),
         }
     });
 }

@@ -47,7 +47,7 @@ pub use check::first_start::{
 pub use check::rules::sidecar_conflict;
 pub use check::stores::data_dir_errors;
 pub use check::units::{
-    ETCD_DROP_IN, SETTINGS_FILE, misses_unit_settings, paths_in, unit_warnings,
+    ETCD_DROP_IN, SETTINGS_FILE, paths_in, runs_without_unit_settings, unit_warnings,
 };
 pub use completions::completions;
 pub use docs::markdown;

@@ -26,7 +26,7 @@ pub fn execute() -> ExitCode {
         errors.extend(metastore_settings::data_dir_errors(&settings));
         return refuse_settings(settings.log.format, &errors);
     }
-    serve(settings, warnings, verbosity)
+    serve_in_runtime(settings, warnings, verbosity)
 }
 
 /// Reports wrong settings. With the log format JSON they are logged as JSON, because a log
@@ -41,7 +41,7 @@ fn refuse_settings(format: LogFormat, errors: &[ConfigError]) -> ExitCode {
     ExitCode::from(EXIT_CONFIGURATION)
 }
 
-fn serve(settings: Settings, warnings: Vec<Warning>, verbosity: Verbosity) -> ExitCode {
+fn serve_in_runtime(settings: Settings, warnings: Vec<Warning>, verbosity: Verbosity) -> ExitCode {
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -49,13 +49,17 @@ fn serve(settings: Settings, warnings: Vec<Warning>, verbosity: Verbosity) -> Ex
             return ExitCode::from(EXIT_SOFTWARE);
         }
     };
-    let code = runtime.block_on(run(settings, warnings, verbosity));
+    let code = runtime.block_on(serve(settings, warnings, verbosity));
     // The process does not wait for blocking tasks, because a measurement of the disk may hang.
     runtime.shutdown_background();
     code
 }
 
-async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity) -> ExitCode {
+async fn serve(
+    settings: Settings,
+    settings_warnings: Vec<Warning>,
+    verbosity: Verbosity,
+) -> ExitCode {
     let hangup = match signal(SignalKind::hangup()) {
         Ok(hangup) => hangup,
         Err(error) => {
@@ -64,7 +68,7 @@ async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity
         }
     };
     let warnings = match report::at_start(&settings).await {
-        Ok(of_machine) => Warnings { of_settings, of_machine },
+        Ok(of_machine) => Warnings { of_settings: settings_warnings, of_machine },
         Err(errors) => return refuse_settings(settings.log.format, &errors),
     };
     for warning in warnings.texts() {
@@ -78,8 +82,8 @@ async fn run(settings: Settings, of_settings: Vec<Warning>, verbosity: Verbosity
             return ExitCode::from(EXIT_UNAVAILABLE);
         }
     };
-    let read = read_environment;
-    let start = Start { settings, warnings, listener, verbosity, hangup, read_environment: read };
+    let start = Start { settings, warnings, listener, verbosity, hangup, read_environment };
+    // The tasks fail only if they cannot register their signal handlers.
     match tasks::run(start).await {
         Ok(()) => {
             info!("the sidecar has stopped");

@@ -15,9 +15,9 @@ use tokio::time::{Instant, timeout};
 
 use super::api::{APPS_GROUP, Api, ApiError, OBJECT_BYTES_MAX, failed, timed_out};
 
-/// The server is asked to end each watch after this time. If a watch lasts longer than
-/// `WATCH_TIMEOUT`, its connection is taken to be dead.
+/// The server is asked to end each watch after this time.
 const WATCH_SECONDS: u64 = 20;
+/// If a watch lasts longer than this, its connection is taken to be dead.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 5);
 /// The pause between two watches.
 const RETRY: Duration = Duration::from_secs(1);
@@ -33,10 +33,11 @@ pub(crate) struct Knowledge {
     pub error: Option<ApiError>,
 }
 
+/// The size of the StatefulSet, as one watch event has reported it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reading {
-    /// The desired number of pods. A deleted StatefulSet counts as 0, because in both cases all
-    /// pods stop and remain members.
+    /// The desired number of pods. A deleted StatefulSet counts as scaled to 0, because in
+    /// both cases all pods stop and remain members.
     pub replicas: u32,
     /// When the watch began. The state is at least as new as this time.
     pub read_began_at: Instant,
@@ -81,6 +82,12 @@ enum Status {
     Other(IgnoredAny),
 }
 
+impl Default for Status {
+    fn default() -> Self {
+        Self::Other(IgnoredAny)
+    }
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct SetStatus {
@@ -93,12 +100,6 @@ impl SetStatus {
     pub(super) fn revision(&self, generation: u64) -> Option<&str> {
         let is_current = self.observed_generation >= generation;
         (is_current && !self.update_revision.is_empty()).then_some(self.update_revision.as_str())
-    }
-}
-
-impl Default for Status {
-    fn default() -> Self {
-        Self::Other(IgnoredAny)
     }
 }
 

@@ -217,7 +217,7 @@ impl Member {
             && self.status.role() != Role::Leader;
         if let Some(mut job) = self.replica.next_job()? {
             blocks |= match plan {
-                Plan::CountEntries => job.entries() < 128,
+                Plan::CountEntries => job.undecided_count() < 128,
                 _ => self.replica.may_run_inline(&job),
             };
             self.meter.take();

@@ -74,8 +74,9 @@ pub fn next(own: u32, agreed: &[u64], replicas: &Replicas, siblings: &Siblings) 
         _ => false,
     };
     // An agreement is abandoned only if a cluster exists and no member of it shares the agreement.
-    let has_other_cluster = !members.is_empty() && !siblings.values().any(began_with_agreed_list);
-    if !agreed.is_empty() && !has_other_cluster {
+    let has_agreed = !agreed.is_empty();
+    let agreement_holds = members.is_empty() || siblings.values().any(began_with_agreed_list);
+    if has_agreed && agreement_holds {
         return DiscoveryStep::Resume;
     }
     if !members.is_empty() {
@@ -91,7 +92,7 @@ fn next_without_cluster(own: u32, replicas: &Replicas, siblings: &Siblings) -> D
         Replicas::Unknown(why) => return DiscoveryStep::WaitForReplicas(why.clone()),
     };
     let is_count_certain = matches!(replicas, Replicas::Known(_));
-    let bootstrap_count = first_pods(replica_count);
+    let bootstrap_count = bootstrap_pod_count(replica_count);
     let to_wait_for = ordinals_where(siblings, |ordinal, sibling| match sibling {
         Sibling::Empty | Sibling::Member { .. } => false,
         Sibling::Starting | Sibling::Unreachable(_) => true,
@@ -134,7 +135,7 @@ pub fn next_to_restore(
 }
 
 /// How many of `replicas` pods bootstrap the cluster.
-pub fn first_pods(replicas: u32) -> u32 {
+pub fn bootstrap_pod_count(replicas: u32) -> u32 {
     replicas.min(u32::try_from(VOTERS_MAX).unwrap_or(u32::MAX))
 }
 

@@ -280,9 +280,9 @@ fn require_no_writes(record: &Record, facts: &Facts) -> Result<(), Refusal> {
     }
     let was_started_by_move_in =
         record.direction == Direction::In && record.stage == Stage::Started;
-    // `has_begun_to_join` means that metastore has run here without receiving the data.
+    // `has_unfinished_join` means that metastore has run here without receiving the data.
     let is_copying =
-        (was_started_by_move_in && !facts.metastore.has_data) || facts.has_begun_to_join;
+        (was_started_by_move_in && !facts.metastore.has_data) || facts.has_unfinished_join;
     let cannot_tell = is_copying && facts.others_with_etcd().is_empty();
     if !cannot_tell {
         return Ok(());

@@ -7,14 +7,16 @@ use super::record::{Member, Record, Route, Server};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
+    /// Where metastore runs.
     pub route: Route,
+    /// The progress of the migration that earlier commands have stored on this host.
     pub record: Option<Record>,
     pub etcd: Local,
     pub metastore: Local,
     /// metastore's data may contain writes that etcd's data lacks.
     pub has_metastore_served: bool,
     /// metastore has run on this host, but has not yet received the data from another member.
-    pub has_begun_to_join: bool,
+    pub has_unfinished_join: bool,
     /// etcd has stored an entry since a move out restored its data.
     pub has_etcd_served: bool,
     /// Whether another host has already undone the move. The evidence is that its etcd runs with

@@ -225,7 +225,7 @@ impl Cluster {
             etcd: local(own.etcd),
             metastore: local(own.metastore),
             has_metastore_served: own.has_metastore_served,
-            has_begun_to_join: false,
+            has_unfinished_join: false,
             has_etcd_served: own.has_restored_etcd_served,
             is_undone_elsewhere: Some(self.hosts.iter().any(Host::runs_old_etcd)),
             has_export: own.export.is_some(),

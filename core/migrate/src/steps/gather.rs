@@ -35,14 +35,14 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
     let is_restored_but_unused = service.is_some_and(has_restore_marker);
     let has_metastore_served = metastore.has_data && !is_restored_but_unused;
     // A member that has run without data was waiting for the data of the cluster that it joins.
-    let has_begun_to_join = !metastore.has_data && service.is_some_and(has_run);
+    let has_unfinished_join = !metastore.has_data && service.is_some_and(has_run);
     let mut facts = Facts {
         route: host.route,
         record: None,
         etcd,
         metastore,
         has_metastore_served,
-        has_begun_to_join,
+        has_unfinished_join,
         has_etcd_served: stored.as_ref().is_some_and(|record| has_etcd_served(host, record)),
         is_undone_elsewhere: None,
         has_export: Path::new(EXPORT_FILE).exists(),

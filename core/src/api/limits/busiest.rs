@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::clients::{Client, REMEMBERED_SECONDS, Used};
+use super::clients::{Client, REMEMBERED_SECONDS, UsageTotals};
 use super::limiter;
 use super::names::ClientName;
 use super::rates::Rates;
@@ -70,7 +70,7 @@ struct History {
 struct ClientHistory {
     last_seen_second: u64,
     /// A ring buffer of the client's totals at the last samples. The newest is at `second % SPAN`.
-    totals: [Used; SPAN],
+    totals: [UsageTotals; SPAN],
     /// All calls that were refused so far.
     refused: u64,
     /// The value of `refused` before each period; the oldest comes first.
@@ -171,7 +171,7 @@ impl History {
 }
 
 impl ClientHistory {
-    fn new(used: Used) -> Self {
+    fn new(used: UsageTotals) -> Self {
         Self {
             last_seen_second: 0,
             totals: [used; SPAN],
@@ -185,7 +185,7 @@ impl ClientHistory {
     }
 
     /// Stores the client's totals, and returns those of [`SPAN`] samples ago.
-    fn replace_oldest_totals(&mut self, used: Used, second: u64) -> Used {
+    fn replace_oldest_totals(&mut self, used: UsageTotals, second: u64) -> UsageTotals {
         let at = usize::try_from(second).unwrap_or_default() % SPAN;
         self.totals.get_mut(at).map_or(used, |oldest| std::mem::replace(oldest, used))
     }
@@ -213,7 +213,7 @@ impl ClientHistory {
     /// Takes the range that the client has read since the last sample, and forgets an old one.
     fn record_range_read(&mut self, client: &Client, second: u64) {
         self.listed.take_if(|listed| second - listed.second >= SPAN as u64);
-        if let Some(key) = client.listed.lock().take() {
+        if let Some(key) = client.first_range_start.lock().take() {
             self.listed = Some(RangeRead { first_key: key.into(), second });
         }
     }

@@ -32,7 +32,7 @@ pub(super) const REMEMBERED_SECONDS: u64 = 60;
 #[derive(Debug)]
 pub struct Client {
     pub name: ClientName,
-    /// The index of this client's slot in each per-client rule.
+    /// The index of this client's slot in each per-client rate limit.
     pub slot_index: usize,
     /// Seconds without a connection.
     gone_seconds: AtomicU64,
@@ -44,10 +44,10 @@ pub struct Client {
     /// A watcher has lagged since the last sample ([`super::Busiest`]).
     pub has_lagged: AtomicBool,
     /// The start key of the first range that the client has read since the last sample.
-    pub(super) listed: Mutex<Option<Box<[u8]>>>,
-    /// The number of slots in the proposal queue that this client holds ([`super::Permits`]).
+    pub(super) first_range_start: Mutex<Option<Box<[u8]>>>,
+    /// The number of places in the proposal queue that this client holds ([`super::Permits`]).
     pub permits: AtomicUsize,
-    /// The number of its calls that wait for such a slot.
+    /// The number of its calls that wait for such a place.
     pub(super) waiting_for_permit: ByLane<AtomicUsize>,
     /// The bytes that it holds of the memory budget.
     pub memory: Arc<Holdings>,
@@ -79,7 +79,7 @@ pub(super) struct Usage {
 
 /// The totals of all open and closed connections of a client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Used {
+pub struct UsageTotals {
     pub calls: u64,
     pub bytes: u64,
     pub under_way: u64,
@@ -95,7 +95,7 @@ impl Client {
             refused: AtomicU64::new(0),
             watchers: AtomicU64::new(0),
             has_lagged: AtomicBool::new(false),
-            listed: Mutex::default(),
+            first_range_start: Mutex::default(),
             permits: AtomicUsize::new(0),
             waiting_for_permit: ByLane::default(),
             memory: Arc::default(),
@@ -107,19 +107,19 @@ impl Client {
     /// Records a read of this range, unless it is a single key. Never waits for another worker.
     pub fn note_list(&self, range: &KeyRange) {
         if range.as_single().is_none()
-            && let Some(mut listed) = self.listed.try_lock()
+            && let Some(mut first_range_start) = self.first_range_start.try_lock()
         {
-            listed.get_or_insert_with(|| shortened(range.start()).into());
+            first_range_start.get_or_insert_with(|| shortened(range.start()).into());
         }
     }
 
-    pub fn used(&self) -> Used {
+    pub fn used(&self) -> UsageTotals {
         let connections = self.connections.lock();
         let all = connections.values().map(|open| &open.usage).chain([&self.closed_usage]);
-        all.fold(Used::default(), |sum, usage| {
+        all.fold(UsageTotals::default(), |sum, usage| {
             let ended = usage.ended.load(Ordering::Relaxed);
             let started = usage.started.load(Ordering::Relaxed);
-            Used {
+            UsageTotals {
                 calls: sum.calls + started,
                 bytes: sum.bytes + usage.bytes.load(Ordering::Relaxed),
                 under_way: sum.under_way + started.saturating_sub(ended),
@@ -241,7 +241,7 @@ impl Clients {
     }
 
     /// Sets the clients to which no rate limit applies, also for the connections that are open.
-    pub fn exempt(&self, exempt: &[Exempt]) {
+    pub fn set_exempt(&self, exempt: &[Exempt]) {
         let mut table = self.0.lock();
         table.exempt = exempt.to_vec();
         for client in table.by_name.values() {
@@ -259,9 +259,9 @@ impl Clients {
     /// Forgets clients that disconnected a minute ago, if they have their full burst again under
     /// every rate limit. To be called each second.
     pub fn tidy(&self, has_recovered: impl Fn(usize) -> bool) {
-        self.0.lock().retain_disconnected(|client| {
+        self.0.lock().forget_disconnected(|client| {
             let gone_seconds = client.gone_seconds.fetch_add(1, Ordering::Relaxed);
-            gone_seconds < REMEMBERED_SECONDS || !has_recovered(client.slot_index)
+            gone_seconds >= REMEMBERED_SECONDS && has_recovered(client.slot_index)
         });
     }
 }
@@ -286,7 +286,7 @@ impl Table {
         if self.free_slots.is_empty() && self.next_slot == SHARED_SLOT {
             // No slot is free, so all disconnected clients are forgotten. That opens no loophole: a
             // caller with thousands of addresses has a separate rate for each of them anyway.
-            self.retain_disconnected(|_gone| false);
+            self.forget_disconnected(|_client| true);
         }
         if let Some(slot_index) = self.free_slots.pop() {
             return slot_index;
@@ -296,12 +296,12 @@ impl Table {
         slot_index
     }
 
-    /// Forgets each disconnected client for which `stays` returns `false`, and frees its slot.
-    fn retain_disconnected(&mut self, stays: impl Fn(&Client) -> bool) {
+    /// Forgets each disconnected client for which `may_forget` returns `true`, and frees its slot.
+    fn forget_disconnected(&mut self, may_forget: impl Fn(&Client) -> bool) {
         let Self { by_name, free_slots, .. } = self;
         by_name.retain(|_, client| {
             // Any reference besides the table's belongs to a call or a connection.
-            let is_kept = Arc::strong_count(client) > 1 || stays(client);
+            let is_kept = Arc::strong_count(client) > 1 || !may_forget(client);
             if !is_kept && client.slot_index != SHARED_SLOT {
                 free_slots.push(client.slot_index);
             }
@@ -351,7 +351,7 @@ mod tests {
             as_user(&clients, "a", "10.0.0.1").call_started();
         }
         assert_eq!(stays.client.connections.lock().len(), 1);
-        assert_eq!(stays.client.used(), Used { calls: 100, bytes: 0, under_way: 0 });
+        assert_eq!(stays.client.used(), UsageTotals { calls: 100, bytes: 0, under_way: 0 });
     }
 
     #[test]
@@ -362,11 +362,11 @@ mod tests {
         other.call_started();
         other.count_bytes(7);
         drop(other);
-        let used = Used { calls: 2, bytes: 7, under_way: 1 };
+        let used = UsageTotals { calls: 2, bytes: 7, under_way: 1 };
         assert_eq!(one.client.used(), used);
         drop(one);
         let again = clients.connect(at("10.0.0.1"), |_| panic!("it is known"));
-        assert_eq!(again.client.used(), Used { under_way: 0, ..used });
+        assert_eq!(again.client.used(), UsageTotals { under_way: 0, ..used });
     }
 
     #[test]
@@ -407,11 +407,11 @@ mod tests {
         let clients = Clients::default();
         let connect = |address: &str| clients.connect(at(address), drop);
         let old = connect("10.1.0.1");
-        clients.exempt(&[network("10.0.0.0/8")]);
+        clients.set_exempt(&[network("10.0.0.0/8")]);
         let new = connect("10.2.0.1");
         let other = connect("11.0.0.1");
         assert_eq!([old, new, other].map(|it| it.is_exempt()), [true, true, false]);
-        clients.exempt(&[network("::1/128"), network("2001:db8::/32")]);
+        clients.set_exempt(&[network("::1/128"), network("2001:db8::/32")]);
         let is_exempt =
             ["::1", "2001:db8:1::1", "2001:db9::1"].map(|address| connect(address).is_exempt());
         assert_eq!(is_exempt, [true, true, false]);
@@ -420,15 +420,15 @@ mod tests {
     #[test]
     fn a_network_exempts_a_user_only_at_its_addresses_also_after_a_reload() {
         let clients = Clients::default();
-        clients.exempt(&[network("10.0.0.0/8")]);
+        clients.set_exempt(&[network("10.0.0.0/8")]);
         let both = ["10.0.0.1", "11.0.0.1"].map(|address| as_user(&clients, "a", address));
         let is_exempt = || both.each_ref().map(Connection::is_exempt);
         assert_eq!(is_exempt(), [true, false]);
-        clients.exempt(&[network("11.0.0.0/8")]);
+        clients.set_exempt(&[network("11.0.0.0/8")]);
         assert_eq!(is_exempt(), [false, true]);
-        clients.exempt(&[Exempt::User("a".to_owned())]);
+        clients.set_exempt(&[Exempt::User("a".to_owned())]);
         assert_eq!(is_exempt(), [true, true]);
-        clients.exempt(&[]);
+        clients.set_exempt(&[]);
         assert_eq!(is_exempt(), [false, false]);
     }
 }

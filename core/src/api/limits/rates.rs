@@ -55,7 +55,7 @@ impl Rates {
     /// Replaces the rules.
     pub fn change(&self, settings: &RateSettings) {
         self.rules.store(Arc::new(Rules::new(settings, &self.rules.load())));
-        self.clients.exempt(&settings.exempt);
+        self.clients.set_exempt(&settings.exempt);
     }
 
     /// Registers a connection whose client has neither a user nor a certificate, and is identified
@@ -278,7 +278,7 @@ mod tests {
     #[tokio::test]
     async fn a_user_has_one_rate_at_all_addresses_and_exempt_calls_take_none_of_it() {
         let (rates, anonymous) = rates(REAL, "client:all=1/1", "0");
-        rates.clients.exempt(&[Exempt::Network("10.0.0.9/32".parse().unwrap())]);
+        rates.clients.set_exempt(&[Exempt::Network("10.0.0.9/32".parse().unwrap())]);
         let calls = [
             ("a", 9, true),
             ("a", 1, true),

@@ -252,7 +252,7 @@ impl Peer {
     /// name, because a pod's address changes at each restart. Outside Kubernetes, a caller at an
     /// unexpected address may be a cloned machine.
     pub(crate) fn called_from(&self, address: IpAddr, urls: &[String]) {
-        if self.urls.iter().any(|url| names::is_of_kubernetes(url) && is_among(url, urls)) {
+        if self.urls.iter().any(|url| names::contains_kubernetes_name(url) && is_among(url, urls)) {
             self.record_seen(address);
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct LogFile {
     file: File,
     /// The size of the file when it was opened, plus the lines since then. Each attempt to rotate
     /// resets it.
-    bytes: u64,
+    file_bytes: u64,
     rotation: Option<LogRotation>,
     /// The thread that compresses and removes rotated files. That takes seconds, and the log must
     /// not wait for it. The next rotation is postponed until this thread has finished.
@@ -40,24 +40,24 @@ impl LogFile {
         if rotation.is_some() && !found.is_file() {
             return Err(io::Error::other("only a regular file can be rotated"));
         }
-        Ok(Self { path, file, bytes: found.len(), rotation, compressing: None })
+        Ok(Self { path, file, file_bytes: found.len(), rotation, compressing: None })
     }
 
-    /// Counts a line of `bytes` bytes, and returns the file to which the caller must write it.
+    /// Counts a line of `line_len` bytes, and returns the file to which the caller must write it.
     /// Rotates the file first if the line would exceed the size limit.
-    pub(super) fn prepare_line(&mut self, bytes: usize) -> &File {
-        let len = bytes as u64;
+    pub(super) fn prepare_line(&mut self, line_len: usize) -> &File {
+        let line_bytes = line_len as u64;
         if let Some(rotation) = self.rotation
-            && self.bytes + len > rotation.bytes_max
+            && self.file_bytes + line_bytes > rotation.bytes_max
             && self.compressing.as_ref().is_none_or(JoinHandle::is_finished)
         {
             // The count is reset even if the rotation fails, so that not every line tries again.
-            self.bytes = 0;
+            self.file_bytes = 0;
             if let Err(error) = self.rotate(rotation) {
                 report(&self.path, &error);
             }
         }
-        self.bytes += len;
+        self.file_bytes += line_bytes;
         &self.file
     }
 
@@ -69,7 +69,7 @@ impl LogFile {
         open_for_append(&self.path)?;
         let limit = rotation.files_max.map_or(FileLimit::Unlimited, FileLimit::MaxFiles);
         let suffix = AppendTimestamp::default(limit);
-        let options = Some(options());
+        let options = Some(append_options());
         let mut files =
             FileRotate::new(&self.path, suffix, ContentLimit::None, Compression::None, options);
         let rotated = files.rotate();
@@ -90,18 +90,18 @@ impl LogFile {
     }
 }
 
-fn options() -> fs::OpenOptions {
+fn append_options() -> fs::OpenOptions {
     File::options().create(true).append(true).mode(MODE).clone()
 }
 
 fn open_for_append(path: &Path) -> io::Result<File> {
-    options().open(path)
+    append_options().open(path)
 }
 
 /// Removes a rotated file that is too old, or compresses it.
 fn remove_or_compress(path: &Path, rotation: LogRotation) -> io::Result<()> {
     let age = path.metadata()?.modified()?.elapsed().unwrap_or_default();
-    if rotation.age_max.is_some_and(|most| age > most) {
+    if rotation.age_max.is_some_and(|age_max| age > age_max) {
         return fs::remove_file(path);
     }
     if !rotation.compress || path.extension().is_some_and(|it| it == "gz") {

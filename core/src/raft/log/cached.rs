@@ -183,7 +183,7 @@ impl CachedLog {
             last_removed <= remove_until.max(self.terms.base().index),
             "I4: the log has removed entries that are still needed"
         );
-        self.terms.truncate(last_removed);
+        self.terms.remove_up_to(last_removed);
         Ok(())
     }
 

@@ -50,7 +50,7 @@ impl Lineage {
                 vec![Tenure { term: base.term, first: base.index, checksum: UNKNOWN_CHECKSUM }];
         }
         let mut lineage = Self { tenures, second_index: None };
-        let firsts = terms.firsts();
+        let firsts = terms.changes();
         let forgotten = firsts.len().saturating_sub(TENURES_MAX);
         for first in firsts.iter().skip(forgotten) {
             // The first entry of a term contains no data.

@@ -171,7 +171,7 @@ impl Contents {
                 self.entries.push(entry);
             }
             Write::Truncate { index } => {
-                self.start.terms.truncate(index);
+                self.start.terms.remove_up_to(index);
                 self.entries.retain(|entry| entry.index > index);
             }
         }

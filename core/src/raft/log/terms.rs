@@ -41,21 +41,6 @@ pub enum Continuation {
 }
 
 impl Terms {
-    /// Decides what happens to this log when a snapshot that ends with the entry `snapshot` is
-    /// installed. `has_diverged` means that the log belongs to another history than the snapshot,
-    /// so that equal terms do not imply equal entries.
-    pub fn continuation_after(&self, snapshot: LogPosition, has_diverged: bool) -> Continuation {
-        if has_diverged {
-            Continuation::Reset
-        } else if self.of(snapshot.index) == Some(snapshot.term) {
-            Continuation::Keep
-        } else if snapshot.index < self.base.index {
-            Continuation::TooOld
-        } else {
-            Continuation::Reset
-        }
-    }
-
     /// The terms of an empty log, whose first entry will follow `base`.
     pub fn after(base: LogPosition) -> Self {
         Self { base, last_index: base.index, changes: Vec::new() }
@@ -73,15 +58,15 @@ impl Terms {
     }
 
     /// The first entry of each term that begins after the base.
-    pub fn firsts(&self) -> &[LogPosition] {
+    pub fn changes(&self) -> &[LogPosition] {
         &self.changes
     }
 
     /// The term of an entry or of the base. `None`: the log does not have that entry.
     pub fn of(&self, index: u64) -> Option<u64> {
         let is_known = (self.base.index..=self.last_index).contains(&index);
-        let before = self.changes.partition_point(|change| change.index <= index);
-        let newest = before.checked_sub(1).and_then(|at| self.changes.get(at));
+        let changes_so_far = self.changes.partition_point(|change| change.index <= index);
+        let newest = changes_so_far.checked_sub(1).and_then(|at| self.changes.get(at));
         is_known.then_some(newest.unwrap_or(&self.base).term)
     }
 
@@ -98,10 +83,25 @@ impl Terms {
 
     /// Removes the entries up to `index`, which becomes the base. Does nothing when the log does
     /// not have that entry.
-    pub fn truncate(&mut self, index: u64) {
+    pub fn remove_up_to(&mut self, index: u64) {
         if let Some(term) = self.of(index) {
             self.base = LogPosition { index, term };
             self.changes.retain(|change| change.index > index);
+        }
+    }
+
+    /// Decides what happens to this log when a snapshot that ends with the entry `snapshot` is
+    /// installed. `has_diverged` means that the log belongs to another history than the snapshot,
+    /// so that equal terms do not imply equal entries.
+    pub fn continuation_after(&self, snapshot: LogPosition, has_diverged: bool) -> Continuation {
+        if has_diverged {
+            Continuation::Reset
+        } else if self.of(snapshot.index) == Some(snapshot.term) {
+            Continuation::Keep
+        } else if snapshot.index < self.base.index {
+            Continuation::TooOld
+        } else {
+            Continuation::Reset
         }
     }
 
@@ -149,10 +149,10 @@ mod tests {
     #[test]
     fn the_newest_removed_entry_becomes_the_base() {
         let mut log = terms(&[1, 2, 2, 5]);
-        log.truncate(13);
+        log.remove_up_to(13);
         assert_eq!(log.base(), LogPosition { index: 13, term: 2 });
         assert_eq!((log.of(12), log.of(13), log.of(14)), (None, Some(2), Some(5)));
-        log.truncate(99);
+        log.remove_up_to(99);
         assert_eq!(log.base().index, 13, "the log has no entry 99");
     }
 

@@ -142,7 +142,7 @@ impl Job {
     fn apply(&mut self) -> Result<(), Fault> {
         let Applier { store, status, leases, machine, writer, applied } = &mut *self.applier;
         let index_before = applied.index;
-        writer.checksums.is_on = machine.membership.members.len() > 1;
+        writer.checksums.has_other_members = machine.membership.members.len() > 1;
         // The whole decision is reported as a disk read, although it also runs the commands. A
         // command that never returns therefore looks like a hanging disk, which does not fail the
         // liveness probe. A restart would not help, because it would apply the same entry again.

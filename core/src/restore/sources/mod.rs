@@ -11,6 +11,6 @@ mod running;
 mod snapshot;
 mod stopped;
 
-pub(super) use load::{is_backups, load, local, refuse_inside};
+pub(super) use load::{is_backups, load, local_path, refuse_inside};
 pub(super) use loaded::{Loaded, Purpose};
 pub use loaded::{Origin, OriginKind};

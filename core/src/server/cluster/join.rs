@@ -9,8 +9,8 @@ use metastore_messages::peer::{MembersRequest, MembersResponse, Reason};
 use metastore_settings::Settings;
 use tonic::Status;
 
+use super::fetching::{self, BESIDE_SNAPSHOT, SnapshotSource};
 use super::relocation;
-use super::resync::{self, BESIDE_SNAPSHOT, SnapshotSource};
 use super::transfer::FetchError;
 use crate::api::transport::{call_with_timeout, dial, peer_errors};
 use crate::server::open::{self, FirstMembers, Opening};
@@ -111,8 +111,8 @@ async fn receive(opening: &Opening, name: &str, joined: MembersResponse) -> Resu
     // Opening the snapshot writes further files, such as the log.
     let kept_free_bytes = reserve_bytes + BESIDE_SNAPSHOT;
     let used_bytes = 0;
-    let free_bytes = share.left(incoming.available_bytes(), used_bytes);
-    let request = resync::request(cluster_id, id, free_bytes, kept_free_bytes);
+    let free_bytes = share.usable_bytes(incoming.available_bytes(), used_bytes);
+    let request = fetching::build_request(cluster_id, id, free_bytes, kept_free_bytes);
 
     let on_begin = || {
         tracing::info!(member = format!("{id:x}"), "{JOINING}");

@@ -18,7 +18,7 @@ use crate::replica::Role;
 use crate::store::directory::{Directory, Name};
 
 /// What Linux adds to the path of a program whose file was replaced while it ran, as in an upgrade.
-const REPLACED: &str = " (deleted)";
+const REPLACED_SUFFIX: &str = " (deleted)";
 /// A removed member waits this long before it stops, so that it can still respond to the client
 /// that requested the removal through it.
 const REMOVAL_GRACE: Duration = Duration::from_millis(100);
@@ -35,9 +35,9 @@ pub(crate) enum End {
 
 /// Waits until the member must end by itself. It must restart to replace its data with a snapshot,
 /// and it must stop with a fault if it was removed from the cluster.
-pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
+pub(crate) async fn when_must_end(context: &Arc<Context>) -> Result<End, Fault> {
     tokio::select! {
-        () = snapshot_complete(context) => Ok(End::Restart),
+        () = when_snapshot_fetched(context) => Ok(End::Restart),
         marked = resync::when_different(context) => marked.map(|()| End::Restart),
         fault = when_removed(context) => Err(fault),
     }
@@ -46,20 +46,22 @@ pub(crate) async fn due(context: &Arc<Context>) -> Result<End, Fault> {
 /// Waits until this member needs a snapshot, because it is too far behind or its files are damaged,
 /// and returns when the snapshot has been fetched. One loop handles both cases, so that they never
 /// write to the snapshot directory at the same time.
-async fn snapshot_complete(context: &Arc<Context>) {
+async fn when_snapshot_fetched(context: &Arc<Context>) {
     loop {
         tokio::select! {
             () = resync::when_behind(context) => return,
             () = context.until(repair::is_repairable) => {}
         }
-        if repair::fetch_while_serving(context).await {
+        let is_fetched = repair::fetch_while_serving(context).await;
+        if is_fetched {
             return;
         }
     }
 }
 
-/// Returns when another member says that this member was removed from the cluster. Until then the
-/// cluster may need this member's vote.
+/// Waits until another member says that this member was removed from the cluster, and returns the
+/// fault with which the process ends. A member must not stop earlier, because the cluster may still
+/// need its vote.
 pub(crate) async fn when_removed(context: &Context) -> Fault {
     context.until(|state| state.is_removed).await;
     sleep(REMOVAL_GRACE).await;
@@ -80,7 +82,7 @@ pub(crate) async fn transfer_leadership(context: &Context) {
     if is_alone || context.replica.status.role() != Role::Leader {
         return;
     }
-    if let Err(error) = transfer_after_large_change(context).await {
+    if let Err(error) = transfer_after_large_delete(context).await {
         tracing::warn!(
             error = error.to_string(),
             "the leadership transfer failed, so the other members hold an election"
@@ -94,27 +96,32 @@ pub(crate) async fn transfer_leadership(context: &Context) {
 /// during a transfer. So this waits until the leader has finished the delete, which the followers
 /// apply at about the same time. If the transfer then fails, the follower may be slower, and the
 /// transfer is retried.
-async fn transfer_after_large_change(context: &Context) -> Result<(), RequestError> {
+async fn transfer_after_large_delete(context: &Context) -> Result<(), RequestError> {
     let status = &context.replica.status;
-    // Raft gives a transfer up after an election timeout, and ignores another request until then.
-    // A retry therefore waits for `pause`. The progress of a delete is polled five times as often.
-    let pause = context.settings().raft.election_timeout / 2;
-    let poll_interval = pause / 5;
+    let election_timeout = context.settings().raft.election_timeout;
+    // Raft ignores a request while an earlier transfer is under way, so a retry pauses first.
+    let retry_pause = election_timeout / 2;
+    // A large delete counts as finished when it has made no progress for this long.
+    let quiet_time = election_timeout / 2;
+    let poll_interval = quiet_time / 5;
     let began_ms = clock::monotonic_ms();
-    let until = Instant::now() + TRANSFER_TIMEOUT;
-    // Whether a large delete has made progress since one `pause` before the given time.
-    let was_deleting_since = |ms: i64| {
-        status.large_change_at().is_some_and(|at_ms| at_ms > ms - pause.as_millis() as i64)
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
+
+    let was_deleting_since = |since_ms: i64| {
+        let progress_at = status.large_change_at();
+        progress_at.is_some_and(|at_ms| at_ms > since_ms - quiet_time.as_millis() as i64)
     };
+    let is_deleting = || was_deleting_since(clock::monotonic_ms());
+    let has_time_left = || Instant::now() < deadline;
     loop {
-        while was_deleting_since(clock::monotonic_ms()) && Instant::now() < until {
+        while is_deleting() && has_time_left() {
             sleep(poll_interval).await;
         }
         if status.role() != Role::Leader {
             return Ok(());
         }
         match transfers::transfer_to_best(context).await {
-            Err(_) if was_deleting_since(began_ms) && Instant::now() < until => sleep(pause).await,
+            Err(_) if was_deleting_since(began_ms) && has_time_left() => sleep(retry_pause).await,
             transferred => return transferred,
         }
     }
@@ -122,11 +129,12 @@ async fn transfer_after_large_change(context: &Context) -> Result<(), RequestErr
 
 /// Replaces this process by a new one. Returns only if that fails.
 pub(crate) fn restart() -> Fault {
-    let program =
-        std::env::current_exe().map(|path| match path.to_string_lossy().strip_suffix(REPLACED) {
+    let program = std::env::current_exe().map(|path| {
+        match path.to_string_lossy().strip_suffix(REPLACED_SUFFIX) {
             Some(original) => original.into(),
             None => path,
-        });
+        }
+    });
     // The new process derives the mode of its Unix sockets from the umask that it inherits.
     metastore_messages::file_modes::restore_umask();
     let error = match program {
@@ -150,6 +158,8 @@ pub(crate) async fn when_duplicate(context: &Context, directory: &Directory) -> 
     duplicate_refusal(directory.path(), context.peers.duplicate().unwrap_or_default())
 }
 
+/// The fault with which a duplicate ends, or refuses to start. `why` is a clause that names the
+/// other process with this member's id.
 pub(crate) fn duplicate_refusal(data_dir: &Path, why: &str) -> Fault {
     Fault::corrupt(format!(
         "{}: {why}, so this directory is a copy that lacks its writes; move it away, and add a further \

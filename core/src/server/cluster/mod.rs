@@ -1,11 +1,13 @@
 //! The life cycle of a member in its cluster: bootstrap, join, consistency checks, repair, and
 //! leaving.
 //!
-//! `join.rs`, `resync.rs` and `repair.rs` decide when a member needs a snapshot, `transfer.rs`
-//! fetches it, and `store/snapshot/` installs it. `force.rs` recovers from a lost majority.
+//! `join.rs`, `resync.rs` and `repair.rs` decide when a member needs a snapshot, `fetching.rs`
+//! fetches it with the help of `transfer.rs`, and `store/snapshot/` installs it. `force.rs`
+//! recovers from a lost majority.
 
 pub(super) mod block_check;
 pub(super) mod bootstrap;
+mod fetching;
 pub(super) mod force;
 pub(super) mod hash_check;
 pub(super) mod join;

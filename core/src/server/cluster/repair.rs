@@ -20,9 +20,9 @@ use metastore_domain::cluster::leadership::Candidate;
 use metastore_messages::peer::FilesRequest;
 use tokio::time::{Instant, sleep};
 
+use super::fetching::{self, listed_urls};
 use super::force;
 use super::relocation::{snapshot_sources, urls_of_others};
-use super::resync::{self, listed_urls};
 use super::transfer::FetchError;
 use crate::api::Context;
 use crate::api::leader::transfers;
@@ -95,9 +95,9 @@ async fn fetch_once(context: &Context, incoming: &Incoming) -> Result<(), FetchE
     // Connected members come first, and among them the leader, which has the newest data.
     peers.sort_by_key(|peer| (!peer.is_linked(), peer.id != status.leader()));
     let urls: Vec<_> = peers.iter().flat_map(|peer| peer.checked_urls()).collect();
-    let request = resync::request_while_serving(context, incoming)?;
+    let request = fetching::request_while_serving(context, incoming)?;
     let request = FilesRequest { from_any_member: true, ..request };
-    resync::fetch_from_any_url(&settings, &urls, request, status.applied_index()).await?;
+    fetching::fetch_from_any_url(&settings, &urls, request, status.applied_index()).await?;
     Ok(incoming.mark(Name::Complete)?)
 }
 
@@ -167,7 +167,7 @@ pub(crate) async fn fetch_before_opening(opening: &Opening) -> Result<(), Fault>
     // Any snapshot that reaches the start of this member's log suffices, because the log contains
     // the later entries. Requiring a newer one could block for ever, because the other members may
     // be unable to commit without this member.
-    let applied_min = resync::log_base(opening)?;
+    let applied_min = fetching::log_base(opening)?;
     opening.status.set_waiting(
         "the files of this member are damaged; fetching a snapshot from a healthy member",
     );
@@ -175,9 +175,9 @@ pub(crate) async fn fetch_before_opening(opening: &Opening) -> Result<(), Fault>
     let mut last_logged_reason = String::new();
     // A store that does not open leaves no alternative, so the attempts then continue for ever.
     while !urls.is_empty() && (!store_opens || Instant::now() < until) {
-        let request = resync::request_at_start(&identity, &incoming);
+        let request = fetching::request_at_start(&identity, &incoming);
         let request = FilesRequest { from_any_member: true, ..request };
-        match resync::fetch_at_start(opening, &urls, request, applied_min).await {
+        match fetching::fetch_at_start(opening, &urls, request, applied_min).await {
             Ok(()) => return incoming.mark(Name::Complete),
             Err(error) => log_and_pause(&error, &mut last_logged_reason).await,
         }

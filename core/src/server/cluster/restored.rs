@@ -10,7 +10,7 @@
 use futures_util::future::join_all;
 use metastore_domain::Fault;
 use metastore_domain::cluster::member::Member;
-use metastore_domain::cluster::siblings::{Sibling, Siblings, first_pods};
+use metastore_domain::cluster::siblings::{Sibling, Siblings, bootstrap_pod_count};
 use metastore_messages::peer::Introduction;
 use metastore_settings::{ListedMember, Settings};
 
@@ -25,7 +25,7 @@ use crate::store::directory::{Identity, Name, Record};
 fn other_members(settings: &Settings) -> Vec<ListedMember> {
     let mut listed = match &settings.pod {
         Some(pod) if pod.manage_members => Vec::new(),
-        Some(pod) => pod.first_members(first_pods(pod.replicas)),
+        Some(pod) => pod.first_members(bootstrap_pod_count(pod.replicas)),
         None => settings.member.cluster.clone(),
     };
     listed.retain(|it| it.name != settings.member.name);

@@ -17,11 +17,17 @@ use crate::rpc::names::{DialError, DialFailure};
 use crate::server::open::FirstMembers;
 
 /// The pause between surveys. Each survey looks up eight DNS names, of which most do not exist.
-pub(crate) const ROUND: Duration = Duration::from_millis(500);
+pub(crate) const SURVEY_PAUSE: Duration = Duration::from_millis(500);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest that silent siblings delay the start of a pod that has data.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+/// The number of ordinals that a survey covers: the seven pods that may vote, and two more in case
+/// the StatefulSet is scaled too far.
+const ORDINALS: u32 = 9;
+/// Once a member has responded, the others get this time: a dead pod must not delay a join.
+const AFTER_MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Runs one [`survey`] with the usual timeout.
 pub(crate) async fn ask_siblings(pod: &PodSettings) -> Siblings {
     survey(pod, SURVEY_TIMEOUT).await
 }
@@ -32,8 +38,9 @@ pub(crate) fn replicas(pod: &PodSettings, status: &MemberStatus) -> Replicas {
     if !pod.manage_members {
         return Replicas::Configured(pod.replicas);
     }
-    let silent = || Replicas::Unknown("the sidecar has not read the StatefulSet yet".to_owned());
-    status.scale.get().replicas.unwrap_or_else(silent)
+    let not_read_yet =
+        || Replicas::Unknown("the sidecar has not read the StatefulSet yet".to_owned());
+    status.scale.get().replicas.unwrap_or_else(not_read_yet)
 }
 
 /// Returns the pods that would bootstrap a new cluster, if this pod is among them. Otherwise
@@ -44,7 +51,9 @@ pub(crate) fn first_members(
     replicas: &Replicas,
 ) -> FirstMembers {
     let count = match replicas {
-        Replicas::Known(count) | Replicas::Configured(count) => siblings::first_pods(*count),
+        Replicas::Known(count) | Replicas::Configured(count) => {
+            siblings::bootstrap_pod_count(*count)
+        }
         Replicas::Unknown(_) => 0,
     };
     let configured = FirstMembers::of(settings);
@@ -57,7 +66,7 @@ pub(crate) fn first_members(
 
 /// Prefixes the message `why` with its cause, if the StatefulSet's size is unknown or excludes this
 /// pod.
-pub(crate) fn with_replicas(why: String, pod: &PodSettings, replicas: &Replicas) -> String {
+pub(crate) fn prefix_replicas_cause(why: String, pod: &PodSettings, replicas: &Replicas) -> String {
     match replicas {
         Replicas::Unknown(cause) => format!("{cause}, so {why}"),
         Replicas::Known(count) if pod.ordinal >= *count => {
@@ -91,18 +100,18 @@ pub(crate) fn describe_pods(pod: &PodSettings, ordinals: &[u32], siblings: &Sibl
 
 /// Waits while a sibling leads another cluster. That happens if a pod lost its volume while all
 /// others were scaled away: both clusters would serve behind one Service.
-pub(crate) async fn refuse_second_cluster(
+pub(crate) async fn wait_while_second_cluster_exists(
     pod: &PodSettings,
     cluster_id: u64,
     status: &MemberStatus,
 ) {
     let siblings = survey(pod, CHECK_TIMEOUT).await;
-    let Some((leader, other)) = siblings::leader(&siblings) else { return };
-    if other == cluster_id {
+    let Some((leader, leader_cluster_id)) = siblings::leader(&siblings) else { return };
+    if leader_cluster_id == cluster_id {
         return;
     }
     let reason = format!(
-        "this pod has data of the cluster {cluster_id:x}, and {} leads the cluster {other:x}; either may \
+        "this pod has data of the cluster {cluster_id:x}, and {} leads the cluster {leader_cluster_id:x}; either may \
          have the newer writes; copy the one that is not wanted, and then delete its PersistentVolumeClaims and pods",
         pod.name_of(leader)
     );
@@ -118,17 +127,11 @@ pub(crate) async fn refuse_second_cluster(
             {
                 break;
             }
-            _ => sleep(ROUND).await,
+            _ => sleep(SURVEY_PAUSE).await,
         }
     }
     status.set_waiting("");
 }
-
-/// The number of ordinals that a survey covers: the seven pods that may vote, and two more in case
-/// the StatefulSet is scaled too far.
-const ORDINALS: u32 = 9;
-/// Once a member has responded, the others get this time: a dead pod must not delay a join.
-const REST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks the pod of every other ordinal, and waits at most `limit` for the responses.
 pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
@@ -148,7 +151,7 @@ pub(super) async fn survey(pod: &PodSettings, limit: Duration) -> Siblings {
     // The loop ends at the deadline, when all pods have responded, or if a task has panicked.
     while let Ok(Some(Ok((ordinal, sibling)))) = timeout_at(deadline, calls.join_next()).await {
         if matches!(sibling, Sibling::Member { .. }) {
-            deadline = deadline.min(Instant::now() + REST_TIMEOUT);
+            deadline = deadline.min(Instant::now() + AFTER_MEMBER_TIMEOUT);
         }
         siblings.insert(ordinal, sibling);
     }

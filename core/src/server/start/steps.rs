@@ -143,7 +143,7 @@ impl Start {
             StartStep::CheckCluster => {
                 if let Some(pod) = &settings.pod {
                     let cluster_id = opening.identity()?.cluster_id;
-                    discovery::refuse_second_cluster(pod, cluster_id, status).await;
+                    discovery::wait_while_second_cluster_exists(pod, cluster_id, status).await;
                 }
             }
             StartStep::Replace => resync::replace_different(opening).await?,
@@ -241,7 +241,7 @@ impl Start {
         if let Some(pod) = through_siblings
             && let Some((replicas, _)) = &self.known.siblings
         {
-            why = discovery::with_replicas(why, pod, replicas);
+            why = discovery::prefix_replicas_cause(why, pod, replicas);
         }
         if settings.pod.is_some() && error.lacks_space {
             rejoin::free_space(Aside::of(&settings.member.data_dir)).await;
@@ -259,7 +259,8 @@ impl Start {
             tracing::info!(reason, "the first start waits");
             self.logged_reason = reason;
         }
-        sleep(if self.opening.settings.pod.is_some() { discovery::ROUND } else { ROUND }).await;
+        sleep(if self.opening.settings.pod.is_some() { discovery::SURVEY_PAUSE } else { ROUND })
+            .await;
     }
 
     /// Decides how the process continues after a fault. `Ok` means that it restarts, and an error

@@ -13,7 +13,7 @@ use super::explain::{NOTHING_TO_PROMOTE, beside_etcd};
 use crate::replica::Waiting;
 use crate::server::cluster::bootstrap::Responses;
 use crate::server::cluster::restored;
-use crate::server::pod::discovery::{describe_pods, with_replicas};
+use crate::server::pod::discovery::{describe_pods, prefix_replicas_cause};
 
 /// The start of the sentence for a pod whose data was restored from a backup.
 const RESTORED: &str = "this pod was restored, and all others must run without data";
@@ -103,7 +103,7 @@ fn no_cluster_yet(facts: &Facts, pod: &PodSettings) -> Waiting {
     let mut waiting = Waiting::this_pod_has_no_data("no other pod has a cluster yet");
     // The StatefulSet's number of replicas may be the cause, which the sentence then names first.
     if let Some((replicas, _)) = &facts.known.siblings {
-        waiting.reason = with_replicas(waiting.reason, pod, replicas);
+        waiting.reason = prefix_replicas_cause(waiting.reason, pod, replicas);
     }
     waiting
 }

@@ -4,10 +4,10 @@
 //!
 //! | stage | commit point |
 //! |---|---|
-//! | `incoming/` | its `COMPLETE`; for a member that joins, `IDENTITY` after the swap |
-//! | `restoring/` | `IDENTITY`, after the swap |
-//! | `migration/` | `IDENTITY` with the new format, before the swap |
-//! | `set-aside.part/` | the stage itself; the swap moves the data out |
+//! | `incoming/` | the stage's file `COMPLETE`; for a member that joins, `IDENTITY`, written after the swap |
+//! | `restoring/` | `IDENTITY`, written after the swap |
+//! | `migration/` | `IDENTITY` with the new format, written before the swap |
+//! | `set-aside.part/` | the existence of the stage; the swap moves the data into the stage |
 //!
 //! An operator may have created a directory with one of these names. So a stage removes only the
 //! entries that core writes there, which [`Name::staged`] lists.
@@ -45,6 +45,7 @@ impl Stage {
         self.path.exists()
     }
 
+    /// The small file `name` in this stage, such as a marker.
     pub fn record(&self, name: Name) -> Record {
         Record::of(&self.path, name)
     }
@@ -116,8 +117,9 @@ fn swap(from: &Path, to: &Path, names: impl IntoIterator<Item = Name>) -> Result
         let source = from.join(name);
         match source.symlink_metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            found => found.map_err(|error| io_fault(&source, "read", &error))?,
-        };
+            Err(error) => return Err(io_fault(&source, "read", &error)),
+            Ok(_exists) => {}
+        }
         remove(to, name)?;
         Failpoint::SnapshotStateRemoved.reach();
         fs::rename(&source, to.join(name)).map_err(|error| io_fault(&source, "rename", &error))?;

@@ -13,6 +13,10 @@ use crate::store::codec::{self, encode_position};
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 
+/// The first byte of a row's value.
+const CREATED: u8 = 1;
+const DELETED: u8 = 0;
+
 /// Returns the creations minus the deletions of keys in `range`, from the position `from` to the
 /// end of the revision `until`. Returns `None` if more than `rows_max` rows would have to be read.
 pub(super) fn net_created_from(
@@ -37,9 +41,9 @@ pub(super) fn net_created_from(
         rows_left -= 1;
         let damaged = || codec::damaged_row(Column::Births, at);
         let (kind, key) = row.split_first().ok_or_else(damaged)?;
-        let change = match kind {
-            1 => 1,
-            0 => -1,
+        let change = match *kind {
+            CREATED => 1,
+            DELETED => -1,
             _ => return Err(damaged()),
         };
         if range.contains(key) {
@@ -70,10 +74,11 @@ pub(in crate::store) fn deletes(reads: &dyn Reads, revisions: Range<i64>) -> Res
         return Ok(0);
     }
     let [from, to] = [revisions.start, revisions.end].map(Revision::start_of).map(encode_position);
+    // Unlike `cursor`, `scan` adds nothing to the cache.
     let mut cursor = reads.scan(Column::Births, &from, Some(&to))?;
     let mut count = 0;
     while let Some((_, row)) = cursor.row() {
-        let is_delete = row.first() == Some(&0);
+        let is_delete = row.first() == Some(&DELETED);
         if is_delete {
             count += 1;
         }

@@ -35,15 +35,16 @@ pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
     let mut until_no_mapping = u32::MAX;
     let mut until_no_any = u32::MAX;
     // As in Go, mappings are no longer applied or checked once a certificate asserts no policy.
-    let mut has_tree = true;
+    let mut all_assert_policies = true;
     for ca in intermediates {
-        has_tree &= !ca.asserted.is_empty();
-        level = next_level(&level, ca, until_no_any > 0 || ca.is_self_issued);
+        all_assert_policies &= !ca.asserted.is_empty();
+        let allows_any = until_no_any > 0 || ca.is_self_issued;
+        level = next_level(&level, ca, allows_any);
         if until_no_mapping == 0 {
             for (from, _) in &ca.mappings {
                 level.remove(from.as_slice());
             }
-        } else if has_tree {
+        } else if all_assert_policies {
             // RFC 5280, section 6.1.4 (a), forbids a mapping from or to anyPolicy.
             if ca.mappings.iter().any(|(from, to)| from == ANY || to == ANY) {
                 return false;
@@ -61,7 +62,11 @@ pub(super) fn are_valid(intermediates: &[&Policies], leaf: &Policies) -> bool {
     // The leaf counts towards this limit too (RFC 5280, section 6.1.5 (a)).
     until_explicit = until_explicit.saturating_sub(1);
     let is_required = until_explicit == 0 || leaf.require_explicit == Some(0);
-    !is_required || !next_level(&level, leaf, until_no_any > 0).is_empty()
+    if !is_required {
+        return true;
+    }
+    let allows_any = until_no_any > 0;
+    !next_level(&level, leaf, allows_any).is_empty()
 }
 
 /// Computes the level of the policy tree for `certificate` from the level above it. `allows_any`

@@ -15,23 +15,15 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_platform_verifier::Verifier;
+use x509_parser::extensions::GeneralName::{DNSName, IPAddress};
 
-/// The certificates in the file that have a DNS name or an IP address as a subjectAltName. An
-/// ordinary bundle of CAs contains no such certificate.
+/// The server certificates in `SSL_CERT_FILE`. An ordinary bundle of CAs contains none.
 #[derive(Clone, Debug)]
 pub(super) struct Pinned(Vec<CertificateDer<'static>>);
 
 impl Pinned {
     /// Returns `None` if the file is unreadable, or contains no server certificate.
     pub(super) fn read(file: impl AsRef<std::path::Path>) -> Option<Self> {
-        let names_a_server = |certificate: &CertificateDer<'_>| {
-            let parsed = x509_parser::parse_x509_certificate(certificate).ok();
-            let names = parsed.as_ref().and_then(|(_, it)| it.subject_alternative_name().ok()?);
-            names.is_some_and(|names| {
-                use x509_parser::extensions::GeneralName::{DNSName, IPAddress};
-                names.value.general_names.iter().any(|it| matches!(it, DNSName(_) | IPAddress(_)))
-            })
-        };
         let all = CertificateDer::pem_file_iter(file).ok()?.flatten();
         let pinned: Vec<_> = all.filter(names_a_server).collect();
         if pinned.is_empty() { None } else { Some(Self(pinned)) }
@@ -52,12 +44,15 @@ impl Pinned {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let platform = Verifier::new(Arc::clone(&provider)).ok()?;
         let verifier = Arc::new(PinningVerifier { pinned: self.clone(), platform });
-        let tls =
-            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let tls = tls.ok()?.dangerous().with_custom_certificate_verifier(verifier);
+        let tls = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .ok()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_no_client_auth();
 
         let mut builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls.with_no_client_auth())
+            .tls_backend_preconfigured(tls)
             .https_only(!is_set(ClientConfigKey::AllowHttp))
             .http1_only();
         if let Some(timeout) = value(ClientConfigKey::Timeout) {
@@ -68,6 +63,13 @@ impl Pinned {
         }
         builder.build().ok().map(HttpClient::new)
     }
+}
+
+/// Whether the certificate has a DNS name or an IP address as a subjectAltName.
+fn names_a_server(certificate: &CertificateDer<'_>) -> bool {
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
+    names.value.general_names.iter().any(|it| matches!(it, DNSName(_) | IPAddress(_)))
 }
 
 /// Parses a boolean setting in the same way as `object_store`.

@@ -86,7 +86,7 @@ struct NamedPath {
 }
 
 /// Whether this host has the settings file of the units, and this process was given no setting.
-pub fn misses_unit_settings(settings: &Settings) -> bool {
+pub fn runs_without_unit_settings(settings: &Settings) -> bool {
     Path::new(SETTINGS_FILE).exists() && !settings.effective.iter().any(|it| it.source.is_given())
 }
 
@@ -98,26 +98,37 @@ pub fn unit_warnings(settings: &Settings, program: Process) -> Vec<Warning> {
     if has_etcd_drop_in && let Some(warning) = etcd_unit_warning(settings) {
         warnings.push(warning);
     }
-    // etcd's settings without metastore's settings file are meant for `etcd.service`, which has no
-    // sandbox.
-    let is_for_etcd = settings.is_like_etcd() && !reads_units_settings_file(settings);
-    if !Path::new(SETTINGS_FILE).exists() || (is_for_etcd && has_etcd_drop_in) {
+    let has_metastore_units = Path::new(SETTINGS_FILE).exists();
+    if !has_metastore_units {
         return warnings;
     }
 
-    let paths = named_paths(settings);
-    if let Some(reason) =
-        why_settings_differ(settings, program).or_else(|| why_permissions_differ(&paths))
-    {
-        let remedy = format!("to check what the units use, run `{}`", validate_command(program));
-        warnings.push(Warning::of_name(ENV_FILE, reason, remedy));
-    }
+    // Settings in etcd's form that do not come from metastore's settings file are meant for
+    // `etcd.service`, which has no sandbox.
+    let is_for_etcd = settings.is_like_etcd() && !reads_units_settings_file(settings);
     if !is_for_etcd {
+        let paths = named_paths(settings);
+        warnings.extend(different_run_warning(settings, program, &paths));
         let units = ["metastore-core", "metastore-sidecar"];
         warnings.extend(units.into_iter().filter_map(drop_in_warning));
         warnings.extend(paths.iter().filter_map(|named| sandbox_warning(settings, named)));
+    } else if !has_etcd_drop_in {
+        // Without the drop-in, `etcd.service` does not run core, so metastore's units would.
+        warnings.extend(different_run_warning(settings, program, &named_paths(settings)));
     }
     warnings
+}
+
+/// Warns if this command ran with other settings or permissions than metastore's units would.
+fn different_run_warning(
+    settings: &Settings,
+    program: Process,
+    paths: &[NamedPath],
+) -> Option<Warning> {
+    let reason =
+        why_settings_differ(settings, program).or_else(|| why_permissions_differ(paths))?;
+    let remedy = format!("to check what the units use, run `{}`", validate_command(program));
+    Some(Warning::of_name(ENV_FILE, reason, remedy))
 }
 
 fn reads_units_settings_file(settings: &Settings) -> bool {
@@ -135,8 +146,9 @@ fn is_run_by_systemd() -> bool {
 /// appears to have been given them.
 fn etcd_unit_warning(settings: &Settings) -> Option<Warning> {
     let is_debian = Path::new(ETCD_SETTINGS_FILE).exists();
-    let is_checked = settings.is_like_etcd() && (!is_debian || is_run_by_systemd());
-    if is_checked {
+    // Debian's unit reads its variables from a file, which systemd must pass to this command too.
+    let lacks_debian_variables = is_debian && !is_run_by_systemd();
+    if settings.is_like_etcd() && !lacks_debian_variables {
         return None;
     }
     let remedy = if is_debian {
@@ -169,7 +181,7 @@ fn why_settings_differ(settings: &Settings, program: Process) -> Option<String> 
         matches!(setting.source, ValueSource::Process | ValueSource::Flag)
             && setting.variable.name != ENV_FILE
     };
-    if misses_unit_settings(settings) {
+    if runs_without_unit_settings(settings) {
         Some(format!(
             "the systemd units read {SETTINGS_FILE}, which was not checked, so this result says \
              nothing about them"
@@ -192,13 +204,17 @@ fn why_permissions_differ(paths: &[NamedPath]) -> Option<String> {
     // systemd makes the units' user the owner of this directory.
     let state = Path::new(STATE_DIRECTORY);
     if getuid().is_root() {
-        let other = paths.iter().find(|it| it.path != state)?.path.display();
-        Some(format!(
-            "this command ran as root, so the access of the user metastore to {other} was not checked"
-        ))
+        // The units' user can access its own directory, so only other paths need a warning.
+        paths.iter().find(|it| it.path != state).map(|named| {
+            let unchecked_path = named.path.display();
+            format!(
+                "this command ran as root, so the access of the user metastore to {unchecked_path} was not checked"
+            )
+        })
     } else {
-        let is_other = state.metadata().ok()?.uid() != getuid().as_raw();
-        is_other.then(|| "this command did not run with the permissions of the units' user".into())
+        let is_other_user = state.metadata().is_ok_and(|it| it.uid() != getuid().as_raw());
+        is_other_user
+            .then(|| "this command did not run with the permissions of the units' user".into())
     }
 }
 
@@ -276,8 +292,12 @@ fn sandbox_warning(settings: &Settings, named: &NamedPath) -> Option<Warning> {
 
 /// Resolves the symbolic links in the longest prefix of `path` that exists.
 fn without_links(path: &Path) -> PathBuf {
-    let resolved = |it: &Path| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?));
-    path.ancestors().find_map(resolved).unwrap_or_else(|| path.to_owned())
+    let resolve_prefix = |prefix: &Path| {
+        let resolved = prefix.canonicalize().ok()?;
+        let rest = path.strip_prefix(prefix).ok()?;
+        Some(resolved.join(rest))
+    };
+    path.ancestors().find_map(resolve_prefix).unwrap_or_else(|| path.to_owned())
 }
 
 #[cfg(test)]

@@ -34,6 +34,19 @@ impl Markup {
         self.raw(" ").raw(name).raw("=\"").text(value).raw("\"")
     }
 
+    /// Appends a complete start tag, whose attribute values are escaped.
+    pub(super) fn start_tag(
+        &mut self,
+        tag: &'static str,
+        attributes: &[(&'static str, &str)],
+    ) -> &mut Self {
+        self.raw("<").raw(tag);
+        for &(name, value) in attributes {
+            self.attribute(name, value);
+        }
+        self.raw(">")
+    }
+
     /// Appends the escaped `text` between two pieces of constant markup.
     pub(super) fn element(
         &mut self,

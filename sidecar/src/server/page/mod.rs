@@ -16,7 +16,9 @@ mod chart;
 mod form;
 pub mod handlers;
 mod html;
+mod levels;
 mod markup;
+mod tables;
 
 pub use cache::AGE_MAX;
 pub use handlers::routes;

@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use tokio::time::{sleep, timeout};
 
 use super::chosen::{Outgoing, Part, Traces};
-use super::spans::Spans;
+use super::spans::SpanBuilder;
 
 /// The limit of parts in one batch. Each part becomes about four spans.
 const BATCH: usize = 128;
@@ -46,7 +46,7 @@ impl Exporter {
 
     /// Runs as long as the process.
     pub async fn run(mut self, traces: &Traces) {
-        let mut span_builder = Spans::new();
+        let mut span_builder = SpanBuilder::new();
         while let Some(parts) = self.next_batch().await {
             let part_count = parts.len();
             let spans = build_spans(parts, &mut span_builder, traces);
@@ -143,7 +143,7 @@ impl Exporter {
 }
 
 /// Converts a batch of parts to spans.
-fn build_spans(parts: Vec<Part>, builder: &mut Spans, traces: &Traces) -> Vec<SpanData> {
+fn build_spans(parts: Vec<Part>, builder: &mut SpanBuilder, traces: &Traces) -> Vec<SpanData> {
     // Parts have monotonic times. Spans need the wall clock, which may have been corrected.
     builder.follow_clock();
     let mut spans = Vec::new();

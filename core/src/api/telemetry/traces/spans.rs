@@ -15,55 +15,46 @@ use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 use tonic::Code;
 
 use super::chosen::Part;
-use crate::api::telemetry::record::{CallRecord, Span};
+use crate::api::telemetry::record::{CallRecord, Span as StageTimes};
 use crate::api::telemetry::trace_ids::TraceIds;
 use crate::clock;
 use crate::replica::Replicated;
 
 /// The offset from the monotonic clock to the wall clock is updated only when it has changed by
 /// more than this: all spans of a trace need the same offset.
-const CORRECTED_US: i64 = 1000;
+const OFFSET_TOLERANCE_US: i64 = 1000;
 
+/// Converts what a member has recorded to [`SpanData`], OpenTelemetry's form of a span.
 #[derive(Debug)]
-pub(super) struct Spans {
+pub(super) struct SpanBuilder {
     scope: InstrumentationScope,
     /// The offset from the monotonic clock to the wall clock, in microseconds.
-    ahead_us: i64,
+    clock_offset_us: i64,
 }
 
-impl Spans {
+impl SpanBuilder {
     pub(super) fn new() -> Self {
         let scope =
             InstrumentationScope::builder("metastore").with_version(env!("CARGO_PKG_VERSION"));
-        Self { scope: scope.build(), ahead_us: 0 }
+        Self { scope: scope.build(), clock_offset_us: 0 }
     }
 
-    /// Updates `ahead_us` if the wall clock was corrected.
+    /// Updates `clock_offset_us` if the wall clock was corrected.
     pub(super) fn follow_clock(&mut self) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let ahead_us = i64::try_from(now.as_micros()).unwrap_or(i64::MAX) - clock::monotonic_us();
-        if (ahead_us - self.ahead_us).abs() > CORRECTED_US {
-            self.ahead_us = ahead_us;
+        let clock_offset_us =
+            i64::try_from(now.as_micros()).unwrap_or(i64::MAX) - clock::monotonic_us();
+        if (clock_offset_us - self.clock_offset_us).abs() > OFFSET_TOLERANCE_US {
+            self.clock_offset_us = clock_offset_us;
         }
     }
 
-    /// Appends the spans of `part` to `out`.
+    /// Appends the spans of `part`, an item of the exporter's queue, to `out`.
     pub(super) fn add(&self, part: Part, out: &mut Vec<SpanData>) {
         match part {
-            Part::Call { record, code, is_slow } => {
-                // A call has no ids only if it began while tracing was off and its client sent
-                // none. It is here because it was slow.
-                let is_sampled = false;
-                let ids = record.trace.unwrap_or_else(|| TraceIds::new(is_sampled));
-                let ended_us = record.spans().last().map_or(record.received_at, |span| span.to);
-                out.push(self.call_span(&record, ids, code, ended_us, is_slow));
-                // For a sampled write, each member exports the raft stages itself, as
-                // `Part::Write`.
-                let is_exported_with_call =
-                    |span: &Span| !(ids.is_sampled && span.stage.is_passed_by_every_member());
-                let stages = record.spans().filter(is_exported_with_call);
-                out.extend(stages.map(|span| self.stage_span(ids, span)));
-            }
+            Part::Call { record, code, is_slow } => self.add_call(&record, code, is_slow, out),
+            // Such a call, like a watch stream, lasts as long as its client wants. So it has no
+            // stages, and never counts as slow.
             Part::LongCall { record, code, ended_us } => {
                 if let Some(ids) = record.trace {
                     let is_slow = false;
@@ -76,13 +67,33 @@ impl Spans {
                 out.push(SpanData { attributes, ..span });
             }
             Part::Write { context, times } => {
-                let spans = Span::of_write(times).into_iter().filter(|span| span.to > span.from);
-                out.extend(spans.map(|span| self.stage_span(context.into(), span)));
+                let took_time = |stage: &StageTimes| stage.to > stage.from;
+                let stages = StageTimes::of_write(times).into_iter().filter(took_time);
+                out.extend(stages.map(|stage| self.stage_span(context.into(), stage)));
             }
             Part::Replicated { replicated: Replicated { trace, from, to, .. }, member } => {
                 let ids = TraceIds::from(trace).child();
                 let attributes = vec![KeyValue::new("metastore.member", member)];
                 out.push(SpanData { attributes, ..self.internal_span(ids, "replicate", from..to) });
+            }
+        }
+    }
+
+    /// Appends the span of a call, and those of its stages.
+    fn add_call(&self, record: &CallRecord, code: Code, is_slow: bool, out: &mut Vec<SpanData>) {
+        let ids = record.trace.unwrap_or_else(|| {
+            // The call began while tracing was off, and its client sent no ids. It is exported only
+            // because it was slow.
+            let is_sampled = false;
+            TraceIds::new(is_sampled)
+        });
+        let ended_us = record.spans().last().map_or(record.received_at, |times| times.to);
+        out.push(self.call_span(record, ids, code, ended_us, is_slow));
+        for times in record.spans() {
+            // For a sampled write, each member exports the raft stages itself, as `Part::Write`.
+            let is_exported_separately = ids.is_sampled && times.stage.is_passed_by_every_member();
+            if !is_exported_separately {
+                out.push(self.stage_span(ids, times));
             }
         }
     }
@@ -95,7 +106,7 @@ impl Spans {
         ended_us: i64,
         is_slow: bool,
     ) -> SpanData {
-        let code_name = name(code);
+        let code_name = canonical_name(code);
         let is_error = is_error(code);
         let mut attributes = attributes(record, is_slow);
         // The status code is exported under two names. etcd uses the first.
@@ -117,8 +128,8 @@ impl Spans {
         }
     }
 
-    fn stage_span(&self, of: TraceIds, span: Span) -> SpanData {
-        self.internal_span(of.child(), span.stage.name(), span.from..span.to)
+    fn stage_span(&self, parent: TraceIds, times: StageTimes) -> SpanData {
+        self.internal_span(parent.child(), times.stage.name(), times.from..times.to)
     }
 
     fn internal_span(
@@ -128,11 +139,12 @@ impl Spans {
         during_us: Range<i64>,
     ) -> SpanData {
         let wall_time = |monotonic_us: i64| {
-            let since = u64::try_from(monotonic_us + self.ahead_us).unwrap_or_default();
+            let since = u64::try_from(monotonic_us + self.clock_offset_us).unwrap_or_default();
             UNIX_EPOCH + Duration::from_micros(since)
         };
         let trace = TraceId::from_bytes(ids.trace);
         let span = SpanId::from_bytes(ids.span);
+        // Every exported span is flagged as sampled, also that of a slow call that was not.
         let flags = TraceFlags::SAMPLED;
         let is_remote = false;
         let state = TraceState::NONE;
@@ -197,7 +209,7 @@ fn is_error(code: Code) -> bool {
 }
 
 /// gRPC's canonical name of a code, for example `DEADLINE_EXCEEDED`.
-fn name(code: Code) -> String {
+fn canonical_name(code: Code) -> String {
     let mut name = String::new();
     for letter in format!("{code:?}").chars() {
         if letter.is_uppercase() && !name.is_empty() {

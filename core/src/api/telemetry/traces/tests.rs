@@ -9,7 +9,7 @@ use tonic::Code;
 
 use super::Traces;
 use super::chosen::{Outgoing, Part};
-use super::spans::Spans;
+use super::spans::SpanBuilder;
 use crate::api::limits::Clients;
 use crate::api::telemetry::metrics::Metrics;
 use crate::api::telemetry::record::{CallRecord, Stage};
@@ -62,7 +62,7 @@ fn put(metrics: &Metrics, ids: Option<TraceIds>) -> (Arc<CallRecord>, WriteTimes
 }
 
 fn spans(mut outgoing: Outgoing) -> Vec<SpanData> {
-    let mut maker = Spans::new();
+    let mut maker = SpanBuilder::new();
     maker.follow_clock();
     let mut spans = Vec::new();
     while let Ok(part) = outgoing.parts.try_recv() {

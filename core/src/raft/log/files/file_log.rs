@@ -435,7 +435,7 @@ impl LogStore for FileLog {
         self.remove_oldest(self.count_removable(index))?;
         let first = self.full.front().unwrap_or(&self.active).header();
         self.contents.index.truncate(first.number);
-        self.contents.terms.truncate(first.base.index);
+        self.contents.terms.remove_up_to(first.base.index);
         Ok(self.contents.terms.base().index)
     }
 }

@@ -6,8 +6,8 @@
 //! are consecutive, and a read never returns an entry that was replaced.
 //!
 //! Example: entries 5 to 9 are written at offset 72, and later 7 and 8 are replaced at offset 300.
-//! The index has the points (5, offset 72) and (7, offset 300). A read of entry 6 begins at offset
-//! 72 and stops before 7.
+//! That also removes entry 9. The index has the points (5, offset 72) and (7, offset 300). A read
+//! of entry 6 begins at offset 72 and stops before 7.
 
 use std::collections::VecDeque;
 
@@ -30,7 +30,7 @@ pub(super) struct SparseIndex {
     /// Ascending by entry, and by segment and offset.
     points: VecDeque<IndexPoint>,
     /// The index that follows the newest entry.
-    next: u64,
+    next_entry: u64,
     /// Bytes of the records since the newest point, without compression.
     plain_bytes: u64,
 }
@@ -47,20 +47,20 @@ impl SparseIndex {
         };
         let is_near =
             self.points.back().is_some_and(is_near_in_file) && self.plain_bytes < SPACING_BYTES;
-        let is_continuation = point.entry == self.next;
+        let is_continuation = point.entry == self.next_entry;
         if !is_continuation || !is_near {
             self.points.push_back(point);
             self.plain_bytes = 0;
         }
         self.plain_bytes += plain_bytes;
-        self.next = point.entry + count as u64;
+        self.next_entry = point.entry + count as u64;
     }
 
     /// The point at which a read of `entry` begins, and the index before which it must stop.
     pub(super) fn find(&self, entry: u64) -> Option<(IndexPoint, u64)> {
         let following = self.points.partition_point(|point| point.entry <= entry);
         let point = self.points.get(following.checked_sub(1)?)?;
-        let end = self.points.get(following).map_or(self.next, |next| next.entry);
+        let end = self.points.get(following).map_or(self.next_entry, |it| it.entry);
         (entry < end).then_some((*point, end))
     }
 

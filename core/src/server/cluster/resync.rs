@@ -9,8 +9,8 @@
 //! * Its data is *different* from the majority's, and must not be served. The member writes a
 //!   marker file into `incoming/` and restarts ([`when_different`]). Every start that finds the
 //!   marker fetches a snapshot ([`replace_different`]). The marker is `DIFFERS` if the checksums
-//!   differ (`replica/cluster/consistency_check.rs`). It is `DIVERGED` if the majority has another history
-//!   (`raft/log/lineage.rs`), and the log is then dropped too.
+//!   differ (`replica/cluster/consistency_check.rs`). It is `DIVERGED` if the majority has another
+//!   history (`raft/log/lineage.rs`), and the log is then dropped too.
 //!
 //! This file decides when to fetch, and `fetching.rs` makes each attempt.
 

@@ -9,7 +9,7 @@ use metastore_messages::failpoints::Limit;
 use metastore_messages::peer::Packet;
 use parking_lot::{Condvar, Mutex};
 
-use super::cluster::checksums::Vote;
+use super::cluster::consistency_check::Vote;
 use super::deadline::CallTimes;
 use super::outputs::Unavailable;
 use super::read::log_reads::LogRead;

@@ -22,7 +22,7 @@ mod timing;
 pub mod write;
 
 pub use bootstrap::{FIRST_BASE, bootstrap, remain_alone};
-pub use cluster::checksums::{Vote, is_confirmed};
+pub use cluster::consistency_check::{Vote, is_confirmed};
 pub use cluster::successors::minute_ms;
 pub use config::ReplicaConfig;
 pub use deadline::{CallTimes, LeaderClock};

@@ -44,6 +44,7 @@ pub(super) fn renew(
 ) -> Result<Machine, Fault> {
     let mut machine = store.recover()?.machine;
     machine.standby = standby;
+    // These two record an exchange of roles between the old cluster and its source or standby.
     machine.take_over = None;
     machine.hand_over = None;
     // `machine` is the state in memory, and `mutations` are the changes to the stored rows.
@@ -80,6 +81,7 @@ pub(super) fn renew(
     batch.delete(Column::Meta, &[META_LINEAGE]);
     entry_revisions::clear(&mut batch);
     replace_members(&mut batch, &machine, vec![Member { id: member, ..Member::default() }]);
+    // The new log begins at the same position as the log of any new cluster.
     batch.set_state(&machine, FIRST_BASE);
     store.engine().write(&batch)?;
     store.engine().flush()?;
@@ -101,6 +103,7 @@ fn bump_and_compact(
         Fault::setting(format!("the revision cannot rise by {bump}; choose a smaller bump"))
     })?;
     machine.compacted = machine.revision;
+    // The compaction makes all overwritten and deleted (dead) rows unreadable.
     machine.totals.forget(machine.totals.dead);
     machine.marks.forget(machine.compacted, mutations);
     Ok(())

@@ -36,11 +36,12 @@ impl EventLog {
         match &self.members {
             Some(known) if Arc::ptr_eq(known, &members) => {}
             Some(known) => changes(known, &members).into_iter().for_each(log_change),
-            // The first call only warns about a wrong peer URL. A member of a larger cluster needs
-            // no warning, because it corrects its URL itself (`cluster/publishing.rs`).
-            None if members.len() > 1 => {}
             None => {
-                if let Some(warning) = wrong_peer_url(context) {
+                // The first call only warns about a wrong peer URL. A member of a larger cluster
+                // needs no warning, because it corrects its URL itself (`cluster/publishing.rs`).
+                if members.len() <= 1
+                    && let Some(warning) = wrong_peer_url(context)
+                {
                     tracing::warn!("{warning}");
                 }
             }

@@ -12,6 +12,9 @@
 //! * `history` lists, for each key, the changes that ended its versions.
 //! * `values` contains the values of 4 KiB and more. Other rows only refer to such a value, so
 //!   copying a row does not copy the value.
+//! * `garbage` lists the rows of `values` whose versions have ended.
+//! * `births` lists the changes that created or deleted a key.
+//! * `lease_keys` lists the keys of each lease.
 //!
 //! # How a write becomes durable
 //!
@@ -36,9 +39,8 @@
 //! at a time, and `replica/write/store_writer.rs` writes their events before the next 1,000 are
 //! read:
 //!
-//! 1. For each group of keys, the rows of `events`, `history`, `births` (created and deleted keys)
-//!    and `garbage` (values whose versions have ended) are written early. These *early rows* carry
-//!    the next revision.
+//! 1. For each group of keys, the rows of `events`, `history`, `births` and `garbage` are written
+//!    early. These *early rows* carry the next revision.
 //! 2. Readers do not see the early rows, because they stop at the revision in `meta/state`. The
 //!    keys are still in `latest`. The only visible effect is that `lease_keys` shows a moment too
 //!    early that a key has left its lease.
@@ -64,7 +66,8 @@
 //! # Folders
 //!
 //! Other modules use [`Store`]. `engine/` is the interface to RocksDB, `read/` implements reads of
-//! keys on top of it, and `snapshot/` copies a whole store. `directory/` owns the data directory.
+//! keys on top of it, and `snapshot/` copies a whole store. `directory/` owns the data directory,
+//! and `etcd/` converts between this store and etcd's files.
 
 mod auth;
 #[cfg(test)]

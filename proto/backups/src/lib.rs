@@ -21,7 +21,7 @@ pub use format::documents::{
     Damage, MANIFEST_FORMAT_MAX, Manifest, PIECE_BYTES, Proof, StoredFile, UsedToken,
 };
 pub use format::keys::{Identities, Recipients, without_private_keys};
-pub use format::names::{BackupName, Heartbeat, Id, SegmentName, is_started_with, next_timeline};
+pub use format::names::{BackupName, Heartbeat, Id, SegmentName, has_random_part, next_timeline};
 pub use format::segment::{Entry, FORMAT, Position, SEGMENT_BYTES, Segment};
 pub use moment::{Until, now_ms, parse_time, shown_time};
 pub use rules::catalog::Catalog;

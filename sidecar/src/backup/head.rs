@@ -11,6 +11,7 @@ use metastore_backups::{
 /// A stored time that is further in the future than this came from a wrong clock, and is ignored.
 const AHEAD_MAX_MS: i64 = 60_000;
 
+/// The backups of one timeline, and the end of its stored log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// The backups of the timeline, ordered by index.
@@ -20,7 +21,7 @@ pub struct Head {
     /// The newest heartbeat.
     pub heartbeat: Option<Heartbeat>,
     /// The entry after which the next segment begins: the end of the newest segment or, without a
-    /// segment, of the first backup. `None` if that backup is missing or its manifest is damaged.
+    /// segment, of the first backup. `None` if there is no backup, or its manifest is damaged.
     pub tip: Option<Tip>,
     /// The last entry of the newest backup. It may be ahead of the stored log.
     pub newest_backup_tip: Option<Tip>,
@@ -35,8 +36,8 @@ pub struct Tip {
     /// The entry's index, and a checksum that distinguishes it from the entries of other histories
     /// at that index.
     pub position: Position,
-    /// Set only for a backup, whose `position` may lack the checksum. Otherwise the checksum
-    /// covers the term.
+    /// The entry's term. It is set only for a backup, whose `position` may lack the checksum. A
+    /// segment always has the checksum, which covers the term.
     pub term: Option<u64>,
     /// The last entry that contains data. Set only for a backup that ends with an empty entry.
     pub last_with_data: Option<Position>,
@@ -61,6 +62,7 @@ impl Head {
         };
 
         let segment = archive.last_segment(first.timeline, cached.segment)?;
+        // The other clock of a reading is the object store's.
         let store_now_ms = archive.clocks().now().other_ms();
         let cached_heartbeat = cached.heartbeat.filter(|it| is_past(it.until_ms, store_now_ms));
         let heartbeat = archive.last_heartbeat(first.timeline, cached_heartbeat)?;

@@ -79,7 +79,7 @@ impl BackupMetrics {
     pub(super) fn show(&self, state: &BackupState) {
         self.enabled.set(u8::from(state.url.is_some()).into());
         self.is_uploader.set(u8::from(state.is_uploader).into());
-        let are_times_known = state.is_listed;
+        let are_times_known = state.is_store_listed;
         if are_times_known {
             set_time(&self.backup_time, state.backup_ms);
             set_time(&self.log_time, state.log_ms);

@@ -63,9 +63,9 @@ pub struct BackupState {
     /// The last backup is encrypted, and this sidecar has no public keys, so it stores nothing.
     pub lacks_recipients: bool,
     /// Encryption is turned off here, and the last backup is encrypted.
-    pub is_mixed: bool,
+    pub has_mixed_encryption: bool,
     /// Whether the object store was read. Until then the times are not known.
-    pub is_listed: bool,
+    pub is_store_listed: bool,
     /// Whether this member is the *uploader*: the one that has most recently uploaded the log or a
     /// backup.
     pub is_uploader: bool,
@@ -84,15 +84,15 @@ pub struct BackupState {
     /// The steps whose last attempt has failed, and why.
     pub failures: BTreeMap<BackupStep, String>,
     /// The cluster id, if another cluster with the same id writes to the same prefix.
-    pub shared_id: Option<u64>,
+    pub cluster_id_shared_with_rival: Option<u64>,
     /// How far the object store's clock is ahead of this host's; 0 if they agree.
     pub skew_ms: i64,
-    pub ahead: Option<Ahead>,
+    pub missing_writes: Option<MissingWrites>,
 }
 
 /// The object store has writes that this member lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ahead {
+pub struct MissingWrites {
     /// The location from which those writes can be restored.
     pub source: String,
     pub stored_revision: i64,
@@ -102,7 +102,7 @@ pub struct Ahead {
     pub is_abandoned: bool,
 }
 
-impl Ahead {
+impl MissingWrites {
     pub fn warning(&self) -> String {
         let Self { source, stored_revision: stored, own_revision: own, is_abandoned } = self;
         if *is_abandoned {
@@ -148,7 +148,7 @@ impl BackupState {
         let skew = skew_warning(self.skew_ms).map(|(reason, remedy)| format!("{reason}: {remedy}"));
         let encryption = if self.lacks_recipients {
             Some(LACKS_RECIPIENTS.to_owned())
-        } else if self.is_mixed {
+        } else if self.has_mixed_encryption {
             Some(MIXED.to_owned())
         } else {
             None

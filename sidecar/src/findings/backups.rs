@@ -7,7 +7,7 @@ use metastore_messages::words::{duration, id};
 
 use super::{Facts, Finding, Kind, Severity};
 use crate::backup::BackupState;
-use crate::backup::state::{Ahead, BackupStep};
+use crate::backup::state::{BackupStep, MissingWrites};
 
 /// A failure to store the log remains a notice for at least this long, because a short outage
 /// loses nothing: the entries are stored when it ends.
@@ -74,8 +74,8 @@ fn is_overdue(state: &BackupState, step: BackupStep, now_ms: i64) -> bool {
 /// Returns a notice if the object store contains writes that this member lacks, and one if another
 /// cluster writes to the same prefix.
 fn of_history(state: &BackupState) -> impl Iterator<Item = Finding> {
-    let store_is_ahead = state.ahead.as_ref().map(Ahead::warning);
-    let prefix_is_shared = state.shared_id.map(|cluster| {
+    let store_is_ahead = state.missing_writes.as_ref().map(MissingWrites::warning);
+    let prefix_is_shared = state.cluster_id_shared_with_rival.map(|cluster| {
         format!(
             "another cluster with the id {} writes to the same METASTORE_BACKUP_URL, so a restore \
              must name a timeline and no old backup is deleted: give each cluster its own prefix",

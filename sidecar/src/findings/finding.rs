@@ -45,6 +45,7 @@ pub enum Kind {
     BackupHistory,
     TlsReloadFailed,
     CertificateExpiring,
+    /// Pods need the attention of an operator.
     Kubernetes,
     /// A kind of a later release, in a report that `status` reads.
     #[serde(other)]

@@ -114,7 +114,7 @@ fn backup(state: &BackupState, now_ms: i64) -> Option<Backup> {
         encrypted: state.is_encrypted,
         interval_ms: ms(state.interval),
         log_interval_ms: ms(state.log_interval),
-        is_listed: state.is_listed,
+        is_listed: state.is_store_listed,
         is_uploader: state.is_uploader,
         uploader: state.uploader.clone(),
         is_running: state.is_running,

@@ -10,6 +10,7 @@ use crate::failure::{OnPath, Result, fail};
 use crate::output::say;
 use crate::rules::Refusal;
 
+/// The error of [`wait_until`] names this time.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,6 +46,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     stdout_if_successful(command, &ended)
 }
 
+/// Finds the program `name`, runs it with `arguments`, and returns its [`output`].
 pub(crate) fn output_of(name: &str, arguments: &[&str]) -> Result<String> {
     output(&mut command(name, arguments)?)
 }

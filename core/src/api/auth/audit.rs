@@ -19,7 +19,7 @@ use crate::tls::Socket;
 /// next summary logs how often it was repeated.
 pub const SUMMARY_SECONDS: u64 = 10;
 /// The most distinct refusals that are logged between two summaries. Further ones are only counted.
-const KINDS_MAX: usize = 256;
+const DISTINCT_REFUSALS_MAX: usize = 256;
 /// The most bytes of a name or a key in a line.
 const TEXT_MAX: usize = 256;
 
@@ -44,6 +44,7 @@ impl Actor {
 
     /// Begins the audit line of a change. Pass the result of the change to [`Change::finish`].
     pub fn begin_change(self, subject: String) -> Change {
+        // This failure is logged if the line is dropped before `finish` replaces it.
         Change { actor: self, subject, failure: Some("unknown: the call was cancelled".to_owned()) }
     }
 
@@ -142,14 +143,14 @@ pub struct Refusals(Mutex<Counts>);
 
 #[derive(Debug, Default)]
 struct Counts {
-    repeated: HashMap<Kind, Repeated>,
-    /// The refusals of kinds beyond [`KINDS_MAX`].
+    repeated: HashMap<RefusalKey, Repeated>,
+    /// The number of refusals that did not fit within [`DISTINCT_REFUSALS_MAX`].
     others: u64,
 }
 
 /// Two refusals count as equal if all of these fields are equal.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Kind {
+struct RefusalKey {
     user: String,
     address: Option<IpAddr>,
     request: &'static str,
@@ -168,19 +169,19 @@ impl Refusals {
     /// Logs a refusal if it is the first of its kind since the last summary, and otherwise counts
     /// it.
     pub fn note(&self, actor: Actor, reason: &'static str) {
-        let kind = Kind {
+        let key = RefusalKey {
             user: actor.user.clone(),
             address: actor.address.map(|address| address.ip()),
             request: actor.request,
             reason,
         };
         let mut counts = self.0.lock();
-        if let Some(repeated) = counts.repeated.get_mut(&kind) {
+        if let Some(repeated) = counts.repeated.get_mut(&key) {
             repeated.count += 1;
-        } else if counts.repeated.len() == KINDS_MAX {
+        } else if counts.repeated.len() == DISTINCT_REFUSALS_MAX {
             counts.others += 1;
         } else {
-            counts.repeated.insert(kind, Repeated { actor: actor.clone(), count: 0 });
+            counts.repeated.insert(key, Repeated { actor: actor.clone(), count: 0 });
             drop(counts);
             log_refusal(&actor, reason, 1);
         }
@@ -189,9 +190,9 @@ impl Refusals {
     /// Logs the refusals that were only counted, and resets the counts.
     pub fn summarize(&self) {
         let Counts { repeated, others } = std::mem::take(&mut *self.0.lock());
-        for (kind, Repeated { actor, count }) in &repeated {
+        for (key, Repeated { actor, count }) in &repeated {
             if *count > 0 {
-                log_refusal(actor, kind.reason, *count);
+                log_refusal(actor, key.reason, *count);
             }
         }
         if others > 0 {

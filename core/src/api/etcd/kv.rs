@@ -1,24 +1,22 @@
-//! The service KV: Range, Put, DeleteRange, Txn, Compact. RangeStream is in `range_stream.rs`.
+//! The service KV: Range, Put, DeleteRange, Txn, Compact. `range_reads.rs` reads the keys of a
+//! Range, and RangeStream is in `range_stream.rs`.
 //!
 //! A *standby* cluster may forward writes to the cluster that it copies. `forward::write` then
 //! returns that cluster's response, which is relayed to the client, instead of `Written::Here`.
+//! `Written::into_relayed` does that, and fails for a local response of an unexpected type.
 
 use std::sync::atomic::Ordering;
 
-use bytes::BytesMut;
 use metastore_domain::auth::Need;
-use metastore_domain::command::{Access, Command, Range, Txn};
+use metastore_domain::command::{Access, Command, Txn};
 use metastore_domain::effects::{Response, StoredRows, TxnResponse};
-use metastore_domain::mvcc::framing::put_framed;
-use metastore_domain::{KeyValue, Version};
 use metastore_messages::etcdserverpb as pb;
-use metastore_messages::failpoints::Limit;
 use prost::Message;
 use tonic::Status;
 
 use super::builder::ResponseBuilder;
-use super::convert::{self, RANGE_KVS_TAG};
-use super::{check, responses};
+use super::range_reads::{get, is_get, list};
+use super::{check, convert, responses};
 use crate::api::forward::{self, Written};
 use crate::api::grpc::from_wire::{EncodedTxn, FromWire};
 use crate::api::limits::Held;
@@ -26,18 +24,14 @@ use crate::api::read_pool::ReadPool;
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::Stage;
-use crate::api::wire::response::{EncodedResponse, Later, UNCOUNTED_BYTES};
+use crate::api::wire::response::{EncodedResponse, Later};
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
-use crate::replica::{Reader, Slices, Unreadable};
+use crate::replica::{Reader, Unreadable};
 
 /// etcd limits the size of a request's entry in the raft log. An entry has this many bytes besides
 /// the request: header, field number, length.
 const PAYLOAD_OVERHEAD: usize = 20;
-/// The worker thread reads a list itself up to this number of rows and bytes. Its other clients
-/// wait meanwhile, so a pool thread reads the rest of a longer list.
-const SHORT_ROWS: usize = 1000;
-const SHORT_BYTES: usize = 256 << 10;
 
 pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedResponse, Status> {
     check::range(&request)?;
@@ -68,102 +62,20 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<EncodedRespo
     Ok(response)
 }
 
-/// Whether the query is for the newest version of one key. Most reads are.
-fn is_get(query: &Range) -> bool {
-    query.range.as_single().is_some()
-        && query.revision == 0
-        && !query.keys_only
-        && !query.count_only
-        && !query.is_filtered()
-}
-
-/// Reads one key. Returns `None` if the budget has no memory for the value: the caller
-/// then uses `list`, which reads the value while it is sent.
-async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResponse>, Status> {
-    let context = &call.worker.context;
-    let header_at = header::before_read(context);
-    let reader = &context.replica.reader;
-    let pools = &context.admission.read_pools;
-    let key = query.range.start();
-    // If recent gets had to wait for the disk, this one moves to a pool thread, unless its key is
-    // in the block cache. A cached key thus never waits behind gets that miss the cache.
-    let (version, revision) = if pools.misses.are_recent() && !reader.is_cached(key) {
-        let reader = reader.clone();
-        let key = key.clone();
-        let read = move || Ok(reader.get(&key)?);
-        Box::pin(pools.read_short_on_pool(Some(&call.record), read)).await?
-    } else {
-        pools.misses.track(|| reader.get(key)).map_err(|fault| status::fault(&fault))?
-    };
-    let mut memory = None;
-    let len = version.as_ref().map_or(0, Version::whole_len);
-    if len > UNCOUNTED_BYTES {
-        memory = call.memory(Held::Responses).for_message(len).try_with_bytes(len);
-        if memory.is_none() {
-            return Ok(None);
-        }
-    }
-    let head = pb::RangeResponse {
-        header: Some(header_at(revision)),
-        kvs: Vec::new(),
-        more: false,
-        count: i64::from(version.is_some()),
-    };
-    let mut row = BytesMut::new();
-    if let Some(version) = version {
-        let kv = KeyValue { key: query.range.start().clone(), version };
-        put_framed(&mut row, RANGE_KVS_TAG, kv.as_row());
-    }
-    Ok(Some(EncodedResponse {
-        memory,
-        ..EncodedResponse::new(head.encode_to_vec().into(), row.freeze())
-    }))
-}
-
-/// Serves any range request. A short list in key order is read at once. If rows remain, or counting
-/// them is expensive, a pool thread completes the response.
-async fn list(call: &Call, query: Range) -> Result<EncodedResponse, Status> {
-    let context = &call.worker.context;
-    let header_at = header::before_read(context);
-    let mut rows = context.replica.reader.list(query);
-    let mut builder = empty_builder(call);
-    let pools = &context.admission.read_pools;
-    if rows.is_in_key_order_without_filter() {
-        let rows_max = Limit::ReadSliceRows.or(SHORT_ROWS);
-        let is_enough = move |count, bytes| count >= rows_max || bytes >= SHORT_BYTES;
-        // This read may run on a pool thread too, so it takes both values and returns them.
-        let first_rows = move || {
-            builder.append_rows_until(RANGE_KVS_TAG, &mut rows, is_enough)?;
-            Ok((builder, rows))
-        };
-        (builder, rows) = pools.read_short(Some(&call.record), first_rows).await?;
-    }
-    let rows_left = StoredRows::few_if(!rows.has_more() && rows.is_count_cheap());
-    let make = move || {
-        responses::range(&mut builder, &mut rows, header_at)?;
-        Ok(builder.into_response())
-    };
-    pools.read_rows(rows_left, &pools.lists, Some(&call.record), make).await
-}
-
-/// Builds the response to a write or a transaction with `fill`. If `rows` says that many rows must
-/// be read, this runs on `pool`.
+/// Builds the response to a write or a transaction with `encode`, which runs on `pool` if it must
+/// read many rows from the store.
 async fn respond(
     call: &Call,
     pool: &ReadPool,
-    rows: StoredRows,
-    fill: impl FnOnce(&mut ResponseBuilder, &Reader) -> Result<(), Unreadable> + Send + 'static,
+    rows_to_read: StoredRows,
+    encode: impl FnOnce(&mut ResponseBuilder, &Reader) -> Result<(), Unreadable> + Send + 'static,
 ) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
-    let mut builder = empty_builder(call);
-    let make = move || fill(&mut builder, &reader).map(|()| builder.into_response());
-    context.admission.read_pools.read_rows(rows, pool, Some(&call.record), make).await
-}
-
-/// An empty response whose memory is charged to the calling client.
-fn empty_builder(call: &Call) -> ResponseBuilder {
-    ResponseBuilder::new(call.memory(Held::Responses))
+    let mut builder = ResponseBuilder::new(call.memory(Held::Responses));
+    let build_response = move || encode(&mut builder, &reader).map(|()| builder.into_response());
+    let pools = &context.admission.read_pools;
+    pools.read_rows(rows_to_read, pool, Some(&call.record), build_response).await
 }
 
 pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse, Status> {
@@ -181,10 +93,11 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse,
     let Some(kept) = kept else {
         return Ok(EncodedResponse::of(&pb::PutResponse { header: Some(header), prev_kv: None }));
     };
-    let rows = StoredRows::of_put(previous.as_ref());
-    let fill =
+    let rows_to_read = StoredRows::of_put(previous.as_ref());
+    let encode =
         move |builder: &mut _, reader: &_| responses::put(builder, reader, &kept, previous, header);
-    mark_as_applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
+    let pool = &context.admission.read_pools.lists;
+    mark_as_applied(respond(&call, pool, rows_to_read, encode).await)
 }
 
 /// Wraps the response to a write that was applied. Reading its rows may fail, now or while they are
@@ -192,6 +105,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse,
 /// refused.
 fn mark_as_applied(response: Result<EncodedResponse, Status>) -> Result<EncodedResponse, Status> {
     let mut response = response.map_err(status::after_write)?;
+    // `later` reads the remaining parts of a long response while the client receives it.
     response.later = response.later.map(|Later { len, longest, mut next }| Later {
         len,
         longest,
@@ -215,11 +129,12 @@ pub async fn delete(
         other => return other.into_relayed(),
     };
     let header = header::at(context, revision);
-    let rows = deleted.stored_rows();
-    let fill = move |builder: &mut _, reader: &_| {
+    let rows_to_read = deleted.stored_rows();
+    let encode = move |builder: &mut _, reader: &_| {
         responses::delete_range(builder, reader, &kept, deleted, header)
     };
-    mark_as_applied(respond(&call, &context.admission.read_pools.lists, rows, fill).await)
+    let pool = &context.admission.read_pools.lists;
+    mark_as_applied(respond(&call, pool, rows_to_read, encode).await)
 }
 
 /// A transaction that only reads is served like a range request, without a proposal.
@@ -229,16 +144,16 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
     check::encoded_txn(&encoded.0, max_txn_ops)?;
     let request = pb::TxnRequest::from_wire(encoded.0)?;
     check::txn(&request, max_txn_ops)?;
-    let is_read = all_are_ranges(&request, |_range| true);
+    let is_read_only = has_only_ranges(&request);
     let is_serializable = all_are_ranges(&request, |range| range.serializable);
-    if !is_read {
+    if !is_read_only {
         check_size(&call, &request)?;
     }
     let txn = convert::txn(request);
     check::check_cost(&call, &txn).await?;
     // This guard keeps the rows of the response readable, even if a compaction follows.
     let kept = context.replica.reader.keep();
-    let (response, header) = if is_read {
+    let (response, header) = if is_read_only {
         read_txn(&call, txn, is_serializable).await?
     } else {
         match forward::write(&call, Command::Txn(txn)).await? {
@@ -248,11 +163,11 @@ pub async fn txn(call: Call, encoded: EncodedTxn) -> Result<EncodedResponse, Sta
             other => return other.into_relayed(),
         }
     };
-    let rows = response.stored_rows();
-    let fill =
+    let rows_to_read = response.stored_rows();
+    let encode =
         move |builder: &mut _, reader: &_| responses::txn(builder, reader, &kept, response, header);
-    let response = respond(&call, &context.admission.read_pools.txns, rows, fill).await;
-    if is_read { response } else { mark_as_applied(response) }
+    let response = respond(&call, &context.admission.read_pools.txns, rows_to_read, encode).await;
+    if is_read_only { response } else { mark_as_applied(response) }
 }
 
 async fn read_txn(
@@ -268,16 +183,21 @@ async fn read_txn(
     let timer = context.telemetry.metrics.durations.start(Request::ReadonlyTxn);
     let reader = context.replica.reader.clone();
     let txn_for_recheck = txn.clone();
-    let header_at = header::before_read(context);
+    let header_for_revision = header::before_read(context);
     let pools = &context.admission.read_pools;
-    let rows = StoredRows::few_if(txn.compares_few_keys());
+    let rows_to_read = StoredRows::few_if(txn.compares_few_keys());
     let read = move || reader.txn(txn);
-    let (response, revision) = pools.read_rows(rows, &pools.txns, Some(&call.record), read).await?;
+    let (response, revision) =
+        pools.read_rows(rows_to_read, &pools.txns, Some(&call.record), read).await?;
     // Check again: the read may have seen keys written after the caller's rights were revoked.
     call.authorize(&txn_for_recheck).await?;
     call.record.pass(Stage::Read);
     timer.succeeded();
-    Ok((response, header_at(revision)))
+    Ok((response, header_for_revision(revision)))
+}
+
+fn has_only_ranges(request: &pb::TxnRequest) -> bool {
+    all_are_ranges(request, |_range| true)
 }
 
 /// Whether each operation of the transaction is a range for which `holds` is true.

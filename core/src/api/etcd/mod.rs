@@ -14,6 +14,7 @@ pub mod kv;
 pub mod lease;
 pub mod locks;
 pub mod maintenance;
+mod range_reads;
 pub mod range_stream;
 pub mod responses;
 pub mod snapshot;

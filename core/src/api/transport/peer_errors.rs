@@ -40,12 +40,12 @@ pub fn reason(status: &Status) -> Reason {
         // The texts of `Duplicate` and `VolumeTooSmall` are followed by details, so they match as
         // prefixes. The others must match exactly, because another error of etcd begins with the
         // text of `NOT_LEARNER`.
-        let has_text = |(reason, text): &&(Reason, &str)| match reason {
+        let has_text = |(reason, text): &(Reason, &str)| match reason {
             Reason::Duplicate | Reason::VolumeTooSmall => status.message().starts_with(text),
             _ => status.message() == *text,
         };
-        let known = TEXTS.iter().find(has_text);
-        return known.map_or(Reason::Unspecified, |(reason, _)| *reason);
+        let known = TEXTS.into_iter().find(has_text);
+        return known.map_or(Reason::Unspecified, |(reason, _)| reason);
     };
     let number = value.to_str().ok().and_then(|text| text.parse::<i32>().ok());
     number.and_then(|number| Reason::try_from(number).ok()).unwrap_or_default()

@@ -56,9 +56,10 @@ impl Inspect {
                 },
                 None => Question::Usage,
             };
-            // The two lists are the words before and after the source, for commands that errors
-            // suggest.
-            let source = source.into_source(vec!["inspect".to_owned()], Vec::new())?;
+            // An error may suggest a corrected command, with these words around the source.
+            let words_before = vec!["inspect".to_owned()];
+            let words_after = Vec::new();
+            let source = source.into_source(words_before, words_after)?;
             let scratch = match scratch {
                 Some(directory) => directory,
                 None => default_directory()?,

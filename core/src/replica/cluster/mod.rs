@@ -3,6 +3,7 @@
 
 pub(super) mod behind;
 pub(super) mod checksums;
+pub(super) mod consistency_check;
 pub(super) mod read_index;
 pub(super) mod slow_leader;
 pub(super) mod spares;

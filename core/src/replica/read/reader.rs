@@ -27,7 +27,7 @@ use metastore_domain::{Command, Fault, Overlay, Rejection, Version, View};
 use super::page_counts::PageCounts;
 use crate::replica::outputs::Hold;
 use crate::replica::status::MemberStatus;
-use crate::store::read::hash::{Entries, KvHash};
+use crate::store::read::hash::{EtcdRows, KvHash};
 use crate::store::snapshot::{Checkpoint, has_unfinished_change};
 use crate::store::{Kept, Rows, Store};
 
@@ -209,12 +209,12 @@ impl Reader {
                 compact::readable(revision, state.compacted, state.revision)?;
             }
             let at = if revision > 0 { revision } else { state.revision };
-            let entries = Entries::open(rows, at, state.compacted)?;
+            let etcd_rows = EtcdRows::open(rows, at, state.compacted)?;
             self.check_still_readable(&kept, state.compacted)?;
-            // From here on the open `entries` protect their rows, however long the hash takes, so
-            // the guard is no longer needed.
+            // From here on `etcd_rows` protects its rows, however long the hash takes, so the guard
+            // is no longer needed.
             drop(kept);
-            Ok((entries.hash()?, state.revision))
+            Ok((etcd_rows.hash()?, state.revision))
         }))
     }
 

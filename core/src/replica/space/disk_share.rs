@@ -9,8 +9,9 @@ use metastore_settings::DEFAULT_QUOTA;
 use crate::disk::ballast;
 use crate::disk::volume::{inodes, volume_bytes};
 
-/// The store must not grow with fewer than 256 free inodes, or 10 % of all inodes if that is less.
+/// The store must not grow with fewer free inodes than this.
 const INODES_MIN: u64 = 256;
+/// This percentage of all inodes replaces [`INODES_MIN`] if it is less.
 const INODES_MIN_PERCENT: u64 = 10;
 
 /// The settings that limit this member's use of the disk.
@@ -37,7 +38,7 @@ impl DiskShare {
 
     /// How many of the volume's `free` bytes this member may still use, given that it already uses
     /// `used` bytes.
-    pub fn left(&self, free: u64, used: u64) -> u64 {
+    pub fn usable_bytes(&self, free: u64, used: u64) -> u64 {
         if self.capacity_bytes == 0 {
             return free;
         }
@@ -66,7 +67,7 @@ pub(super) enum Inodes {
     /// Enough for deletes, and for files that the store rewrites.
     Few,
     /// Fewer than the number of ballast files, which reserve inodes for an emergency.
-    Gone,
+    Exhausted,
 }
 
 impl Inodes {
@@ -74,7 +75,7 @@ impl Inodes {
     /// does not count them.
     fn of(counted: Option<(u64, u64)>) -> Self {
         match counted {
-            Some((_, free)) if free < ballast::FILES => Self::Gone,
+            Some((_, free)) if free < ballast::FILES => Self::Exhausted,
             Some((all, free)) if free < INODES_MIN.min(all / 100 * INODES_MIN_PERCENT) => Self::Few,
             Some(_) | None => Self::Enough,
         }
@@ -97,10 +98,10 @@ mod tests {
             (None, Inodes::Enough),
             (Some((30_000, 256)), Inodes::Enough),
             (Some((30_000, 255)), Inodes::Few),
-            (Some((30_000, 63)), Inodes::Gone),
+            (Some((30_000, 63)), Inodes::Exhausted),
             (Some((1_000, 100)), Inodes::Enough),
             (Some((1_000, 99)), Inodes::Few),
-            (Some((1_000, 0)), Inodes::Gone),
+            (Some((1_000, 0)), Inodes::Exhausted),
         ] {
             assert_eq!(Inodes::of(counted), expected, "{counted:?}");
         }

@@ -35,7 +35,7 @@ impl Quota {
         let is_writable = is_writable(&limits.disk.directory);
         self.status.update(|state| state.is_writable = is_writable);
         // Ballast that is due is deleted before the next write.
-        self.ballast.set_release_due(self.is_nearly_full(free) || inodes == Inodes::Gone);
+        self.ballast.set_release_due(self.is_nearly_full(free) || inodes == Inodes::Exhausted);
         if inodes == Inodes::Enough && self.has_space_for_ballast(free, store_file_bytes) {
             self.ballast.fill();
         }
@@ -104,8 +104,8 @@ impl Quota {
         let used = self.physical_bytes().cast_unsigned().saturating_add(self.ballast.bytes());
         let used = used.saturating_add(self.scratch_bytes.load(Ordering::Relaxed));
         let left = match inodes {
-            Inodes::Enough => limits.disk.left(free, used),
-            Inodes::Few | Inodes::Gone => 0,
+            Inodes::Enough => limits.disk.usable_bytes(free, used),
+            Inodes::Few | Inodes::Exhausted => 0,
         };
         let for_growth = left.saturating_sub(limits.keep_free_bytes);
         let level = match for_growth {
@@ -134,7 +134,7 @@ impl Quota {
         // Unlike in `budgets`, scratch files are not counted here.
         let used = store_file_bytes.saturating_add(self.ballast.bytes());
         let limits = self.limits.load();
-        let left = limits.disk.left(free, used).saturating_sub(missing);
+        let left = limits.disk.usable_bytes(free, used).saturating_sub(missing);
         left >= missing && left > limits.ballast_refill_threshold()
     }
 }

@@ -120,8 +120,8 @@ pub struct MemberState {
     /// that were applied since it was made.
     pub holds_log: bool,
     /// The id of the member from which this member's data was copied by a snapshot. A consistency
-    /// check counts the two as one vote (`replica/cluster/checksums.rs`). It is 0 if the data is
-    /// not such a copy, or once a check has confirmed it.
+    /// check counts the two as one vote (`replica/cluster/consistency_check.rs`). It is 0 if the
+    /// data is not such a copy, or once a check has confirmed it.
     pub origin: u64,
     /// The data of this member differs from the data of the majority.
     pub is_different: bool,

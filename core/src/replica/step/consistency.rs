@@ -11,7 +11,7 @@ use metastore_messages::peer::SectionSum;
 
 use super::replica::Replica;
 use crate::raft::{RaftStatus, Role};
-use crate::replica::cluster::checksums::{Finding, Remedy, Vote, find_difference};
+use crate::replica::cluster::consistency_check::{Finding, Remedy, Vote, find_difference};
 use crate::replica::outputs::Outputs;
 
 impl Replica {

@@ -15,7 +15,7 @@ use super::replica::Replica;
 use crate::disk::faults::damaged;
 use crate::raft::wire::Refused;
 use crate::raft::{EntryData, RaftStatus, Role, payload};
-use crate::replica::cluster::checksums::SECTIONS_MAX;
+use crate::replica::cluster::consistency_check::SECTIONS_MAX;
 use crate::replica::cluster::read_index::Requester;
 use crate::replica::deadline::LeaderClock;
 use crate::replica::outputs::Outputs;

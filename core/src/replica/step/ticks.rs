@@ -11,7 +11,7 @@ use metastore_messages::peer::{LateMember, Progress};
 
 use super::replica::Replica;
 use crate::raft::{Follower, RaftStatus, Role};
-use crate::replica::cluster::checksums::CAUGHT_UP_LAG_MAX;
+use crate::replica::cluster::consistency_check::CAUGHT_UP_LAG_MAX;
 use crate::replica::cluster::slow_leader::{LogState, Verdict};
 use crate::replica::deadline::CallTimes;
 use crate::replica::lease::expiry::KeyCounts;

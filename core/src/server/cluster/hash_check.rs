@@ -1,7 +1,7 @@
 //! Once per `METASTORE_CORRUPT_CHECK_TIME`, the leader compares its hash of all keys at one
 //! revision with the hashes of the other members. Unlike the checksums of writes, this also covers
-//! keys that no write touches. `replica/cluster/checksums.rs` acts on the result, and treats each
-//! hash as a *vote* on which data is correct.
+//! keys that no write touches. `replica/cluster/consistency_check.rs` acts on the result, and
+//! treats each hash as a *vote* on which data is correct.
 //!
 //! A member whose data came from a snapshot has an *origin*, which identifies the sender's data.
 //! Such a member is *unconfirmed* until a comparison has confirmed its data, and its origin is then

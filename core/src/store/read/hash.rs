@@ -5,8 +5,12 @@
 //! order. Each version contributes its *position* (main revision and sub revision) and its
 //! `KeyValue` as protobuf. This store reads its live rows in key order instead. So it computes a
 //! checksum for each version, sorts the checksums by position, and combines them into the CRC of
-//! the whole sequence (`combined`). The rows are read once, unless the disk has no space for the
-//! sort (`checksum_runs.rs`).
+//! the whole sequence (`crc.rs`). The rows are read once, unless the disk has no space for the sort
+//! (`checksum_runs.rs`).
+//!
+//! `etcdutl snapshot restore --bump-revision` leaves a row without a value, the *bump row*, which
+//! etcd hashes as a live key forever. A standby, which is a live copy of such an etcd cluster, must
+//! include that row to get the same hash.
 
 use bytes::BytesMut;
 use metastore_domain::kv::version::{KEY_TAG, put_varint};
@@ -14,6 +18,7 @@ use metastore_domain::{Fault, Revision, RowRef};
 use metastore_messages::free_space::keep_free_bytes;
 
 use super::checksum_runs::{Room, RowChecksum, Runs, ScratchDisk};
+use super::crc::concatenated_crc;
 use super::role::source_bump;
 use super::rows::Rows;
 use crate::disk::volume::volume_bytes;
@@ -35,41 +40,41 @@ pub struct KvHash {
 }
 
 /// A row as etcd stores it: a version, or a tombstone for a deleted key.
-pub(in crate::store) struct Entry<'r> {
-    pub row: RowRef<'r>,
+pub(in crate::store) struct EtcdRow<'r> {
+    pub content: RowRef<'r>,
     pub is_tombstone: bool,
     /// Whether the version was not overwritten or deleted up to the revision that is hashed.
-    is_live: bool,
+    is_live_at_revision: bool,
 }
 
-/// Every version that is live or that was overwritten or deleted after the compacted revision, and
-/// every tombstone from the compacted revision on.
+/// The rows that etcd would contain: every version that is current or that was overwritten or
+/// deleted after the compacted revision, and every tombstone from the compacted revision on.
 ///
 /// Once it is open, a later compaction does not affect it: its rows are in the columns `latest` and
 /// `events`, and an open scan keeps its files. Compactions therefore do not wait for it, and it
 /// retains at most the disk space of these two columns.
-pub(crate) struct Entries<'r> {
+pub(crate) struct EtcdRows<'r> {
     reads: &'r dyn Reads,
     events: Box<dyn Cursor + 'r>,
     revision: i64,
     compacted: i64,
 }
 
-/// The result of one pass over all entries.
+/// The result of one pass over all rows.
 struct Pass<'d> {
     runs: Runs<'d>,
     /// Whether any key is live at the revision that is hashed, at any position.
-    has_live_keys: bool,
+    has_found_live_key: bool,
 }
 
 /// Hashes the versions that can be read at `revision` or before. `revision` must be neither
 /// compacted nor in the future.
 pub fn hash_kv(rows: &Rows<'_>, revision: i64, compacted: i64) -> Result<KvHash, Fault> {
-    Entries::open(rows, revision, compacted)?.hash()
+    EtcdRows::open(rows, revision, compacted)?.hash()
 }
 
-impl<'r> Entries<'r> {
-    /// Opens the entries for a hash at `revision`.
+impl<'r> EtcdRows<'r> {
+    /// Opens the rows for a hash at `revision`.
     pub(crate) fn open(rows: &Rows<'r>, revision: i64, compacted: i64) -> Result<Self, Fault> {
         // Stop at the visible revision: a large delete writes its events before it is visible.
         let to = codec::encode_position(Revision::start_of(rows.state()?.revision + 1));
@@ -79,14 +84,15 @@ impl<'r> Entries<'r> {
 
     pub(crate) fn hash(mut self) -> Result<KvHash, Fault> {
         let disk = self.reads.directory().map(|directory| {
-            // This is twice the free space at which core raises the alarm NOSPACE.
+            // The sort must not cause the alarm NOSPACE, so it leaves twice the space that core
+            // requires to be free.
             let keep_free = 2 * keep_free_bytes(volume_bytes(directory));
             ScratchDisk { directory, keep_free }
         });
         self.hash_within(Room { checksums: CHECKSUMS_MAX, disk })
     }
 
-    /// Computes the hash in one or more passes over all entries. Each pass adds as many positions
+    /// Computes the hash in one or more passes over all rows. Each pass adds as many positions
     /// as it can sort within `room`.
     fn hash_within(&mut self, room: Room<'_>) -> Result<KvHash, Fault> {
         let revision = self.revision;
@@ -95,70 +101,75 @@ impl<'r> Entries<'r> {
         let mut hash = crc32c::crc32c(b"key");
         // `hash` includes all rows before this position.
         let mut from = Revision::default();
-        // If no key is live, etcd also hashes the versions up to the compacted revision that it has
-        // not removed yet. The first pass detects this case, and is then repeated with this flag.
-        let mut includes_compacted = false;
-        let bump = source_bump(self.reads)?.map(bump_checksum);
+        // This is assumed until the first pass shows otherwise.
+        let mut has_live_keys = true;
+        let bump_row = source_bump(self.reads)?.map(bump_row_checksum);
         while from < end {
-            let Pass { runs, has_live_keys } =
-                self.sort_checksums(room, from, includes_compacted, bump)?;
-            if !has_live_keys && !includes_compacted {
-                includes_compacted = true;
+            // If no key is live, etcd also hashes the versions up to the compacted revision that it
+            // has not removed yet.
+            let includes_compacted = !has_live_keys;
+            let Pass { runs, has_found_live_key } =
+                self.sort_checksums(room, from, includes_compacted, bump_row)?;
+            if has_live_keys && !has_found_live_key {
+                // The assumption was wrong, so the pass is repeated with the compacted versions.
+                has_live_keys = false;
                 continue;
             }
-            // Only rows that share a position could leave a pass without progress.
+            // A pass makes no progress only if several rows share a position, which is damage.
             if runs.upper_bound() == from {
                 return Err(codec::damaged_row(Column::Latest, &codec::encode_position(from)));
             }
             from = runs.upper_bound();
-            runs.merge(|checksum| hash = combined(hash, checksum.crc, checksum.len))?;
+            runs.merge(|checksum| hash = concatenated_crc(hash, checksum.crc, checksum.len))?;
         }
-        Ok(KvHash { hash, compacted, revision, has_live_keys: !includes_compacted })
+        Ok(KvHash { hash, compacted, revision, has_live_keys })
     }
 
-    /// Reads all entries once, and sorts the checksums of those from the position `from` on, as far
-    /// as `room` allows. `bump` is the result of [`bump_checksum`], if there is such a row.
+    /// Reads all rows once, and sorts the checksums of those from the position `from` on, as far
+    /// as `room` allows. `bump_row` is the checksum of the bump row, if the store has one.
     fn sort_checksums<'d>(
         &mut self,
         room: Room<'d>,
         from: Revision,
         includes_compacted: bool,
-        bump: Option<RowChecksum>,
+        bump_row: Option<RowChecksum>,
     ) -> Result<Pass<'d>, Fault> {
         let compacted = self.compacted;
         let end = Revision::start_of(self.revision + 1);
         let mut runs = Runs::new(room, end);
         let mut buffer = BytesMut::new();
-        // etcd counts the row of a bump as a live key.
-        let mut has_live_keys = bump.is_some();
-        if let Some(bump) = bump
-            && from <= bump.at
+        // etcd counts the bump row as a live key.
+        let mut has_found_live_key = bump_row.is_some();
+        if let Some(bump_row) = bump_row
+            && from <= bump_row.at
         {
-            runs.add(bump);
+            runs.add(bump_row);
         }
-        self.visit::<Fault>(&mut |entry| {
-            let at = entry.row.modified;
-            has_live_keys |= entry.is_live && at < end;
+        self.visit::<Fault>(&mut |etcd_row| {
+            let at = etcd_row.content.modified;
+            has_found_live_key |= etcd_row.is_live_at_revision && at < end;
+            // The upper bound drops during the pass whenever `room` is exhausted.
             let is_in_pass = from <= at && at < runs.upper_bound();
-            let is_hashed = entry.is_live || includes_compacted || at.main > compacted;
+            let is_hashed =
+                etcd_row.is_live_at_revision || includes_compacted || at.main > compacted;
             if is_in_pass && is_hashed {
-                runs.add(row_checksum(&entry, &mut buffer));
+                runs.add(row_checksum(&etcd_row, &mut buffer));
             }
             Ok(())
         })?;
-        Ok(Pass { runs, has_live_keys })
+        Ok(Pass { runs, has_found_live_key })
     }
 
-    /// Visits the live versions in key order, and then the older versions and the tombstones in the
-    /// order of the changes that ended them.
+    /// Visits the current versions in key order, and then the older versions and the tombstones in
+    /// the order of the changes that ended them.
     pub(in crate::store) fn visit<E: From<Fault>>(
         &mut self,
-        visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
+        visit: &mut dyn FnMut(EtcdRow<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut latest = self.reads.scan(Column::Latest, &[], None)?;
         while let Some((key, row)) = latest.row() {
             let row = codec::row_of_latest(key, row)?;
-            visit(Entry { row, is_tombstone: false, is_live: true })?;
+            visit(EtcdRow { content: row, is_tombstone: false, is_live_at_revision: true })?;
             latest.advance()?;
         }
         drop(latest);
@@ -168,11 +179,13 @@ impl<'r> Entries<'r> {
             let event = codec::decode_event(position, row).ok_or_else(damaged)?;
             if event.at.main > self.compacted && !event.ended.is_empty() {
                 let row = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
-                visit(Entry { row, is_tombstone: false, is_live: event.at.main > self.revision })?;
+                // The version was live until this event, which may follow the hashed revision.
+                let is_live_at_revision = event.at.main > self.revision;
+                visit(EtcdRow { content: row, is_tombstone: false, is_live_at_revision })?;
             }
             if event.is_delete {
                 let row = RowRef { key: event.key, modified: event.at, fields: &[] };
-                visit(Entry { row, is_tombstone: true, is_live: false })?;
+                visit(EtcdRow { content: row, is_tombstone: true, is_live_at_revision: false })?;
             }
             self.events.advance()?;
         }
@@ -184,10 +197,8 @@ fn first_event(compacted: i64) -> [u8; codec::POSITION_LEN] {
     codec::encode_position(Revision::start_of(compacted.max(0)))
 }
 
-/// The checksum of the row that `etcdutl snapshot restore --bump-revision` leaves at `revision`.
-/// The row has no value, and etcd hashes it as a live key forever. A standby, which is a live copy
-/// of such an etcd cluster, must include the row to get the same hash.
-fn bump_checksum(revision: i64) -> RowChecksum {
+/// The checksum of a bump row at `revision`. It covers only the position.
+fn bump_row_checksum(revision: i64) -> RowChecksum {
     let at = Revision::start_of(revision);
     let mut bytes = BytesMut::new();
     put_position(&mut bytes, at);
@@ -203,81 +214,27 @@ fn put_position(bytes: &mut BytesMut, at: Revision) {
 
 /// The checksum of a row as etcd stores it: position, then `KeyValue`. A large value is not read,
 /// because its row contains the value's checksum. `bytes` is a buffer that all calls share.
-fn row_checksum(entry: &Entry<'_>, bytes: &mut BytesMut) -> RowChecksum {
-    let row = &entry.row;
-    let at = entry.row.modified;
+fn row_checksum(etcd_row: &EtcdRow<'_>, bytes: &mut BytesMut) -> RowChecksum {
+    let row = &etcd_row.content;
+    let at = etcd_row.content.modified;
     bytes.clear();
     put_position(bytes, at);
-    if entry.is_tombstone {
+    if etcd_row.is_tombstone {
         bytes.extend_from_slice(b"t");
     }
     bytes.extend_from_slice(&[KEY_TAG]);
     put_varint(bytes, row.key.len() as u64);
     bytes.extend_from_slice(row.key);
-    // The casts to `u32` are safe, because no version is as long as 4 GiB.
+    // The casts to `u32` below are safe, because no version is as long as 4 GiB.
     let Some((before, value, after)) = row.around_value() else {
+        // The row contains its whole value, or is a tombstone.
         bytes.extend_from_slice(row.fields);
         return RowChecksum { at, crc: crc32c::crc32c(bytes), len: bytes.len() as u32 };
     };
     bytes.extend_from_slice(&before);
-    let crc = combined(crc32c::crc32c(bytes), value.crc, value.len as u32);
+    let crc = concatenated_crc(crc32c::crc32c(bytes), value.crc, value.len as u32);
     let len = bytes.len() + value.len + after.len();
     RowChecksum { at, crc: crc32c::crc32c_append(crc, after), len: len as u32 }
-}
-
-/// The polynomial of CRC-32C. The lowest bit is the highest power.
-const POLYNOMIAL: u32 = 0x82f6_3b78;
-/// The polynomial 1.
-const ONE: u32 = 1 << 31;
-
-/// `FACTORS[k][n]` is x^(8 · n · 256^k), the factor that appends n · 256^k zero bytes.
-#[expect(clippy::indexing_slicing, reason = "the loops end with the arrays, at compile time")]
-static FACTORS: [[u32; 256]; 4] = {
-    let mut factors = [[ONE; 256]; 4];
-    // x^8.
-    let mut step = ONE >> 8;
-    let mut k = 0;
-    while k < factors.len() {
-        let mut n = 1;
-        while n < factors[k].len() {
-            factors[k][n] = product(factors[k][n - 1], step);
-            n += 1;
-        }
-        step = product(factors[k][n - 1], step);
-        k += 1;
-    }
-    factors
-};
-
-/// The CRC-32C of two concatenated byte strings. `a` and `b` are their checksums, and the second
-/// string has `b_len` bytes.
-///
-/// A CRC is the remainder of a division of polynomials whose coefficients are bits. Appending n
-/// zero bytes multiplies the polynomial by x^(8n). The factors for each byte of n are in a table,
-/// so that this takes four products at most. The crate `crc32c` has an equivalent function, but it
-/// is far too slow to be called once for each version.
-#[expect(clippy::indexing_slicing, reason = "there is a factor for every byte")]
-fn combined(a: u32, b: u32, b_len: u32) -> u32 {
-    let mut shifted = a;
-    for (factors, n) in FACTORS.iter().zip(b_len.to_le_bytes()) {
-        if n != 0 {
-            shifted = product(shifted, factors[usize::from(n)]);
-        }
-    }
-    shifted ^ b
-}
-
-/// The product of two polynomials. It has no branches: the bits are random, so that the processor
-/// would mispredict half of them.
-const fn product(mut a: u32, b: u32) -> u32 {
-    let mut sum = 0;
-    let mut bit = u32::BITS;
-    while bit > 0 {
-        bit -= 1;
-        sum ^= a & (b >> bit & 1).wrapping_neg();
-        a = (a >> 1) ^ (POLYNOMIAL & (a & 1).wrapping_neg());
-    }
-    sum
 }
 
 #[cfg(test)]
@@ -288,7 +245,6 @@ mod tests {
     use bytes::Bytes;
     use metastore_domain::effects::LoggedEvent;
     use metastore_domain::{Machine, Mutation, Order, Version};
-    use proptest::prelude::*;
 
     use super::*;
     use crate::store::batch::Batch;
@@ -346,10 +302,10 @@ mod tests {
         fill(&engine);
         let hash = |revision, checksums, kept_free| {
             let reads = Passes(engine.newest(), Cell::new(0));
-            let mut entries = Entries::open(&Rows::new(&reads), revision, -1).unwrap();
+            let mut etcd_rows = EtcdRows::open(&Rows::new(&reads), revision, -1).unwrap();
             let disk = ScratchDisk { directory: directory.path(), keep_free: kept_free };
             let room = Room { checksums, disk: Some(disk) };
-            (entries.hash_within(room).unwrap().hash, reads.1.get())
+            (etcd_rows.hash_within(room).unwrap().hash, reads.1.get())
         };
         for revision in [12, 30, 50] {
             let (expected, _) = hash(revision, CHECKSUMS_MAX, 0);
@@ -373,23 +329,10 @@ mod tests {
         store.at_one_moment(|rows| {
             assert!(rows.reads().directory().is_some());
             let expected = hash_kv(rows, 50, -1).unwrap();
-            let mut begun = Entries::open(rows, 50, -1).unwrap();
+            let mut begun = EtcdRows::open(rows, 50, -1).unwrap();
             store.reclaim(50, Thoroughness::Thorough).unwrap();
             assert_ne!(hash_kv(rows, 50, -1).unwrap(), expected, "the snapshot has lost rows");
             assert_eq!(begun.hash_within(Room { checksums: 10, disk: None }).unwrap(), expected);
         });
-    }
-
-    proptest! {
-        #[test]
-        fn two_checksums_combine_to_that_of_both_strings(
-            a in proptest::collection::vec(any::<u8>(), 0..50),
-            b in proptest::collection::vec(any::<u8>(), 0..50),
-            zeros in 0usize..70_000,
-        ) {
-            let b = [b, vec![0; zeros]].concat();
-            let [of_a, of_b] = [&a, &b].map(|bytes| crc32c::crc32c(bytes));
-            prop_assert_eq!(combined(of_a, of_b, b.len() as u32), crc32c::crc32c(&[a, b].concat()));
-        }
     }
 }

@@ -6,6 +6,7 @@ mod checksum_runs;
 mod chunks;
 mod column_gaps;
 pub mod counts;
+mod crc;
 pub mod deleted;
 mod fetch;
 pub mod hash;

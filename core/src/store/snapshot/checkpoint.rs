@@ -26,6 +26,7 @@ impl Checkpoint {
     /// be unique among the existing checkpoints.
     pub fn create(store: &Store, data_dir: &Path, id: u64) -> Result<Self, Fault> {
         let parent = data_dir.join(Name::Checkpoints);
+        // The value is created first, so that dropping it removes what a failure leaves behind.
         let checkpoint = Self { path: parent.join(format!("{id:x}")) };
         fs::create_dir_all(&parent).map_err(|error| io_fault(&parent, "create", &error))?;
         store.engine().checkpoint(&checkpoint.path)?;
@@ -68,6 +69,13 @@ impl Checkpoint {
     }
 }
 
+impl Drop for Checkpoint {
+    fn drop(&mut self) {
+        // If this fails, the next start removes the directory ([`Checkpoint::remove_all`]).
+        drop(fs::remove_dir_all(&self.path));
+    }
+}
+
 /// Whether the directory has the name of a checkpoint, and is empty or contains files of RocksDB.
 /// The name is a hexadecimal id, with the prefix `verify-` if the checkpoint was made to verify the
 /// store's files.
@@ -81,13 +89,6 @@ fn is_checkpoint(path: &Path) -> bool {
     let has_checkpoint_name = u64::from_str_radix(name.trim_start_matches("verify-"), 16).is_ok();
     has_checkpoint_name
         && (files.is_empty() || files.iter().any(|file| is_rocksdb_file(&file.to_string_lossy())))
-}
-
-impl Drop for Checkpoint {
-    fn drop(&mut self) {
-        // If this fails, the next start removes the directory ([`Checkpoint::remove_all`]).
-        drop(fs::remove_dir_all(&self.path));
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! A snapshot inherits any errors of its origin. When members compare checksums, a member and its
 //! origin therefore count as one vote, until a consistency check has confirmed the data
-//! (`replica/cluster/checksums.rs`).
+//! (`replica/cluster/consistency_check.rs`).
 //!
 //! The file `ORIGIN` is stored among the snapshot's files, so one rename installs both.
 

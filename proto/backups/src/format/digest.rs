@@ -14,7 +14,7 @@ pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; HASH_BYTES] {
 
 /// Returns the first eight bytes of the hash. A result of 0 is replaced with 1, because 0 means
 /// "none" in the names of objects.
-pub(crate) fn short(parts: &[&[u8]]) -> u64 {
+pub(crate) fn short_hash(parts: &[&[u8]]) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = sha256(parts);
     u64::from_be_bytes([a, b, c, d, e, f, g, h]).max(1)
 }

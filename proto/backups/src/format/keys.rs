@@ -49,7 +49,7 @@ impl Recipients {
             return Ok(Self { is_turned_off, ..Self::default() });
         }
         let keys = words.iter().map(|word| parse_recipient(word)).collect::<Result<_>>()?;
-        let id = Id(digest::short(&[words.join(",").as_bytes()]));
+        let id = Id(digest::short_hash(&[words.join(",").as_bytes()]));
         let recipients = Self { keys, id, is_turned_off: false };
         // A trial encryption detects a mix of post-quantum and classic keys, which age refuses.
         recipients.encrypt(Vec::new())?;

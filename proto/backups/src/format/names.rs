@@ -13,14 +13,23 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::sha256;
 
+/// The directory of the manifests.
 pub(crate) const BACKUPS: &str = "backups";
+/// The directory of the pieces.
 pub(crate) const FILES: &str = "files";
+/// The directory of the segments.
 pub(crate) const LOG: &str = "log";
+/// The directory of the [`Heartbeat`] objects.
 pub(crate) const HEARTBEATS: &str = "heartbeats";
+/// The directory of the locks by which processes coordinate their use of the backups.
 pub(crate) const LOCKS: &str = "locks";
+/// The directory that records the restore tokens that were used.
 pub(crate) const TOKENS: &str = "tokens";
+/// The record of damage that was found since the last successful verification.
 pub(crate) const DAMAGE: &str = "damage.json";
+/// The record of the last successful verification.
 pub(crate) const PROOF: &str = "proof.json";
+/// The directory for new contents of those two records, if a bucket refuses to overwrite objects.
 pub(crate) const VERSIONS: &str = "versions";
 
 /// A 64-bit number that is written as 16 hexadecimal digits. Documents store it as a string,
@@ -59,8 +68,8 @@ pub fn next_timeline(newest: Option<Id>, random: u32) -> Id {
     Id(number << 32 | u64::from(random))
 }
 
-/// Whether [`next_timeline`] has made this id with `random`.
-pub fn is_started_with(timeline: Id, random: u32) -> bool {
+/// Whether `random` is the random part that [`next_timeline`] has put into this id.
+pub fn has_random_part(timeline: Id, random: u32) -> bool {
     timeline.0 as u32 == random
 }
 
@@ -133,12 +142,12 @@ impl SegmentName {
     pub(crate) fn directories(&self) -> impl Iterator<Item = String> + use<> {
         let timeline = self.timeline;
         let numbers = self.number / SEGMENTS_PER_DIRECTORY..;
-        numbers.map(move |thousands| format!("{LOG}/{timeline}/{thousands:07}"))
+        numbers.map(move |directory_number| format!("{LOG}/{timeline}/{directory_number:07}"))
     }
 
     pub fn path(&self) -> String {
-        let Self { last, first, follows, checksum, first_ms, until_ms, .. } = self;
-        let Self { revision, member, .. } = self;
+        let Self { last, first, follows, checksum, first_ms, until_ms, revision, member, .. } =
+            self;
         let directory = self.directories().next().unwrap_or_default();
         let number = self.number % SEGMENTS_PER_DIRECTORY;
         let range = format!("{number:03}-{last:020}-{first}-{follows}-{checksum}");
@@ -206,7 +215,7 @@ pub(crate) fn piece_path(recipients: Id, hash: &str) -> String {
 }
 
 /// A hash of the path of a piece. Sets store it instead of the path, which needs about eight times
-/// the memory. The backups of a year may have hundreds of thousands of pieces.
+/// the memory. The backups of a year may have hundreds of directory_number of pieces.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PieceKey([u8; 16]);
 

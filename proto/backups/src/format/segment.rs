@@ -1,6 +1,13 @@
 //! Encodes and decodes a log segment: an object that contains consecutive committed raft entries.
 //!
-//! A segment ends with a hash that also covers its name, so a renamed segment is detected. The name
+//! The object has three parts:
+//!
+//! 1. The header contains a magic string, the format, and the id of the *recipients*, which are
+//!    the public keys to which the body is encrypted. The id is 0 if the body is not encrypted.
+//! 2. The body contains the term, time, revision, length and data of each entry.
+//! 3. A SHA-256 hash ends the object.
+//!
+//! The hash also covers the name of the segment, so a renamed segment is detected. The name
 //! contains the checksum of the preceding entry, so a segment cannot be appended to the log of
 //! another history.
 
@@ -8,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::digest::{HASH_BYTES, sha256, short};
+use super::digest::{HASH_BYTES, sha256, short_hash};
 use super::keys::{Identities, Recipients};
 use super::names::{Id, SegmentName};
 use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
@@ -19,7 +26,10 @@ pub const FORMAT: u32 = 1;
 /// A segment is closed when its entries have this size.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
 const MAGIC: &[u8; 8] = b"metaslog";
-const ENTRY_HEADER_BYTES: usize = 28;
+/// The offset of the recipients' id in the header, after the magic string and the format.
+const RECIPIENTS_AT: usize = MAGIC.len() + size_of::<u32>();
+/// The size of an entry's term, time, revision and length.
+const ENTRY_HEADER_BYTES: usize = 3 * size_of::<u64>() + size_of::<u32>();
 
 /// An entry of the raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,12 +47,12 @@ pub struct Entry {
 impl Entry {
     /// Returns the entry's index and checksum.
     ///
-    /// An entry's data identifies the proposing process and contains a counter, so it is unique. If
-    /// two logs contain the same entry with data, all their earlier entries are therefore equal
-    /// too, even if a recovery has caused terms to be reused.
+    /// If the entry has data, the checksum identifies the whole history up to it, even if a
+    /// recovery has caused terms to be reused. The data is unique, because it names the proposing
+    /// process and contains a counter, so only logs with the same earlier entries can share it.
     pub fn position(&self) -> Position {
         let parts: [&[u8]; 3] = [&self.index.to_be_bytes(), &self.term.to_be_bytes(), &self.data];
-        Position { index: self.index, checksum: Id(short(&parts)) }
+        Position { index: self.index, checksum: Id(short_hash(&parts)) }
     }
 
     /// The size in a segment.
@@ -53,7 +63,11 @@ impl Entry {
     /// Whether a restore to a time must take this entry into account. Empty entries are ignored. So
     /// are membership changes that have no time, because a restore drops the members anyway.
     pub fn is_write(&self) -> bool {
-        !self.data.is_empty() && (self.unix_ms != 0 || self.envelope().change_member.is_none())
+        if self.data.is_empty() {
+            return false;
+        }
+        let is_undated_member_change = self.unix_ms == 0 && self.envelope().change_member.is_some();
+        !is_undated_member_change
     }
 
     /// The entry's time by the leader's clock, with the skew of the object store's clock.
@@ -110,8 +124,6 @@ pub struct Segment {
 
 impl Segment {
     /// Computes the segment's name. `store_ms` is the object store's current time, if it is known.
-    /// A write that is dated more than [`STEP_BACK_MS`] after `store_ms` was dated by a wrong
-    /// clock, and is treated as having no time.
     pub(crate) fn name(&self, store_ms: Option<i64>) -> Result<SegmentName> {
         let mut indexes = self.entries.iter().zip(self.follows.index.saturating_add(1)..);
         let is_consecutive = indexes.all(|(entry, index)| entry.index == index);
@@ -120,22 +132,31 @@ impl Segment {
             _ => return Err(Error::usage("a log segment needs consecutive entries")),
         };
 
-        let latest_ms = store_ms.map_or(i64::MAX, |it| it.saturating_add(STEP_BACK_MS));
-        let time = |entry: &Entry| entry.time().filter(|it| it.earliest_ms() <= latest_ms);
-        let times: Vec<_> = self.entries.iter().filter(|it| it.is_write()).map(time).collect();
-        let last_ms = times.last().copied().flatten().map_or(0, Reading::earliest_ms);
+        // In a name, 0 means that a time is unknown, and no time may be negative.
+        let write_times = self.write_times(store_ms);
+        let first_write_ms = first_if_all_are_certain(&write_times).unwrap_or(0);
+        let last_write_ms = write_times.last().copied().flatten().map_or(0, Reading::earliest_ms);
         Ok(SegmentName {
             timeline: self.timeline,
             last: last.index,
             first: first.index,
             follows: self.follows.checksum,
             checksum: last.position().checksum,
-            first_ms: first_if_all_are_certain(&times).unwrap_or(0).max(0),
-            until_ms: self.until_ms.max(last_ms).max(0),
+            first_ms: first_write_ms.max(0),
+            until_ms: self.until_ms.max(last_write_ms).max(0),
             revision: self.entries.iter().map(|entry| entry.revision).fold(0, i64::max),
             member: self.member,
             number: self.number,
         })
+    }
+
+    /// The time of each write. A write that is dated more than [`STEP_BACK_MS`] after `store_ms`
+    /// was dated by a wrong clock, and is treated as having no time.
+    fn write_times(&self, store_ms: Option<i64>) -> Vec<Option<Reading>> {
+        let plausible_until_ms = store_ms.map_or(i64::MAX, |it| it.saturating_add(STEP_BACK_MS));
+        let is_plausible = |time: &Reading| time.earliest_ms() <= plausible_until_ms;
+        let writes = self.entries.iter().filter(|it| it.is_write());
+        writes.map(|write| write.time().filter(is_plausible)).collect()
     }
 
     /// Returns the header, the body and the hash of the object. `path` is the segment's path,
@@ -179,7 +200,7 @@ pub(crate) fn newer_format_error(path: &str, format: u32) -> Error {
 
 /// Whether a stored segment is unencrypted: the id of the recipients in its header is 0.
 pub(crate) fn is_plain(bytes: &[u8]) -> bool {
-    bytes.get(MAGIC.len() + size_of::<u32>()..).is_some_and(|it| it.starts_with(&[0; 8]))
+    bytes.get(RECIPIENTS_AT..).is_some_and(|it| it.starts_with(&[0; 8]))
 }
 
 /// Verifies a stored segment and returns its entries. `path` is as for [`Segment::encode`].

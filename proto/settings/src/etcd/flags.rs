@@ -37,8 +37,8 @@ impl<'w> FlagArgument<'w> {
     /// Whether this flag consumes the next argument as its value.
     ///
     /// As in Go, a known flag that needs a value consumes any argument. The exception is an
-    /// argument such as `--discovery-password=x`, because messages may print the value that it
-    /// would become.
+    /// argument such as `--discovery-password=x`, because a message about the known flag could
+    /// print its value, and with it the password.
     ///
     /// An unknown flag is assumed to consume an argument that is not a flag, which avoids a second
     /// error. If its name suggests a secret, it consumes any argument, so that a password that
@@ -182,7 +182,7 @@ fn unknown_flag_error(name: &str) -> ConfigError {
         (Some(flag), _) if flag.name == first && first != name => {
             format!("it is one argument with its value: write --{first}=VALUE")
         }
-        (_, Some(row)) if Flag::of_variable(row).is_none() => {
+        (_, Some(setting)) if Flag::of_variable(setting).is_none() => {
             format!("set the variable {variable}")
         }
         (Some(flag), _) => format!("did you mean --{}?", flag.name),

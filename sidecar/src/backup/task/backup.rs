@@ -83,12 +83,14 @@ impl Task {
             }
             // The member has another history than the stored one. A new timeline is futile only if
             // a rival has continued this member's last new timeline, and would do so again.
-            Some(Relation::Differs) => !self.timelines.would_repeat(&self.context, own, now),
+            Some(Relation::Differs) => {
+                !self.timelines.is_new_timeline_futile(&self.context, own, now)
+            }
             // While a rival that has overtaken the member is active, the member stays with its own
             // timeline. When the rival stops, the member's history must become the newest again.
             Some(Relation::Continues | Relation::Behind) | None => {
                 self.timelines.is_overtaken()
-                    && self.timelines.stays_with(&self.context, now).is_none()
+                    && self.timelines.own_behind_active_rival(&self.context, now).is_none()
             }
         }
     }
@@ -112,7 +114,7 @@ impl Task {
     /// Records that a backup is running, and returns it for the caller to run.
     fn start_backup(&mut self, own: &OwnMember) -> Backup {
         // This is the member's own timeline if an active rival has a newer one.
-        let older_timeline = self.timelines.stays_with(&self.context, self.now());
+        let older_timeline = self.timelines.own_behind_active_rival(&self.context, self.now());
         let has_rival_stopped = self.timelines.is_overtaken() && older_timeline.is_none();
         let may_start_timeline = !self.continues_stored_log() || has_rival_stopped;
         if may_start_timeline {

@@ -16,7 +16,7 @@ use crate::backup::policy::Waits;
 use crate::backup::relation::Relation;
 use crate::backup::scheduled::Backup;
 use crate::backup::shipper::Shipper;
-use crate::backup::state::Ahead;
+use crate::backup::state::MissingWrites;
 use crate::backup::timelines::Timelines;
 
 /// The longest interval between two listings of the object store while nothing is due.
@@ -65,8 +65,8 @@ pub(super) struct OwnHeartbeat {
 /// A stored history whose last writes the cluster has lost, for example by a forced recovery.
 pub(super) struct Abandoned {
     pub noticed_at: Instant,
-    /// How far the stored history is ahead of the cluster.
-    pub ahead: Ahead,
+    /// The stored writes that the cluster lacks.
+    pub missing_writes: MissingWrites,
 }
 
 #[derive(Clone, Copy)]

@@ -112,7 +112,7 @@ impl Task {
 
     /// Reads the head of the timeline, the signs of other uploads, and the results of `verify`.
     fn read_object_store(&mut self, own: &OwnMember) -> Result<()> {
-        let was_ever_listed = self.context.report.state.borrow().is_listed;
+        let was_ever_listed = self.context.report.state.borrow().is_store_listed;
         if !was_ever_listed {
             self.prepare_location()?;
         }

@@ -1,9 +1,12 @@
 //! Decides what fits into the memory budget for clients, as pure functions of its current use
 //! (docs/design/memory.md).
 //!
-//! Connections, streams and calls cannot wait for memory, and are refused at a cap. Messages can
-//! wait. Each kind of message gets a percentage of the memory that connections, streams and calls
-//! leave, so no kind waits for memory that another kind of message holds.
+//! The budget is divided into *kinds* of memory ([`Held`]), which form two groups:
+//!
+//! * Connections, streams and calls cannot wait for memory, and are refused at a cap.
+//! * *Messages* are the bytes in transit: requests, responses, events, and the buffers that they
+//!   pass through. They can wait. Each kind of message gets a fraction of the memory that the first
+//!   group leaves, so no kind waits for memory that another kind of message holds.
 
 use std::ops::Index;
 
@@ -14,23 +17,50 @@ pub const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// The initial size of a connection's receive buffer. It holds what TCP sends in its first round
 /// trip.
 pub const RECEIVE_BUFFER_BYTES: usize = 32 << 10;
-/// Each kind has a reserve for small messages. It is an eighth of the kind's limit, in addition to
-/// that limit.
-const RESERVE_DIVISOR: usize = 8;
-/// More memory than this for responses or events would not send them faster. The kernel has a
-/// better use for it as page cache.
-const ENOUGH_BYTES: usize = 64 << 20;
-/// A large budget serves more threads, so a sixty-fourth of the budget replaces [`ENOUGH_BYTES`] if
-/// that is more.
-const ENOUGH_DIVISOR: usize = 64;
+
+/// A part of an amount of memory, as a numerator and a denominator.
+#[derive(Clone, Copy)]
+struct Fraction(usize, usize);
+
+impl Fraction {
+    const fn of(self, bytes: usize) -> usize {
+        let Self(numerator, denominator) = self;
+        bytes / denominator * numerator
+    }
+}
+
+/// The most of the budget that connections and streams may hold together.
+const LONG_LIVED_MAX: Fraction = Fraction(7, 8);
+/// The part of the budget that connections, streams and calls must leave to messages.
+const MESSAGES_MIN: Fraction = Fraction(1, 16);
+/// The reserve for small messages, as a part of their kind's limit. It is in addition to the limit.
+const SMALL_MESSAGE_RESERVE: Fraction = Fraction(1, 8);
+
+/// The base of the caps on the kinds of message ([`Usage::base_cap`]). More memory than this for
+/// responses or events would not send them faster, and the kernel can use it as page cache.
+const BASE_CAP_BYTES: usize = 64 << 20;
+/// A large budget serves more threads, so this part of it replaces a smaller [`BASE_CAP_BYTES`].
+const BASE_CAP_OF_LARGE_BUDGET: Fraction = Fraction(1, 64);
+
+/// Connections within this part of the budget are admitted without a check of the free memory, and
+/// are never closed to free memory.
+const UNCHECKED_CONNECTIONS: Fraction = Fraction(1, 4);
+/// Further connections are admitted while the free memory exceeds this part of the budget's size.
+const FREE_TO_ADMIT: Fraction = Fraction(2, 5);
+/// Connections are closed while the free memory is below this part of the budget's size. The margin
+/// is large because the kernel needs memory for the sockets and the program's pages, and because
+/// the use keeps growing until the connections are closed.
+const FREE_MIN: Fraction = Fraction(3, 8);
 
 /// The memory of a connection with a few streams, once it has used all of its buffers.
 const BUSY_CONNECTION_BYTES: usize = 56 << 10;
+const TLS_CONNECTION_BYTES: usize = 26 << 10;
+const PLAIN_CONNECTION_BYTES: usize = 16 << 10;
 
 /// The charge of a connection. Most use only a part of their buffers, and [`Overcommit`] covers the
 /// case that they use more.
 pub const fn connection_bytes(has_tls: bool) -> usize {
-    if has_tls { 26 << 10 } else { 16 << 10 }
+    if has_tls { TLS_CONNECTION_BYTES } else { PLAIN_CONNECTION_BYTES }
 }
 
 /// The kinds of memory in the budget, by what the memory is held for.
@@ -39,13 +69,14 @@ pub enum Held {
     Connections,
     /// Open streams, watchers, and calls that wait for a lock.
     Streams,
-    /// Unary calls with their metadata and short messages.
+    /// Unary calls with their metadata. A short message is charged to its call.
     Calls,
-    /// What callers without a user hold besides their connections.
+    /// What callers that have not authenticated yet hold besides their connections.
     Unauthenticated,
     /// Bytes on their way through a connection, and responses that cannot be read in parts.
     Buffers,
-    /// The first bytes of requests that wait for memory, and the wide windows of HTTP/2.
+    /// The first bytes of requests that wait for memory, and the bytes that enlarged receive
+    /// windows of HTTP/2 allow clients to send.
     Incoming,
     /// The receive buffers of HTTP/1 that have grown.
     Sockets,
@@ -86,7 +117,15 @@ impl Held {
     }
 
     fn is_for_messages(self) -> bool {
-        !matches!(self, Self::Connections | Self::Streams | Self::Calls | Self::Unauthenticated)
+        match self {
+            Self::Connections | Self::Streams | Self::Calls | Self::Unauthenticated => false,
+            Self::Buffers
+            | Self::Incoming
+            | Self::Sockets
+            | Self::Requests
+            | Self::Responses
+            | Self::Events => true,
+        }
     }
 }
 
@@ -152,28 +191,24 @@ impl Usage {
     /// The most that connections and streams may hold together. The rest is left for calls and
     /// messages.
     pub(super) fn long_lived_max(&self) -> usize {
-        self.total / 8 * 7
+        LONG_LIVED_MAX.of(self.total)
     }
 
-    /// Checks the process's free memory once connections take more than a quarter of the budget.
+    /// Checks the process's free memory once connections exceed [`UNCHECKED_CONNECTIONS`].
     /// `measure_free` measures how far the process is below its memory limit.
-    ///
-    /// New connections are refused when at most 2/5 of the budget's size is free, and connections
-    /// are closed below 3/8. The margin is large because the kernel needs memory for the sockets
-    /// and the program's pages, and because the use keeps growing until the connections are closed.
     pub(super) fn overcommit(&self, measure_free: impl FnOnce() -> usize) -> Overcommit {
-        let beyond_quarter = self.used[Held::Connections].saturating_sub(self.total / 4);
-        if beyond_quarter == 0 {
+        let closable_bytes =
+            self.used[Held::Connections].saturating_sub(UNCHECKED_CONNECTIONS.of(self.total));
+        if closable_bytes == 0 {
             return Overcommit::None;
         }
         let free = measure_free();
-        let missing = (self.total / 8 * 3).saturating_sub(free);
-        if missing > 0 {
-            // The connections within the first quarter of the budget are never closed.
-            let has_tls = true;
-            let closable = beyond_quarter.div_ceil(connection_bytes(has_tls));
-            Overcommit::Excess(missing.div_ceil(BUSY_CONNECTION_BYTES).min(closable))
-        } else if free > self.total / 5 * 2 {
+        let bytes_to_free = FREE_MIN.of(self.total).saturating_sub(free);
+        if bytes_to_free > 0 {
+            // Dividing by the larger of the two charges errs towards closing fewer connections.
+            let closable = closable_bytes.div_ceil(TLS_CONNECTION_BYTES);
+            Overcommit::Excess(bytes_to_free.div_ceil(BUSY_CONNECTION_BYTES).min(closable))
+        } else if free > FREE_TO_ADMIT.of(self.total) {
             Overcommit::Fits
         } else {
             Overcommit::Full
@@ -192,42 +227,60 @@ impl Usage {
         self.long_lived() + self.used[Held::Calls]
     }
 
-    /// The most that a kind may hold now.
-    pub(super) fn limit(&self, kind: Held) -> usize {
-        // Connections, streams and calls must leave a sixteenth of the budget to messages.
-        let least_for_messages = self.total / 16;
-        let unclaimed = self.total.saturating_sub(self.besides_messages());
-        // Connections, streams and calls may grow by this much together.
-        let room_to_grow = unclaimed.saturating_sub(least_for_messages);
+    /// The part of the budget that connections, streams and calls do not hold.
+    fn unclaimed(&self) -> usize {
+        self.total.saturating_sub(self.besides_messages())
+    }
+
+    /// How much connections, streams and calls may still grow together.
+    fn room_to_grow(&self) -> usize {
+        self.unclaimed().saturating_sub(MESSAGES_MIN.of(self.total))
+    }
+
+    /// The memory of which the kinds of message get their fractions, if `taken` bytes of it are
+    /// not available. It is at least [`MESSAGES_MIN`].
+    fn message_memory_without(&self, taken: usize) -> usize {
         // Connections are subtracted a second time, because a connection that carries long messages
         // takes twice as much as an idle one.
-        let for_messages = unclaimed.saturating_sub(self.used[Held::Connections]);
-        // Buffers can exceed their limit, because a socket is charged when it is already full.
-        let after_buffers =
-            for_messages.saturating_sub(self.used[Held::Buffers]).max(least_for_messages);
-        let enough = ENOUGH_BYTES.max(self.total / ENOUGH_DIVISOR);
+        let for_messages = self.unclaimed().saturating_sub(self.used[Held::Connections]);
+        for_messages.saturating_sub(taken).max(MESSAGES_MIN.of(self.total))
+    }
+
+    /// The amount from which the cap on each kind of message is derived.
+    fn base_cap(&self) -> usize {
+        BASE_CAP_BYTES.max(BASE_CAP_OF_LARGE_BUDGET.of(self.total))
+    }
+
+    /// The most that a kind may hold now.
+    pub(super) fn limit(&self, kind: Held) -> usize {
+        // Buffers can exceed their limit, because a socket is charged when it is already full. The
+        // other kinds of message therefore share what the buffers really leave.
+        let after_buffers = self.message_memory_without(self.used[Held::Buffers]);
+        let base_cap = self.base_cap();
         match kind {
             Held::Connections | Held::Streams | Held::Unauthenticated => {
                 let free = self.long_lived_max().saturating_sub(self.long_lived());
-                self.used[kind] + free.min(room_to_grow)
+                self.used[kind] + free.min(self.room_to_grow())
             }
-            Held::Calls => self.used[kind] + room_to_grow,
-            // The kinds of message get fixed fractions, most of them up to a cap.
-            Held::Buffers => for_messages.max(least_for_messages) / 5,
-            Held::Incoming => (after_buffers / 3).min(2 * enough),
-            Held::Sockets => (after_buffers / 8).min(2 * enough),
-            // Requests get a small percentage, because the Raft log and the store each make a copy
-            // of a write.
-            Held::Requests => (after_buffers / 100 * 8).min(2 * enough),
-            Held::Responses => (after_buffers / 100 * 15).min(enough),
+            Held::Calls => self.used[kind] + self.room_to_grow(),
+            Held::Buffers => Fraction(1, 5).of(self.message_memory_without(0)),
+            Held::Incoming => Fraction(1, 3).of(after_buffers).min(2 * base_cap),
+            Held::Sockets => Fraction(1, 8).of(after_buffers).min(2 * base_cap),
+            // Requests get a small fraction, because the Raft log and the store each make a copy of
+            // a write.
+            Held::Requests => Fraction(8, 100).of(after_buffers).min(2 * base_cap),
+            Held::Responses => Fraction(15, 100).of(after_buffers).min(base_cap),
             // The cap grows with the streams, because each has its own queue, and thousands of them
             // would lag at a fixed cap.
-            Held::Events => (after_buffers / 100 * 15).min(enough + 2 * self.used[Held::Streams]),
+            Held::Events => {
+                Fraction(15, 100).of(after_buffers).min(base_cap + 2 * self.used[Held::Streams])
+            }
         }
     }
 
-    /// The supply for a client that holds `own` bytes of the kind. These count twice: a client gets
-    /// more only while it holds less than is free, so memory is always left for the next client.
+    /// The supply for a client that holds `own` bytes of the kind. `used` already includes these
+    /// bytes, and they are added again: a client gets more only while it holds less than is free,
+    /// so memory is always left for the next client.
     pub(super) fn supply(&self, kind: Held, own: usize) -> Supply {
         let used_eighths = 8 * (self.used[kind] + own) / self.limit(kind).max(1);
         match used_eighths {
@@ -241,8 +294,8 @@ impl Usage {
 
     /// Whether a client that holds `own` bytes of the kind gets `bytes` more.
     ///
-    /// The length of a message does not count, so one message can exceed the limit. Otherwise short
-    /// messages could starve a long one, and one that is longer than the limit would never fit.
+    /// For a kind of message, `bytes` is ignored, so one message can exceed the limit. Otherwise
+    /// short messages could starve a long one, and one longer than the limit would never fit.
     pub(super) fn admits(&self, kind: Held, own: usize, bytes: usize) -> bool {
         if kind.is_for_messages() {
             return self.supply(kind, own) > Supply::Exhausted;
@@ -253,11 +306,12 @@ impl Usage {
     /// Whether the reserve has room for another small message, given that small messages already
     /// hold `small` bytes of the kind.
     pub(super) fn admits_small(&self, kind: Held, small: usize) -> bool {
-        small < self.limit(kind) / RESERVE_DIVISOR
+        small < SMALL_MESSAGE_RESERVE.of(self.limit(kind))
     }
 
-    /// Whether an essential call fits. It must not fail because of other clients' messages and
-    /// streams, so only the total budget limits it, and messages are not counted.
+    /// Whether an essential charge fits, such as one of the first calls of a connection or the
+    /// first watcher of a stream. It must not fail because of other clients' messages and streams,
+    /// so only the total budget limits it, and messages are not counted.
     pub(super) fn admits_essential(&self, bytes: usize) -> bool {
         self.besides_messages() + bytes <= self.total
     }

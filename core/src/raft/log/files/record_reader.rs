@@ -25,7 +25,7 @@ pub(super) struct FoundRecord {
 /// Reads records in order, with one record in memory at a time.
 #[derive(Debug)]
 pub(super) struct RecordReader {
-    reader: BufReader<FileFrom>,
+    reader: BufReader<PositionedFile>,
     file_bytes: u64,
     /// Where the next record would be.
     offset: u64,
@@ -113,10 +113,11 @@ impl RecordReader {
 /// Describes the records that a crash has left after the last valid record of the log.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
-    /// The offset after the salt of the last leftover record, intact or torn. Zeros up to this
-    /// offset erase all leftover records.
+    /// The offset after the salt of the last leftover record, intact or torn. Overwriting the file
+    /// with zeros up to this offset erases all leftover records.
     pub end: u64,
-    /// The largest [`Link::durable_end`] of the intact leftover records; 0 if none is intact.
+    /// The offset before which the intact leftover records state that the segment was durable (the
+    /// largest [`Link::durable_end`]); 0 if none is intact.
     pub durable_end: u64,
 }
 
@@ -150,19 +151,19 @@ pub(super) fn fill(reader: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool>
     }
 }
 
-fn buffered_reader(file: &Arc<File>, offset: u64) -> BufReader<FileFrom> {
-    BufReader::with_capacity(BUFFER_BYTES, FileFrom { file: Arc::clone(file), offset })
+fn buffered_reader(file: &Arc<File>, offset: u64) -> BufReader<PositionedFile> {
+    BufReader::with_capacity(BUFFER_BYTES, PositionedFile { file: Arc::clone(file), offset })
 }
 
 /// Reads a file at a private offset. The file's own cursor is not used, because other readers share
 /// it.
 #[derive(Debug)]
-struct FileFrom {
+struct PositionedFile {
     file: Arc<File>,
     offset: u64,
 }
 
-impl Seek for FileFrom {
+impl Seek for PositionedFile {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         self.offset = match to {
             SeekFrom::Start(offset) => offset,
@@ -173,7 +174,7 @@ impl Seek for FileFrom {
     }
 }
 
-impl Read for FileFrom {
+impl Read for PositionedFile {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read_at(bytes, self.offset)?;
         self.offset += count as u64;

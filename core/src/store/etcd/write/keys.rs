@@ -19,7 +19,7 @@ use crate::store::codec::{damaged_row, encode_position};
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 use crate::store::etcd::layout::{REVISION_KEY_LEN, TOMBSTONE, revision_key};
-use crate::store::read::hash::{Entries, Entry};
+use crate::store::read::hash::{EtcdRow, EtcdRows};
 use crate::store::read::rows::Rows;
 use crate::store::state::StateRow;
 
@@ -44,27 +44,27 @@ pub(super) fn sort(
 ) -> Result<Runs, WriteError> {
     let mut sorter = Sorter::new(scratch, MEMORY_BYTES, supervisor);
     let mut head = BytesMut::new();
-    let mut entries = Entries::open(&Rows::new(reads), state.revision, state.compacted)?;
-    entries.visit(&mut |entry| add_record(&mut sorter, &entry, &mut head))?;
-    drop(entries);
+    let mut etcd_rows = EtcdRows::open(&Rows::new(reads), state.revision, state.compacted)?;
+    etcd_rows.visit(&mut |etcd_row| add_record(&mut sorter, &etcd_row, &mut head))?;
+    drop(etcd_rows);
     sorter.finish()
 }
 
-/// Encodes `entry` as a record, and adds it to `sorter`. `head` is a reused buffer for the bytes
+/// Encodes `etcd_row` as a record, and adds it to `sorter`. `head` is a reused buffer for the bytes
 /// that precede the user's key.
 fn add_record(
     sorter: &mut Sorter<'_>,
-    entry: &Entry<'_>,
+    etcd_row: &EtcdRow<'_>,
     head: &mut BytesMut,
 ) -> Result<(), WriteError> {
-    let row = entry.row;
+    let row = etcd_row.content;
     if Fields::decode(row.fields).is_none() {
         return Err(damaged_row(Column::Latest, row.key).into());
     }
     head.clear();
     let Some((fields_before, value, fields_after)) = row.around_value() else {
         // No value is stored apart: the row contains its value, or is a delete.
-        head.put_u8(if entry.is_tombstone { DELETE } else { PUT });
+        head.put_u8(if etcd_row.is_tombstone { DELETE } else { PUT });
         put_key_header(head, row.key);
         return sorter.add(row.modified, &[head, row.key, row.fields]);
     };

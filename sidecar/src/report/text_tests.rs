@@ -38,7 +38,7 @@ fn backups_show_their_ages_and_failures() {
         url: Some("s3://bucket/prefix".to_owned()),
         interval: std::time::Duration::from_secs(3600),
         log_interval: std::time::Duration::from_secs(10),
-        is_listed: true,
+        is_store_listed: true,
         backup_ms: Some(now_ms - 720_000),
         log_ms: Some(now_ms - 40_000),
         failures: [(BackupStep::Log, "403".to_owned())].into(),

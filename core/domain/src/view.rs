@@ -103,7 +103,7 @@ pub trait Timeline {
 /// batch.
 ///
 /// Only reads of live versions and [`Self::first_lease_key`] see pending writes. Other reads of a
-/// lease's keys, and reads of the event log, go directly to the base. `replica/step/apply.rs`
+/// lease's keys, and reads of the event log, go directly to the base. `replica/write/backlog.rs`
 /// therefore writes the batch before it applies a command that needs such a read.
 pub struct Overlay<'v, V> {
     base: &'v V,

@@ -59,7 +59,7 @@ impl Space {
     ) -> Result<Self, Fault> {
         let free_now = match capacity_bytes {
             0 => free_bytes(directory),
-            limit => free_bytes(directory).min(limit.saturating_sub(directory_bytes(directory))),
+            limit => free_bytes(directory).min(limit.saturating_sub(tree_bytes(directory))),
         };
         let free_after_release = free_now + ballast.bytes();
         let needed_bytes = sizes.needed_bytes();
@@ -107,10 +107,10 @@ impl Space {
 }
 
 /// The bytes of all files below `path`. A file that cannot be read counts as empty.
-pub(super) fn directory_bytes(path: &Path) -> u64 {
+pub(super) fn tree_bytes(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => directory_bytes(&entry.path()),
+        Ok(found) if found.is_dir() => tree_bytes(&entry.path()),
         found => found.map_or(0, |file| file.len()),
     };
     entries.map(bytes).sum()

@@ -21,7 +21,7 @@ use metastore_settings::Settings;
 use super::databases;
 use super::entries::OldLog;
 use super::rows::{FORMAT as OLD_FORMAT, OldRows};
-use super::space::{Sizes, Space, directory_bytes};
+use super::space::{Sizes, Space, tree_bytes};
 use crate::clock::monotonic_ms;
 use crate::disk::ballast::Ballast;
 use crate::raft::LogPosition;
@@ -101,7 +101,7 @@ fn write_new(
     let unapplied = log.measure()?;
 
     let sizes = Sizes {
-        file_bytes: directory_bytes(&directory.state()),
+        file_bytes: tree_bytes(&directory.state()),
         logical_bytes: rows.state.totals.logical_bytes().max(0).cast_unsigned(),
         entry_bytes: unapplied.bytes,
     };

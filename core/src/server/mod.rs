@@ -5,8 +5,8 @@
 //! | thread | file | purpose |
 //! |---|---|---|
 //! | main | `run.rs`, `net/listener.rs` | starts and stops the others, accepts client connections, samples their rates, waits for signals |
-//! | `serve-N` | `net/serving.rs` | serves its share of the connections for gRPC and the JSON gateway |
-//! | `http` | `net/serving.rs` | serves probes, metrics and other plain HTTP |
+//! | `serve-N` | `net/serving_thread.rs` | serves its share of the connections for gRPC and the JSON gateway |
+//! | `http` | `net/serving_thread.rs` | serves probes, metrics and other plain HTTP |
 //! | `consensus` | `consensus/thread.rs`, `events.rs` | drives raft: appends to the log, applies small groups of committed entries if the cluster has one member, and returns the results; logs changes of leader and members |
 //! | `apply` | `consensus/apply.rs` | applies all other groups of committed entries |
 //! | `prefetch` | `consensus/prefetch.rs` | reads in advance the rows that the next large group needs |
@@ -15,7 +15,7 @@
 //! | `log-retire` | `raft/log/files/retirer.rs` | removes old files of the log |
 //! | `log output` | `cli/log/outputs.rs` | writes log lines; one thread for each output |
 //! | `admin` | `admin.rs` | serves the admin socket, also while the store is being opened |
-//! | `peers` | `peers.rs` | serves the port for other members, and keeps a connection to each; up to four share that work on a large machine |
+//! | `peers` | `peers.rs`, `peer_port.rs` | serves the port for other members, and keeps a connection to each; up to four share that work on a large machine |
 //! | `tls-client`, `tls-peer` | `net/tls.rs`, `net/handshake.rs` | accept the connections of a port with TLS, and perform their handshakes |
 //! | `reload-client`, `reload-peer` | `net/tls.rs` | read the TLS files of a port again, and close the connections that the new files no longer allow |
 //! | `bcrypt` | `api/auth/hashers.rs` | hashes passwords at a low priority; one thread for each two processors, at most 4 |
@@ -47,7 +47,7 @@
 //! | … in a pod whose data is unusable: moves the data to a subdirectory | `pod/rejoin.rs` | 74 |
 //! | … migrates data of storage format 1 | `format1/steps.rs` | 65 if the data is damaged, 74 without the space |
 //! | … without data, with METASTORE_DISCOVERY_SRV: asks DNS for the first members | `net/srv.rs` | 69 without records, 64 without a record for this member |
-//! | … with other members: binds the peer port, and serves it | `peers.rs` | 69 if the port stays taken for 2 s |
+//! | … with other members: binds the peer port, and serves it | `peers.rs`, `peer_port.rs` | 69 if the port stays taken for 2 s |
 //! | … with restored data: waits for the other members, and adds them to the member list | `cluster/restored.rs` | 65 if the restore has not finished |
 //! | … without data: joins the other members, or agrees with them on the first members | `cluster/join.rs`, `cluster/bootstrap.rs` | waits |
 //! | … without data, with METASTORE_RESTORE_FROM or METASTORE_FOLLOW: restores, or waits for the first member | `start/restores.rs` | waits |

@@ -28,6 +28,7 @@ use super::{admin, limits, threads};
 use crate::api::admin::compact_without_sidecar;
 use crate::api::admin::observe::Process;
 use crate::api::auth::Secrets;
+use crate::api::limits::Budget;
 use crate::api::worker::context::Hooks;
 use crate::api::{Context, Identity, Worker, facts};
 use crate::disk::faults::with_scarce_resource;
@@ -79,11 +80,7 @@ async fn start_and_serve(
     let connections_max =
         limits.connections_max(serving::grpc_thread_count(settings.listen.serving_threads))?;
     report_limits(&status, &limits, settings, warnings);
-    // The thread `trim` starts now, and gets the budget once the member is running.
-    let memory_budget = Arc::new(OnceLock::new());
-    if let Some(limit_bytes) = limits.memory_bytes {
-        super::freed_memory::start(limit_bytes, Arc::clone(&memory_budget))?;
-    }
+    let memory_budget = start_trimming(limits.memory_bytes)?;
     tokio::spawn(systemd::follow_start(Arc::clone(&status)));
 
     // Bind the ports, and lock the data directory.
@@ -157,6 +154,16 @@ async fn start_and_serve(
     // Renew the stamp in the file `member`, so that older copies of it can be detected.
     directory.guard();
     Ok(end)
+}
+
+/// Starts the thread `trim` if memory is limited. The caller fills the returned cell with the
+/// clients' memory budget once the member is running.
+fn start_trimming(limit_bytes: Option<u64>) -> Result<Arc<OnceLock<Arc<Budget>>>, Fault> {
+    let memory_budget = Arc::new(OnceLock::new());
+    if let Some(limit_bytes) = limit_bytes {
+        super::freed_memory::start(limit_bytes, Arc::clone(&memory_budget))?;
+    }
+    Ok(memory_budget)
 }
 
 /// Shows the warnings about the settings and the limits, and records the memory limit.

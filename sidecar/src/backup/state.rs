@@ -66,8 +66,8 @@ pub struct BackupState {
     pub has_mixed_encryption: bool,
     /// Whether the object store was read. Until then the times are not known.
     pub is_store_listed: bool,
-    /// Whether this member is the *uploader*: the one that has most recently uploaded the log or a
-    /// backup.
+    /// Whether this member is the *uploader*: the one that stored the last segment of the log or,
+    /// without a segment, the last scheduled backup.
     pub is_uploader: bool,
     /// The uploader's name.
     pub uploader: Option<String>,

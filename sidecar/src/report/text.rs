@@ -22,7 +22,7 @@ const FIRST_COLUMN_WIDTH: usize = 22;
 /// The member's name is cut to this many characters in the first line.
 const MEMBER_NAME_MAX: usize = 36;
 const CHART_WIDTH: usize = 40;
-/// The width of the two spaces with which the lines below a title lead.
+/// The indentation of the lines below a title.
 const MARGIN: usize = 2;
 const PROBE_NAME_WIDTH: usize = 14;
 const PROBE_STATUS_WIDTH: usize = 6;

@@ -182,6 +182,9 @@ impl Range {
 }
 
 impl Command {
+    /// The `limit` of a [`Self::LeaseRevoke`] that deletes all keys of the lease at once.
+    pub const ALL_KEYS: i64 = 0;
+
     /// A command without effect that every release can apply.
     pub const NO_OP: Self = Self::LeaseCheckpoint(Vec::new());
 

@@ -85,8 +85,8 @@ fn source_is_not_running(direction: Direction, facts: &Facts) -> Refusal {
     }
 }
 
-/// Whether the source has stopped on some member, so that a rehearsal could no longer succeed. The
-/// record must be at the stage `Prepared` or later.
+/// Whether the source has stopped on some member, or this host has begun to stop it, so that a
+/// rehearsal could no longer succeed. The record must be at the stage `Prepared` or later.
 fn is_too_late_to_rehearse(record: &Record, facts: &Facts) -> bool {
     let source = record.direction.source();
     match record.stage {

@@ -112,7 +112,7 @@ pub(crate) struct Record {
     pub direction: Direction,
     pub route: Route,
     pub stage: Stage,
-    /// `undo stop` has stopped metastore since the stage was recorded.
+    /// `undo stop` has run since the stage was recorded.
     pub is_halted: bool,
     /// The name of this host's member in `sources`.
     pub name: String,

@@ -2,7 +2,7 @@
 //!
 //! The preStop hook calls `Drain`. It makes the member unready, and says whether the pod must keep
 //! running because the quorum still needs it (`metastore_domain::cluster::rollout`). Only an
-//! *outdated* pod waits, which is a pod that a rollout replaces.
+//! *outdated* pod, which is a pod that a rollout replaces, waits for the quorum.
 //!
 //! The sidecar calls `Scale` and `RemoveMember` to keep the member list equal to the pods of its
 //! StatefulSet. The sidecar decides which member to remove

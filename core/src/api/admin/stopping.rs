@@ -111,7 +111,8 @@ fn add_reported_facts(voter: &mut Voter, reported: &ReportedFacts, own_id: u64, 
     let ReportedFacts { facts, at_ms: reported_at_ms } = reported;
     let links = &facts.links;
     voter.unlinked = links.iter().filter(|link| !link.works).map(|link| link.to).collect();
-    // A link is *sound* if the voter also knows that the other member is available and not stalled.
+    // A link is *sound* if it works, and the other member is available, ready, not stalled, and
+    // able to reach the voter.
     voter.sound = links.iter().filter(|link| link.is_sound).map(|link| link.to).collect();
     // The age of the links is the age of the report plus that of the oldest response in it. The
     // link to this member is left out, because this member is the one that would stop.

@@ -33,7 +33,8 @@ pub async fn linearize(call: &Call) -> Result<(), Status> {
 }
 
 /// Waits until this standby has every write that its source has acknowledged. Fails if the standby
-/// is read-only, which means that it forwards nothing to the source.
+/// is read-only, which means that it forwards nothing to the source. On a primary, it waits for a
+/// ReadIndex instead.
 pub async fn catch_up_with_source(worker: &Worker) -> Result<(), RequestError> {
     let context = &worker.context;
     let link = &worker.context.following.link;

@@ -37,7 +37,7 @@ const RESPONSE_BYTES: usize = 512;
 /// The longest compressed message of an unauthenticated caller, before and after its expansion.
 /// Expansion takes processor time, and a login needs far less.
 const UNAUTHENTICATED_GZIP_MAX: usize = 64 << 10;
-/// The most calls that may be open on one connection.
+/// The most calls of one client that may be open on one connection.
 const OPEN_CALLS_MAX: u64 = 1 << 16;
 /// This many open calls of each connection may exceed their client's share. Thousands of programs
 /// can count as one client, for example if they log in as the same user.

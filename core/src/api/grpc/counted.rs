@@ -155,7 +155,7 @@ impl http_body::Body for CountedBody {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         match &polled {
             Poll::Ready(Some(Ok(frame))) => {
-                self.end_if_status(frame.trailers_ref().and_then(grpc_status))
+                self.end_if_status(frame.trailers_ref().and_then(grpc_status));
             }
             Poll::Ready(Some(Err(status))) => self.end_if_status(Some(status.code())),
             Poll::Ready(None) | Poll::Pending => {}

@@ -114,7 +114,7 @@ async fn serve_endpoint(worker: &Worker, remote: &Remote, head: &Parts) -> Respo
     if let Err(refused) = context.admission.rates.admit_http(&remote.connection).await {
         return too_many(refused);
     }
-    // Only an unauthenticated connection counts against this budget.
+    // A connection is *limited* while it counts against the budget for unauthenticated callers.
     let is_unauthenticated = remote.memory.is_limited();
     let _turn = if is_unauthenticated && head.version == Version::HTTP_2 {
         let turn = UNAUTHENTICATED_TURN.lock().await;

@@ -145,7 +145,7 @@ async fn admit_or_step_down(
         let admission = roster.ok_or(RequestError::NotLeader)?.admit(requested.clone());
         match admission {
             Err(Refusal::LearnerBehind) if Instant::now() < recheck_until => {
-                sleep(LEARNER_POLL_INTERVAL).await
+                sleep(LEARNER_POLL_INTERVAL).await;
             }
             Err(refusal) => {
                 if refusal == Refusal::RemovesLeader {

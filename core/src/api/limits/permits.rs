@@ -12,6 +12,7 @@
 //!
 //! A large command needs several permits at once. If its turn has come but too few are free, the
 //! permits that become free are *reserved* for it, because smaller commands would take them first.
+//! That requires that its client holds no permits, or that its lane has less than its minimum.
 //!
 //! A write holds its permits until it is committed. If that takes longer, because the other members
 //! are distant or the disk is slow, the limits are raised (`capacity.rs`).
@@ -182,8 +183,8 @@ impl Permits {
     }
 
     /// Adapts the limits to the time that a commit takes. `round_trip` is the round trip to the
-    /// most distant voter, and `sync` is the duration of the newest sync. The proposal queue has
-    /// space for `factor_max` times [`PERMITS`].
+    /// most distant voter, and `sync` is the median duration of the voters' newest syncs. The
+    /// proposal queue has space for `factor_max` times [`PERMITS`].
     pub fn adapt_to_latency(
         &self,
         round_trip: Duration,

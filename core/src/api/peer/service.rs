@@ -8,7 +8,7 @@
 //! | call | purpose | allowed for |
 //! |---|---|---|
 //! | `Packets` | raft's messages | a caller that is verified as a member (`callers.rs`) |
-//! | `Files` | a snapshot, or a report of damage in one | a caller that names a member |
+//! | `Files` | a snapshot, or a report of damage in one | a caller that names this cluster and a member |
 //! | `Hash` | a consistency check, or its result | a connection with a handshake |
 //! | `Lease` | renews or reads a lease | a connection with a handshake |
 //! | `Lead` | transfers the leadership | a connection with a handshake |

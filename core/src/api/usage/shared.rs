@@ -41,7 +41,7 @@ pub struct Usage {
     signals_changed: Condvar,
     /// Wakes the callers of [`Self::refresh`] when a scan has ended.
     refreshed: watch::Sender<Refreshed>,
-    /// The shared report; `None` before the first scan has ended.
+    /// The shared report; `None` until a scan has succeeded.
     newest: Mutex<Option<MeasuredReport>>,
     /// The progress of the current scan.
     pub scanned_percent: AtomicU32,

@@ -8,7 +8,7 @@
 //! | has no leader | dismisses the streams that require a leader |
 //! | is *stalled*: its linearizable reads do not complete | the same; in a pod, it sheds its clients |
 //! | is [`Unfit`], for example because its own disk hangs | sheds its clients |
-//! | is *stale*: it is in a standby, and gets no revisions from the source | dismisses the watches that require a leader |
+//! | is *stale*: it is in a standby, and gets no revisions from the source | dismisses the watches, locks and elections that require a leader |
 //!
 //! The first two rows do not apply while the whole cluster waits for hanging disks, because no
 //! other member would serve the clients better.

@@ -351,7 +351,7 @@ impl Registration {
                 None => load_guard = self.load_flight.begin_or_wait().await,
                 // Boxed, so that it does not make every waiting call larger.
                 Some(guard) => {
-                    Box::pin(self.load_mirror(guard, reader, pools, call.cloned())).await?
+                    Box::pin(self.load_mirror(guard, reader, pools, call.cloned())).await?;
                 }
             }
         }

@@ -14,7 +14,7 @@ use metastore_messages::failpoints::Limit;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::interface::{HardState, LogEntry, LogStart, LogStore, LogWrite};
+use super::interface::{ENTRY_OVERHEAD_BYTES, HardState, LogEntry, LogStart, LogStore, LogWrite};
 use super::lineage::Lineage;
 use super::terms::{LogPosition, NUMBER_MAX, Terms};
 use crate::disk::faults::damaged;
@@ -31,11 +31,9 @@ const DEFAULT_READ_BYTES_MAX: u64 = 16 << 20;
 /// Bytes that one iteration reads from the disk for followers. Without this bound, a follower that
 /// is far behind would delay the heartbeats. Its acknowledgement triggers the next read.
 const ITERATION_READ_MAX: u64 = 4 << 20;
-/// An estimate of an entry's bytes besides its data.
-const ENTRY_OVERHEAD_BYTES: u64 = 24;
 /// The values of `LogEntry::kind` for the two kinds of membership change.
-const KIND_CONF_CHANGE: u8 = 1;
-const KIND_CONF_CHANGE_V2: u8 = 2;
+const KIND_CONF_CHANGE: u8 = EntryType::EntryConfChange as u8;
+const KIND_CONF_CHANGE_V2: u8 = EntryType::EntryConfChangeV2 as u8;
 
 /// A [`LogStore`] with its newest entries in memory, along with the hard state, members and terms.
 pub(crate) struct CachedLog {

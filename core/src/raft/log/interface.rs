@@ -11,7 +11,7 @@ use super::terms::{LogPosition, Terms};
 /// The maximum number of concurrent syncs.
 pub const SYNCS_MAX: usize = 4;
 /// The approximate size of an entry without its data.
-const ENTRY_OVERHEAD_BYTES: u64 = 24;
+pub(super) const ENTRY_OVERHEAD_BYTES: u64 = 24;
 
 /// The content of an entry that has no index in the log yet.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -253,7 +253,7 @@ impl Expiry {
     fn allowance(&self, id: i64, now_ms: i64) -> u64 {
         let space = self.status.space.left_for_deletes();
         // If the space is not enough to begin large work, it is kept for small leases until this
-        // lease has waited long. A small delete is always accepted.
+        // lease has waited long. A small delete may be attempted even without space.
         if space.is_enough || self.has_waited_long(id, now_ms) {
             space.bytes.max(reservations::SMALL_BYTES)
         } else {

@@ -7,7 +7,7 @@
 //! A compaction at revision `c` keeps the events of `c`, but not their previous versions. So a read
 //! is refused only for a revision `< c`, whereas a version may be missing for a revision `<= c`.
 //!
-//! Each read passes its result through `Reader::report`, which reports damage of the store.
+//! Each read passes its result through `Reader::report_fault`, which reports damage of the store.
 
 use std::ops::ControlFlow;
 

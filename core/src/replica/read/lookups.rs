@@ -1,9 +1,9 @@
 //! The reads of a [`Reader`] other than ranges and events. They serve authentication, a standby,
 //! the command `undo`, and the queues of locks and elections, in this order.
 //!
-//! Each result passes through `Reader::report`, directly or in `Reader::read_guarded`. That calls
-//! the reader's fault hook if the read has failed, and returns the result unchanged. The guard of
-//! `Reader::keep` delays compactions from removing rows during a read.
+//! Each result passes through `Reader::report_fault`, directly or in `Reader::read_guarded`. That
+//! calls the reader's fault hook if the read has failed, and returns the result unchanged. The
+//! guard of `Reader::keep` delays compactions from removing rows during a read.
 
 use std::ops::ControlFlow;
 

@@ -6,8 +6,8 @@ use metastore_messages::free_space::KEEP_FREE_MIN;
 
 use super::disk_share::DiskShare;
 
-/// The thresholds for deleting the ballast stop growing with the reserve at this size, which is
-/// the reserve of a small volume.
+/// The thresholds for deleting the ballast stop growing with the reserve at this size, which is the
+/// reserve of a volume of 320 MiB to 1.25 GiB.
 const CAPPED_RESERVE_MAX: u64 = KEEP_FREE_MIN;
 
 /// The limits that are derived from the settings, which may change while core runs.
@@ -33,8 +33,8 @@ impl DiskLimits {
         self.keep_free_bytes * 2
     }
 
-    /// Space is *ample* if more than this is free besides the reserve. Only then is the disk's
-    /// alarm cleared, so that it is not raised again at once.
+    /// Space is *ample* if more than this is free besides the reserve. Only then does a member
+    /// clear the alarm of its own disk, so that it is not raised again at once.
     pub(super) fn ample_margin(&self) -> u64 {
         self.keep_free_bytes / 2
     }

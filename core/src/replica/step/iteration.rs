@@ -138,9 +138,9 @@ impl Replica {
         let wait = self.waits_for_syncs();
         let sync_took_us = self.driver.finish(wait, &mut |is_syncing| {
             if is_syncing {
-                status.enter_consensus(Operation::LogSync)
+                status.enter_consensus(Operation::LogSync);
             } else {
-                status.leave_consensus()
+                status.leave_consensus();
             }
         })?;
         let has_synced = sync_took_us.is_some();

@@ -26,7 +26,7 @@ const PART_ENTRIES: usize = 500;
 /// The times that the leader writes into the entries that it appends.
 #[derive(Debug, Clone, Copy)]
 struct Stamp {
-    /// The time of `Replica::time`, in milliseconds.
+    /// The time of `Replica::steady_time`, in milliseconds.
     proposed_at: i64,
     /// It is `None` unless the log is stored for backups.
     time_of_day: Option<metastore_backups::Reading>,

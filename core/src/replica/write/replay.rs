@@ -29,7 +29,7 @@ impl Replay {
         let recovered = store.recover()?;
         let machine = recovered.machine;
         let applied = recovered.applied;
-        // No other member compares checksums, so they are disabled by a section that never ends.
+        // No other member compares checksums, so none are computed, and no section ever ends.
         let checksums = Checksums::new(u64::MAX, applied.index);
         let status = Arc::new(MemberStatus::new());
         let writer = StoreWriter::new(store.clone(), status, PartSizes::USUAL, checksums);

@@ -93,7 +93,7 @@ fn verify_all(
             // With only one archive, there are no other outcomes to report with the fault.
             Err(fault) if archives.len() == 1 => return Err(fault),
             Err(fault) if fault.kind == FaultKind::Encrypted => {
-                undecryptable.push((archive, fault))
+                undecryptable.push((archive, fault));
             }
             Err(fault) => failures.push((archive, fault)),
         }

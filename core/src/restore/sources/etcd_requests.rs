@@ -40,8 +40,6 @@ const USERS_AND_ROLES: [u32; 9] = [1100, 1102, 1103, 1104, 1105, 1200, 1201, 120
 
 /// The kind of a log entry that contains a request. The other kinds are membership changes.
 const NORMAL_ENTRY: i32 = 0;
-/// The `limit` with which a revocation deletes all keys of its lease.
-const ALL_KEYS: i64 = 0;
 
 /// What an entry of etcd's log would do to the data.
 enum Effect {
@@ -116,7 +114,7 @@ pub(super) fn reconcile(
                 if may_revoke {
                     revocable_leases.insert(id);
                 }
-                let command = Command::LeaseRevoke { id, limit: ALL_KEYS };
+                let command = Command::LeaseRevoke { id, limit: Command::ALL_KEYS };
                 apply_without_writing(&mut dry_run, store, command)?;
                 let deletes_keys = dry_run.revision != writer.machine().revision;
                 if deletes_keys {
@@ -165,7 +163,7 @@ fn revoke(writer: &mut Replay, id: i64) -> Result<(), Fault> {
         proposed_at: 0,
         trace: None,
         caller: Caller::Member,
-        command: Command::LeaseRevoke { id, limit: ALL_KEYS },
+        command: Command::LeaseRevoke { id, limit: Command::ALL_KEYS },
     };
     let applied = writer.applied();
     let payload = payload::encode(&proposal).into();

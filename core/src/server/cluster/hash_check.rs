@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_secs(60);
 /// The pause after a comparison is at least this many times as long as the comparison, because a
 /// comparison reads all data of all members.
 const PAUSE_FACTOR: i64 = 9;
-/// After this member has computed its hash, it waits at least this long for the other members.
+/// After this member has computed its hash, the other members have at least this long to respond.
 const HASH_WAIT_BASE: Duration = Duration::from_secs(60);
 /// The wait for the other members is extended by this multiple of the time that the own hash took.
 const HASH_WAIT_FACTOR: u32 = 10;

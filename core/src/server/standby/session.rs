@@ -35,7 +35,7 @@ pub(super) enum Failure {
     #[error("{}", crate::api::standby::explain_stop(*.reason, *.revision))]
     Stop { revision: i64, reason: Stop },
     /// A proposal no longer applies: another proposal has changed the standby meanwhile, or this
-    /// member is stopping. This failure is neither counted nor reported.
+    /// member is stopping. `retry.rs` and `follow.rs` neither count nor report this failure.
     #[error("another proposal has changed the standby meanwhile")]
     Outdated,
     /// The standby itself has failed.

@@ -3,25 +3,25 @@
 
 /// The first byte of an element.
 pub(super) mod tag {
-    pub const BOOLEAN: u8 = 1;
-    pub const INTEGER: u8 = 2;
-    pub const BIT_STRING: u8 = 3;
-    pub const OCTET_STRING: u8 = 4;
-    pub const OBJECT_IDENTIFIER: u8 = 6;
-    pub const UTF8_STRING: u8 = 12;
-    pub const NUMERIC_STRING: u8 = 18;
-    pub const PRINTABLE_STRING: u8 = 19;
-    pub const T61_STRING: u8 = 20;
-    pub const IA5_STRING: u8 = 22;
-    pub const UTC_TIME: u8 = 23;
-    pub const GENERALIZED_TIME: u8 = 24;
-    pub const BMP_STRING: u8 = 30;
-    pub const SEQUENCE: u8 = 0x30;
-    pub const SET: u8 = 0x31;
+    pub(crate) const BOOLEAN: u8 = 1;
+    pub(crate) const INTEGER: u8 = 2;
+    pub(crate) const BIT_STRING: u8 = 3;
+    pub(crate) const OCTET_STRING: u8 = 4;
+    pub(crate) const OBJECT_IDENTIFIER: u8 = 6;
+    pub(crate) const UTF8_STRING: u8 = 12;
+    pub(crate) const NUMERIC_STRING: u8 = 18;
+    pub(crate) const PRINTABLE_STRING: u8 = 19;
+    pub(crate) const T61_STRING: u8 = 20;
+    pub(crate) const IA5_STRING: u8 = 22;
+    pub(crate) const UTC_TIME: u8 = 23;
+    pub(crate) const GENERALIZED_TIME: u8 = 24;
+    pub(crate) const BMP_STRING: u8 = 30;
+    pub(crate) const SEQUENCE: u8 = 0x30;
+    pub(crate) const SET: u8 = 0x31;
     /// The context-specific tag `[0]` of a primitive element. Adding `n` gives the tag `[n]`.
-    pub const CONTEXT_PRIMITIVE: u8 = 0x80;
+    pub(crate) const CONTEXT_PRIMITIVE: u8 = 0x80;
     /// Like [`CONTEXT_PRIMITIVE`], for an element that contains other elements.
-    pub const CONTEXT_CONSTRUCTED: u8 = 0xa0;
+    pub(crate) const CONTEXT_CONSTRUCTED: u8 = 0xa0;
 }
 
 /// Splits off the first element, and returns its tag, its content and the remaining bytes. The tag

@@ -215,7 +215,7 @@ pub(crate) fn piece_path(recipients: Id, hash: &str) -> String {
 }
 
 /// A hash of the path of a piece. Sets store it instead of the path, which needs about eight times
-/// the memory. The backups of a year may have hundreds of directory_number of pieces.
+/// the memory. The backups of a year may have hundreds of thousands of pieces.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PieceKey([u8; 16]);
 

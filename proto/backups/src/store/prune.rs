@@ -34,7 +34,7 @@ pub struct Pruned {
 /// The outcome of deleting the expired manifests, segments and heartbeats.
 struct Deletion {
     /// The numbers of deleted manifests and segments, or the first failure to delete an object.
-    /// Such a failure does not prevent the deletion of pieces.
+    /// A run that holds the lock still deletes pieces before it reports that failure.
     counts: Result<Pruned>,
     /// The pieces that the remaining manifests refer to.
     referenced: BTreeSet<PieceKey>,
@@ -173,8 +173,8 @@ impl Archive {
             referenced = self.referenced_pieces(&[], renew)?;
         }
 
-        let segments = || expired.segments.iter().map(|link| &link.segment);
-        let deleted_segments = self.delete_in_batches(segments().map(SegmentName::path), renew);
+        let segments = || expired.segments.iter().map(|link| link.segment);
+        let deleted_segments = self.delete_in_batches(segments().map(|it| it.path()), renew);
         let deleted_heartbeats =
             self.delete_in_batches(expired.heartbeats.iter().map(Heartbeat::path), renew);
         self.remove_empty_directories(segments());
@@ -194,7 +194,7 @@ impl Archive {
 
     /// If the object store is a local directory, removes the subdirectories of `segments` that have
     /// become empty.
-    fn remove_empty_directories<'s>(&self, segments: impl Iterator<Item = &'s SegmentName>) {
+    fn remove_empty_directories(&self, segments: impl Iterator<Item = SegmentName>) {
         let Some(root) = self.location().directory() else { return };
         let directories: HashSet<_> = segments.filter_map(|it| it.directories().next()).collect();
         for directory in directories {

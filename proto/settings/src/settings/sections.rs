@@ -339,7 +339,7 @@ impl Settings {
             env_file: fields.env_file.take_optional(errors, parse::text).map(PathBuf::from),
             config_file: fields.config_file.take_optional(errors, parse::text).map(PathBuf::from),
             effective,
-            // `read.rs` fills in these two afterwards.
+            // `read.rs` and `start_risks.rs` fill in these two afterwards.
             etcd_wal_dir: None,
             suspects: Suspects::default(),
             config_style,

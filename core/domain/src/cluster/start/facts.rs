@@ -23,8 +23,7 @@ impl Facts {
     /// either an unused request in the settings or a fresh request in `RECOVER`.
     pub fn is_forcing(&self) -> bool {
         let Self { disk, wishes, .. } = self;
-        // The requests in the settings are numbered, and the disk records the last used number.
-        let is_requested_by_settings = wishes.force > disk.forced;
+        let is_requested_by_settings = wishes.has_unused_force_number(disk);
         let is_requested_by_pod = disk.request == RecoveryRequest::Fresh;
         disk.has_served() && (is_requested_by_settings || is_requested_by_pod)
     }
@@ -161,6 +160,14 @@ pub struct Wishes {
     pub lists_others: bool,
     /// This is `None` if the member runs on a host, and not in a StatefulSet.
     pub pod: Option<Pod>,
+}
+
+impl Wishes {
+    /// Whether the settings request a forced recovery with a number that `disk` has not recorded as
+    /// used.
+    pub(super) fn has_unused_force_number(&self, disk: &Disk) -> bool {
+        self.force > disk.forced
+    }
 }
 
 /// The settings that apply only to a pod of a StatefulSet.

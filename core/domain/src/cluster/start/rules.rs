@@ -15,7 +15,7 @@
 //!
 //! `no_data.rs` decides how a member without data obtains some.
 
-use super::facts::{Data, Disk, Facts, Pod, RecoveryRequest, Rejoin, ToPromote, Wishes};
+use super::facts::{Data, Facts, Pod, RecoveryRequest, Rejoin, ToPromote};
 use super::no_data::{data_to_promote, without_data};
 use super::step::{Refusal, StartStep, Wait};
 use crate::cluster::siblings::{self, DiscoveryStep, Replicas, Sibling, Siblings};
@@ -121,16 +121,11 @@ fn reject_force_without_data(Facts { disk, wishes, .. }: &Facts) -> Option<Start
     } else if wishes.force_needs_data && disk.data != Data::Member {
         // These settings ask for a refusal, instead of ignoring the request.
         Some(StartStep::Refuse(Refusal::ForceWithoutData))
-    } else if has_unused_force_number(disk, wishes) {
+    } else if wishes.has_unused_force_number(disk) {
         Some(StartStep::RecordForce)
     } else {
         (disk.request != RecoveryRequest::None).then_some(StartStep::DropRequest)
     }
-}
-
-/// Whether the settings request a forced recovery with a number that has not been recorded as used.
-fn has_unused_force_number(disk: &Disk, wishes: &Wishes) -> bool {
-    wishes.force > disk.forced
 }
 
 /// Turns restored data into a new cluster by naming its members, but only once no other member can
@@ -216,7 +211,8 @@ fn fetch_snapshot(facts: &Facts) -> Option<StartStep> {
     }
 }
 
-/// Measures the disk and deletes temporary files, once in each start.
+/// Measures the disk and deletes temporary files. This runs once, and again after a promotion has
+/// begun.
 fn prepare_disk(Facts { known, .. }: &Facts) -> Option<StartStep> {
     (!known.is_prepared).then_some(StartStep::Prepare)
 }
@@ -242,7 +238,7 @@ fn clear_markers(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 /// follows the recovery, so that a crash repeats the recovery. It precedes serving, so that no
 /// later start repeats it.
 fn settle_force_request(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
-    if has_unused_force_number(disk, wishes) {
+    if wishes.has_unused_force_number(disk) {
         Some(StartStep::RecordForce)
     } else if disk.request == RecoveryRequest::None {
         None

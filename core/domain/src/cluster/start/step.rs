@@ -72,7 +72,8 @@ pub enum StartStep {
     Install,
     /// Performs a forced recovery.
     Force,
-    /// Deletes the markers of damaged, different or duplicate data.
+    /// Deletes the markers of damaged, different or duplicate data, and tidies the directory for
+    /// incoming snapshots.
     ClearMarkers,
     /// Pauses, and discards the other members' responses so that they are asked again.
     Wait(Wait),

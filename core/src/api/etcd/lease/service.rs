@@ -24,9 +24,6 @@ use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::api::worker::state::Worker;
 
-/// The `limit` of a `LeaseRevoke` that deletes all keys of the lease at once.
-const NO_KEY_LIMIT: i64 = 0;
-
 /// As in etcd, a time to live that is too short is raised to the shortest one. The id 0 asks for a
 /// random id.
 pub async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<EncodedResponse, Status> {
@@ -53,7 +50,7 @@ pub async fn revoke(
     call: Call,
     request: pb::LeaseRevokeRequest,
 ) -> Result<EncodedResponse, Status> {
-    let command = Command::LeaseRevoke { id: request.id, limit: NO_KEY_LIMIT };
+    let command = Command::LeaseRevoke { id: request.id, limit: Command::ALL_KEYS };
     let revision = forward::write(&call, command).await?.revision();
     let header = Some(header::at(&call.worker.context, revision));
     Ok(EncodedResponse::of(&pb::LeaseRevokeResponse { header }))

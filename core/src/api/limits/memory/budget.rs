@@ -291,9 +291,9 @@ impl Share {
         self.grow(bytes).then_some(self)
     }
 
-    /// Grows this share to at least `bytes`, and returns whether that succeeded. Beyond the length
-    /// of the parts in which long responses are read ([`Supply::part_bytes`]), the share grows only
-    /// while memory is ample.
+    /// Grows this share to at least `bytes`, and returns whether that succeeded. Once the share
+    /// holds one part of a long response ([`Supply::part_bytes`]), it grows only while memory is
+    /// ample.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         let missing = bytes.saturating_sub(self.bytes);
         if missing == 0 {

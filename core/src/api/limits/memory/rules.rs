@@ -246,7 +246,7 @@ impl Usage {
         for_messages.saturating_sub(taken).max(MESSAGES_MIN.of(self.total))
     }
 
-    /// The amount from which the cap on each kind of message is derived.
+    /// The amount from which the caps on the kinds of message are derived.
     fn base_cap(&self) -> usize {
         BASE_CAP_BYTES.max(BASE_CAP_OF_LARGE_BUDGET.of(self.total))
     }

@@ -68,8 +68,8 @@ pub(crate) struct Outbox {
     inner: Mutex<Inner>,
     /// Signals that a full outbox has space again.
     drained: Notify,
-    /// The worker signals this when a watcher of the stream has stopped lagging or was removed. The
-    /// stream waits for it in `watching.rs`.
+    /// The worker signals this when a watcher of the stream may have stopped lagging, or was
+    /// removed. The stream waits for it in `watching.rs`.
     pub(super) caught_up: Notify,
     /// The highest revision in a header so far. Only the thread of the stream's worker uses it.
     revision: AtomicI64,

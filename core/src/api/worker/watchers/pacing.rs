@@ -9,7 +9,7 @@
 //! scan or the pause wait for the end of the pause, and then share the next scan. Other lagging
 //! watchers do not wait, unless they share a stream with a waiting watcher.
 //!
-//! [`in_turn`] gives the other tasks of the thread time between two passes.
+//! [`run_then_yield`] gives the other tasks of the thread time between two passes.
 
 use std::collections::HashSet;
 use std::time::Duration;

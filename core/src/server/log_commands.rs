@@ -29,12 +29,12 @@ pub(super) fn commands_after<T>(
     while next <= terms.last().index {
         let entries = log.read(next, terms.last().index + 1, READ_BYTES)?;
         next = entries.last().map_or(u64::MAX, |last| last.index + 1);
-        for LogEntry { index, kind, data, .. } in entries {
+        for entry in entries {
+            let changes_members = entry.changes_members();
+            let LogEntry { index, data, .. } = entry;
             if data.is_empty() {
                 continue;
             }
-            // In raft's `EntryType`, 0 is a proposal, and the other values change the members.
-            let changes_members = kind != 0;
             let data = match wanted {
                 Entries::OfMembers if changes_members => members::payload(index, &data)?,
                 Entries::Others if !changes_members => data,

@@ -161,8 +161,8 @@ impl Batch {
             }
             Mutation::LogEvent(event) => self.log_event(event),
             Mutation::LogBirth { at, key, born } => {
-                // The first byte says whether the key was created or deleted.
-                self.put(Column::Births, &[&encode_position(*at)], &[&[u8::from(*born)], key]);
+                let kind = if *born { codec::CREATED } else { codec::DELETED };
+                self.put(Column::Births, &[&encode_position(*at)], &[&[kind], key]);
             }
             Mutation::Attach { lease, key } => {
                 self.put(Column::LeaseKeys, &[&encode_number(*lease), key], &[]);

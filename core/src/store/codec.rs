@@ -27,6 +27,10 @@ const ALARM_LEN: usize = 8 + 1 + 1;
 const PUT: u8 = 0;
 /// The first byte of a row of `events` for a delete.
 const DELETE: u8 = 1;
+/// The first byte of a row of `births` for a key that was created.
+pub(super) const CREATED: u8 = 1;
+/// The first byte of a row of `births` for a key that was deleted.
+pub(super) const DELETED: u8 = 0;
 
 pub fn encode_number(number: i64) -> [u8; 8] {
     number.to_be_bytes()

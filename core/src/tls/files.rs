@@ -12,15 +12,13 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::SigningKey;
 
-use super::x509::Certificate;
+use super::x509::{Certificate, DER_SEQUENCE_TAG};
 
 /// The size limit for a file of certificates or keys. The bundle of all public CAs is a quarter of
 /// this size.
 pub(super) const BYTES_MAX: u64 = 1 << 20;
 /// The size limit for a file of revocation lists: about 400,000 revoked certificates.
 pub(super) const CRL_BYTES_MAX: u64 = 16 << 20;
-/// The tag with which a file in DER begins.
-const DER_SEQUENCE_TAG: u8 = 0x30;
 const CERTIFICATE: &[u8] = b"CERTIFICATE";
 
 /// The bytes of a file. Not `Debug`, because they may be a key.

@@ -22,6 +22,11 @@ const SAMPLE_WITHIN: Duration = Duration::from_secs(1);
 /// The object store's clock has jumped if a sample differs from the estimate by more than this.
 const STEP_MIN_MS: u64 = 60_000;
 
+/// Whether a clock was set back, given that it showed `first_ms` and afterwards `second_ms`.
+pub(crate) fn is_step_back(first_ms: i64, second_ms: i64) -> bool {
+    first_ms.saturating_sub(second_ms) > STEP_BACK_MS
+}
+
 /// The clocks of a host. Simulation tests provide their own implementation.
 pub trait HostClock: Send + Sync {
     fn monotonic(&self) -> Instant;

@@ -113,7 +113,7 @@ impl Settings {
             "METASTORE_ROOT_PASSWORD" | "METASTORE_ROOT_PASSWORD_FILE" => {
                 fresh.auth.root_password.is_some()
             }
-            FORCE_NEW_CLUSTER => fresh.member.force_new_cluster > 0,
+            FORCE_NEW_CLUSTER => fresh.member.is_forced(),
             _ => true,
         }
     }

@@ -14,9 +14,9 @@ use super::etcd::flags;
 use super::etcd::merge::Merge;
 use super::file::lines::{self, Lines};
 use super::finding::{Finding, Findings};
-use super::table::flags::{ETCD_PREFIX, Flag};
+use super::table::flags::Flag;
 use super::table::unknown::{self, Verdict};
-use super::table::{DATA_DIR, ENV_FILE, PREFIX};
+use super::table::{DATA_DIR, ENV_FILE};
 use super::value::urls;
 use super::variable::Variable;
 
@@ -230,7 +230,7 @@ fn add_given(given: &mut AllGiven, name: String, text: Option<String>, source: V
             text.trim().to_owned()
         }
     });
-    if has_prefix(&name) && text.as_deref() != Some("") {
+    if lines::has_known_prefix(&name) && text.as_deref() != Some("") {
         given.entry(name).or_insert(GivenValue { text, source });
     }
 }
@@ -238,8 +238,4 @@ fn add_given(given: &mut AllGiven, name: String, text: Option<String>, source: V
 fn is_secret(name: &str) -> bool {
     let row = Variable::find(name).or_else(|| Flag::of_etcd_variable(name)?.variable());
     row.is_some_and(Variable::is_secret)
-}
-
-fn has_prefix(name: &str) -> bool {
-    name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX)
 }

@@ -9,8 +9,6 @@ use metastore_messages::admin::LogEntry;
 use super::head::{Head, Tip};
 use super::member::{Consistency, Log};
 
-const UNKNOWN_CHECKSUM: Id = Id(0);
-
 /// How a member's log relates to a stored entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Relation {
@@ -100,7 +98,7 @@ pub(super) fn read_after(
         None if applied_index < position.index => Relation::Behind,
         // The position is that of a backup whose member's log began just after this entry, so the
         // checksum is unknown. Only the term can be compared, which is done below.
-        None if position.checksum == UNKNOWN_CHECKSUM => Relation::Continues,
+        None if position.checksum == Id::UNKNOWN_CHECKSUM => Relation::Continues,
         None => Relation::Gone,
     };
 

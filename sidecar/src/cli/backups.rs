@@ -13,9 +13,6 @@ use serde::Serialize;
 
 use crate::cli::process::with_repository;
 
-/// The recipients, or public keys, of a backup that is not encrypted.
-const NO_RECIPIENTS: Id = Id(0);
-
 #[derive(Serialize)]
 struct Listing {
     url: String,
@@ -124,7 +121,7 @@ fn describe_backup(
         time: shown_time(name.unix_ms),
         revision: name.revision,
         timeline: name.timeline,
-        encrypted: name.recipients != NO_RECIPIENTS,
+        encrypted: name.recipients != Id::NO_RECIPIENTS,
         bytes: None,
         member: None,
         error: None,

@@ -2,6 +2,7 @@
 
 use metastore_messages::admin::{self as pb, AlarmCause, AlarmKind, ObserveResponse};
 
+use super::numbers::at_least_zero;
 use crate::disk::space::Space;
 
 const MEBIBYTE: u64 = 1 << 20;
@@ -75,10 +76,10 @@ fn raise_quota_command(host: Host, response: &ObserveResponse) -> String {
 /// Returns `None` if the increase would be 5 % or less.
 fn larger_quota(host: Host, response: &ObserveResponse) -> Option<u64> {
     let disk = response.disk?;
-    let quota = disk.quota_bytes.max(0).unsigned_abs();
+    let quota = at_least_zero(disk.quota_bytes);
     let space = host.volume?;
     let free = space.free.saturating_sub(disk.keep_free_bytes);
-    let data_and_free = disk.logical_bytes.max(0).unsigned_abs().saturating_add(free);
+    let data_and_free = at_least_zero(disk.logical_bytes).saturating_add(free);
     // A quota above this size would cause a warning, because the disk would fill up before the
     // quota is reached.
     let usable_volume =

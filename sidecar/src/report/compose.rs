@@ -18,6 +18,7 @@ use super::model::{
     LongOperation, Member, Memory, Probe, Quorum, Reading, Report, Run, Sidecar, Space, Standby,
     Status, TlsPort, Work,
 };
+use super::numbers::at_least_zero;
 use crate::backup::state::BackupState;
 use crate::compaction::state::{self, CompactionState};
 use crate::disk::levels::Level;
@@ -157,11 +158,6 @@ fn tls_port(port: &pb::TlsPort) -> TlsPort {
         reload_failure: Some(port.reload_failure.clone()).filter(|it| !it.is_empty()),
         expiries: port.expiries.iter().map(expiry).collect(),
     }
-}
-
-/// Converts a negative number to 0.
-fn at_least_zero(number: i64) -> u64 {
-    u64::try_from(number).unwrap_or_default()
 }
 
 fn probe(verdict: &Verdict, probe: verdict::Probe) -> Probe {

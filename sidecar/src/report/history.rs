@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::events::Events;
+use super::numbers::at_least_zero;
 use crate::backup::state::BackupState;
 use crate::disk::state::DiskState;
 use crate::health::observation::Observation;
@@ -65,7 +66,6 @@ impl CoreSample {
         }
         let history = response.history.as_ref()?;
         let disk = response.disk.as_ref()?;
-        let at_least_zero = |number: i64| u64::try_from(number).unwrap_or_default();
         let requests = response.requests.as_ref();
         // `most_within_ms` is the 99th percentile. It is unset if that is beyond the histogram.
         let p99_ms = |rate: RequestRate| {

@@ -19,6 +19,7 @@ pub mod headline;
 pub mod history;
 pub mod may_stop;
 pub mod model;
+mod numbers;
 pub mod quotas;
 pub mod rows;
 pub mod text;

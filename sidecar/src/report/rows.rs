@@ -13,6 +13,7 @@ use super::model::{
     Backup, Compaction, Database, Disk, Expiry, Member, Memory, Reading, Report, RequestRate,
     Requests, Space, Standby, Status, TlsPort, Work,
 };
+use super::numbers::at_least_zero;
 use crate::findings::certificates::EXPIRY_NEAR_SECONDS;
 use crate::findings::standby::LAG_LONG_MS;
 use crate::health::response::is_near_limit;
@@ -232,13 +233,16 @@ fn member(member: &Member) -> Vec<Row> {
 fn revisions(report: &Report) -> Vec<Row> {
     let mut rows = Vec::new();
     if let Some(history) = &report.history {
-        let unsigned = |signed: i64| u64::try_from(signed).unwrap_or_default();
-        let newest = unsigned(history.revision);
-        let compacted = unsigned(history.compacted_revision);
+        let newest = at_least_zero(history.revision);
+        let compacted = at_least_zero(history.compacted_revision);
         let kept = counted(newest.saturating_sub(compacted), "revision", "revisions");
         let kept_time = history.kept_ms.map(|ms| format!("at least {}", milliseconds(ms)));
         rows.extend([
-            row("current", count(newest), counted(unsigned(history.keys), "live key", "live keys")),
+            row(
+                "current",
+                count(newest),
+                counted(at_least_zero(history.keys), "live key", "live keys"),
+            ),
             match compacted {
                 0 => row("compacted", "never", ""),
                 _ => row("compacted", count(compacted), "reads of older revisions fail"),

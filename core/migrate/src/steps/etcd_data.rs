@@ -76,7 +76,7 @@ pub(super) fn obstacles(etcd: &Service, members: &[Member]) -> Vec<String> {
             "{label} listens for peers only on localhost; set its --listen-peer-urls"
         ));
     }
-    if settings.member.force_new_cluster > 0 {
+    if settings.member.is_forced() {
         found.push(format!("{label} has --force-new-cluster; remove it"));
     }
     found

@@ -64,7 +64,7 @@ impl Rehearsal<'_> {
 
     /// Checks the settings with which core will start, and converts a snapshot as a trial.
     fn try_out_metastore(&mut self, metastore: &Service) -> Result<()> {
-        if metastore.settings.member.force_new_cluster > 0 {
+        if metastore.settings.member.is_forced() {
             self.add_problem(format!("{} has --force-new-cluster; remove it", metastore.label));
         }
         self.attempt(|rehearsal| rehearsal.run_validation(metastore));

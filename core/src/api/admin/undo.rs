@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, future, stream};
-use metastore_domain::machine::marks;
+use metastore_domain::machine::marks::{self, Mark};
 use metastore_domain::undo::{BATCH_KEYS, Deletion, DeletionKind, Key, Scope, Write};
 use metastore_domain::usage::names::shown;
 use metastore_domain::{Command, Rejection, Response as Applied, Revision};
@@ -140,7 +140,7 @@ fn key_message(Key { key, value, create, modified, has_lease }: Key) -> pb::Undo
 
 /// Converts a deletion, and estimates its time from `time_marks`, which record the newest revision
 /// at intervals.
-fn deletion_message(deletion: Deletion, time_marks: &[(i64, i64)]) -> pb::Deletion {
+fn deletion_message(deletion: Deletion, time_marks: &[Mark]) -> pb::Deletion {
     let Deletion { key, revision, kind, has_lease } = deletion;
     let kind = match kind {
         DeletionKind::Deleted => pb::deletion::Kind::Deleted,

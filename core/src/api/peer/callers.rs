@@ -20,6 +20,8 @@ use crate::api::transport::peer_errors;
 use crate::api::transport::peers::OpenCall;
 use crate::api::worker::context::Context;
 
+/// The boot id of a process that has not been identified.
+pub(super) const UNKNOWN_BOOT: u64 = 0;
 /// How often a handshake checks whether the link has reached its caller.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -66,7 +68,7 @@ async fn until_reached(context: &Context, hello: &Hello, address: IpAddr) {
 
 /// Whether the link has reached the caller. The earliest releases send no boot id.
 pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
-    hello.boot == 0 || hello.boot == peer.boot()
+    hello.boot == UNKNOWN_BOOT || hello.boot == peer.boot()
 }
 
 /// Records the caller's boot id and URLs, or returns `None` if the caller cannot be a member.
@@ -113,8 +115,9 @@ fn unreached_error(context: &Context, hello: &Hello) -> Status {
 /// entries and vote requests. If it still answers after the caller's handshake, the caller cannot
 /// be a restart of it.
 async fn check_not_duplicate(context: &Context, hello: &Hello) -> Result<(), Status> {
-    // A boot id of 0 is unknown, and proves nothing.
-    let is_other_process = |boot| boot != 0 && hello.boot != 0 && boot != hello.boot;
+    // An unknown boot id proves nothing.
+    let is_other_process =
+        |boot| boot != UNKNOWN_BOOT && hello.boot != UNKNOWN_BOOT && boot != hello.boot;
     let Some(peer) = context.peers.get(hello.from) else { return Ok(()) };
     if !peer.is_linked() || !is_other_process(peer.boot()) {
         return Ok(());

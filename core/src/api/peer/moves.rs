@@ -15,6 +15,7 @@ use metastore_domain::cluster::membership::MemberChange;
 use metastore_messages::peer::Introduction;
 use tokio::time::timeout;
 
+use super::callers::UNKNOWN_BOOT;
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, handshake};
 use crate::api::transport::known;
 use crate::api::transport::peer::Peer;
@@ -22,8 +23,6 @@ use crate::api::worker::proposals::AS_MEMBER;
 use crate::api::worker::state::Worker;
 use crate::replica::Role;
 
-/// The boot id of a process that has not been identified.
-const UNKNOWN_BOOT: u64 = 0;
 /// At most this many URLs of a claim are tried.
 const URLS_MAX: usize = 8;
 /// The timeout for both steps of [`reach_at`] together: connecting, and the handshake.

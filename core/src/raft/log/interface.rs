@@ -32,6 +32,11 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
+    /// Whether the entry changes the members. Otherwise it is a proposal.
+    pub fn changes_members(&self) -> bool {
+        self.kind != 0
+    }
+
     /// The approximate size of the entry in a message, and on disk without compression.
     pub fn bytes(&self) -> u64 {
         self.data.len() as u64 + ENTRY_OVERHEAD_BYTES

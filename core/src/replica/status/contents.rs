@@ -9,6 +9,7 @@ use metastore_domain::Machine;
 use metastore_domain::alarm::{Alarm, AlarmKind};
 use metastore_domain::auth::{Auth, Tables};
 use metastore_domain::cluster::member::Member;
+use metastore_domain::machine::marks::Mark;
 use metastore_domain::role::Standby;
 
 use super::MemberStatus;
@@ -80,7 +81,7 @@ impl MemberStatus {
 
     /// The time marks, oldest first. Each is a pair of a time on the store's own clock (the steady
     /// time), and the revision that was the newest at that time.
-    pub fn marks(&self) -> Arc<Vec<(i64, i64)>> {
+    pub fn marks(&self) -> Arc<Vec<Mark>> {
         Arc::clone(&self.contents.lists.lock().marks)
     }
 

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize,
 use arc_swap::{ArcSwap, Guard};
 use metastore_domain::auth::Tables;
 use metastore_domain::kv::tally::{OperationCounts, Tally};
+use metastore_domain::machine::marks::Mark;
 use metastore_domain::vacancy::{LogEnd, Vacancy};
 use metastore_messages::peer::Progress;
 use parking_lot::Mutex;
@@ -153,7 +154,7 @@ pub(super) struct Lists {
     pub(super) late_periods: VecDeque<LatePeriod>,
     /// The *time marks*, oldest first. Each is a pair of a steady time (see [`Time`]) and the
     /// revision that was the newest at that time.
-    pub(super) marks: Arc<Vec<(i64, i64)>>,
+    pub(super) marks: Arc<Vec<Mark>>,
 }
 
 /// A period in which the cluster waited for a slow member.

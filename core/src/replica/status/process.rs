@@ -31,10 +31,14 @@ impl MemberStatus {
         self.process.replay_total.store(total, Ordering::Relaxed);
     }
 
-    /// Publishes what the process waits for before it can serve. An empty text means that the wait
-    /// has ended.
+    /// Publishes what the process waits for before it can serve.
     pub fn set_waiting(&self, what: &str) {
         self.update(|state| state.waiting = what.to_owned().into());
+    }
+
+    /// Publishes that the wait has ended.
+    pub fn clear_waiting(&self) {
+        self.set_waiting("");
     }
 
     /// Returns why the data of this member must not be used for a backup or a client's snapshot, or

@@ -26,8 +26,6 @@ use crate::store::snapshot::{Incoming, origin};
 
 /// The log is read and applied in batches of this many bytes.
 const READ_BYTES: u64 = 16 << 20;
-/// The kind of a log entry that contains a proposal. The other kinds change the membership.
-const NORMAL_ENTRY: u8 = 0;
 
 /// A file that could not be hard-linked.
 struct FileToCopy {
@@ -187,7 +185,9 @@ fn replay_log(store: &Store, log: &mut FileLog, member: u64) -> Result<u64, Faul
 }
 
 /// Converts a log entry for the replay.
-fn committed(LogEntry { index, term, kind, data }: LogEntry) -> Result<Committed, Fault> {
-    let payload = if kind == NORMAL_ENTRY { data } else { members::payload(index, &data)? };
+fn committed(entry: LogEntry) -> Result<Committed, Fault> {
+    let changes_members = entry.changes_members();
+    let LogEntry { index, term, data, .. } = entry;
+    let payload = if changes_members { members::payload(index, &data)? } else { data };
     Ok(Committed { index, term, payload })
 }

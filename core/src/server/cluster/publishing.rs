@@ -127,8 +127,7 @@ async fn wait_for_leader(worker: &Arc<Worker>, publishing: JoinHandle<()>) {
         // function has returned, so waiting would be pointless.
         () = worker.context.until(|state| state.is_behind) => {}
     }
-    // The empty text ends the wait.
-    status.set_waiting("");
+    status.clear_waiting();
 }
 
 /// Waits for a leader, and proposes `command` until it is applied. A member that replaces a lost

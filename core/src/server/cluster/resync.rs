@@ -187,7 +187,7 @@ pub(crate) async fn replace_different(opening: &Opening) -> Result<(), Fault> {
     {
         pause_after(&error).await;
     }
-    status.set_waiting("");
+    status.clear_waiting();
     incoming.mark(Name::Complete)
 }
 

@@ -18,8 +18,6 @@ use crate::api::worker::level_check::Unready;
 use crate::api::{AS_MEMBER, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
-/// The member's status contains what the member waits for. This value clears that text.
-const NOT_WAITING: &str = "";
 /// What messages call the features of [`LEVEL_AUTH`].
 const AUTH_FEATURES: &str = "users and roles";
 
@@ -43,7 +41,7 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
                 let why = older.explain(AUTH_FEATURES);
                 tracing::warn!("METASTORE_ROOT_PASSWORD takes effect later: {why}");
                 tokio::spawn(add_root_after_upgrade(Arc::clone(worker), password));
-                member_status.set_waiting(NOT_WAITING);
+                member_status.clear_waiting();
                 return;
             }
             Err(unknown) => unknown.explain(AUTH_FEATURES),
@@ -55,7 +53,7 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
         member_status.set_waiting(&format!("it turns auth on before it serves: {why}"));
         sleep(RETRY).await;
     }
-    member_status.set_waiting(NOT_WAITING);
+    member_status.clear_waiting();
     if !member_status.auth().is_enabled() {
         tracing::warn!(
             "auth is off, and METASTORE_ROOT_PASSWORD has no effect because the user root exists; \

@@ -130,7 +130,7 @@ pub(crate) async fn wait_while_second_cluster_exists(
             _ => sleep(SURVEY_PAUSE).await,
         }
     }
-    status.set_waiting("");
+    status.clear_waiting();
 }
 
 /// Asks the pod of every other ordinal, and waits at most `limit` for the responses.

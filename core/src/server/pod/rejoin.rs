@@ -111,7 +111,7 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
         }
         sleep(POLL_INTERVAL).await;
     };
-    status.set_waiting("");
+    status.clear_waiting();
     has_quorum
 }
 

@@ -104,7 +104,7 @@ fn name_restored_members(opening: &Opening, facts: &Facts) -> Result<(), Fault> 
 /// syncs, and removes temporary files.
 fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
     let Opening { settings, directory, status, .. } = opening;
-    status.set_waiting("");
+    status.clear_waiting();
     status.update(|state| state.phase = Phase::Opening);
     if is_damaged {
         // The member continues either with a snapshot or with its old files. In both cases, a check

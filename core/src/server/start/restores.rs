@@ -107,7 +107,7 @@ fn report_success(Opening { status, .. }: &Opening, restored: Restored) {
         tracing::warn!("{warning}");
         status.warn(warning);
     }
-    status.set_waiting("");
+    status.clear_waiting();
 }
 
 /// Restores from `METASTORE_RESTORE_FROM`. This first claims the *restore token*, the value of

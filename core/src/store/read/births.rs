@@ -9,13 +9,9 @@ use std::ops::Range;
 
 use metastore_domain::{Fault, KeyRange, Revision};
 
-use crate::store::codec::{self, encode_position};
+use crate::store::codec::{self, CREATED, DELETED, encode_position};
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
-
-/// The first byte of a row's value.
-const CREATED: u8 = 1;
-const DELETED: u8 = 0;
 
 /// Returns the creations minus the deletions of keys in `range`, from the position `from` to the
 /// end of the revision `until`. Returns `None` if more than `rows_max` rows would have to be read.

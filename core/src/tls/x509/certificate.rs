@@ -97,6 +97,11 @@ impl Certificate {
         })
     }
 
+    /// Whether issuer and subject are equal.
+    pub(super) fn is_self_issued(&self) -> bool {
+        self.extensions.policies.is_self_issued
+    }
+
     /// Checks the form, the validity period and the extended key usage for `role`. Every
     /// certificate in a path must pass, including the trusted CA.
     pub(crate) fn check(&self, role: Role, at: UnixTime) -> Result<(), Refusal> {

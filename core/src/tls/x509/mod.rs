@@ -18,6 +18,7 @@ mod syntax;
 mod trust;
 
 pub use certificate::Certificate;
+pub(super) use der_elements::tag::SEQUENCE as DER_SEQUENCE_TAG;
 pub use extensions::Role;
 pub(crate) use names::Names;
 pub(crate) use path::ancestors;

@@ -110,9 +110,8 @@ impl Trust {
     ) -> Result<(), Refusal> {
         // A trusted intermediate CA can be revoked by its issuer. The other side need not send that
         // CA, so checking the sent chain is not enough: the CA is removed from the trusted CAs.
-        let is_self_issued = |it: &Certificate| it.subject == it.issuer;
         let (revoked_cas, trusted): (Vec<_>, Vec<_>) =
-            self.trusted.iter().partition(|it| !is_self_issued(it) && self.is_revoked(it));
+            self.trusted.iter().partition(|it| !it.is_self_issued() && self.is_revoked(it));
         let verified = path::verify(leaf, others, &trusted, role, at);
         // A valid chain is refused if any sent certificate is revoked. For an invalid chain, the
         // revocation of the leaf's issuer is reported as the reason.

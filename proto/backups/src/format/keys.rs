@@ -56,7 +56,8 @@ impl Recipients {
         Ok(recipients)
     }
 
-    /// Identifies the set of keys, regardless of their order. The empty set has the id 0.
+    /// Identifies the set of keys, regardless of their order. The empty set has
+    /// [`Id::NO_RECIPIENTS`].
     pub fn id(&self) -> Id {
         self.id
     }
@@ -69,7 +70,7 @@ impl Recipients {
     /// `stored`. After an encrypted backup, plaintext is allowed only if the setting is `none`, so
     /// a forgotten setting cannot turn encryption off.
     pub fn may_follow(&self, stored: Id) -> bool {
-        let was_plaintext = stored == Id(0);
+        let was_plaintext = stored == Id::NO_RECIPIENTS;
         !self.is_empty() || self.is_turned_off || was_plaintext
     }
 

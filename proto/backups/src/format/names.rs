@@ -40,6 +40,13 @@ pub(crate) const VERSIONS: &str = "versions";
 #[serde(into = "String", try_from = "String")]
 pub struct Id(pub u64);
 
+impl Id {
+    /// The id of the empty set of public keys, which an unencrypted backup has.
+    pub const NO_RECIPIENTS: Self = Self(0);
+    /// Stands for the checksum of a log entry if that checksum is not known.
+    pub const UNKNOWN_CHECKSUM: Self = Self(0);
+}
+
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)

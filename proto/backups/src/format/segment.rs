@@ -104,7 +104,9 @@ pub struct Position {
 impl Position {
     /// Whether `checksum` may belong to the same entry. An unknown checksum matches any other.
     pub fn agrees_with(&self, checksum: Id) -> bool {
-        self.checksum == checksum || self.checksum == Id(0) || checksum == Id(0)
+        self.checksum == checksum
+            || self.checksum == Id::UNKNOWN_CHECKSUM
+            || checksum == Id::UNKNOWN_CHECKSUM
     }
 }
 

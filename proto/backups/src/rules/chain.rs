@@ -96,7 +96,8 @@ impl<I: Iterator<Item = PositionedLink>> PredecessorSearch<'_, I> {
         let mut exact = None;
         while let Some((position, link)) = self.unvisited.next_if(|(_, link)| link.last >= index) {
             self.lowest_visited_index = self.lowest_visited_index.min(link.segment.first);
-            let has_checksum = checksum == link.segment.checksum || checksum == Id(0);
+            let has_checksum =
+                checksum == link.segment.checksum || checksum == Id::UNKNOWN_CHECKSUM;
             if link.last == index && has_checksum {
                 exact = Some((position, link));
             }
@@ -132,7 +133,7 @@ struct Run {
 impl Selection {
     /// Selects a link that precedes all links selected so far.
     fn prepend(&mut self, position: usize, link: Link) {
-        let is_whole = link.last == link.segment.last;
+        let is_whole = link.is_whole();
         match self.newest_first.last_mut() {
             Some(run) if is_whole && run.positions.start == position + 1 => {
                 run.positions.start = position;

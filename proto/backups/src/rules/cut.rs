@@ -18,7 +18,7 @@ use super::labels::{AFTER_STRETCH, Label, Labels};
 use super::links::{Link, Links};
 use super::stretch::Stretch;
 use super::writes::{Contents, NextWrite, Write, WriteReader};
-use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS};
+use crate::clock::{CLOCK_TOLERANCE_MS, Reading, STEP_BACK_MS, is_step_back};
 use crate::error::Result;
 use crate::format::documents::Manifest;
 use crate::format::names::BackupName;
@@ -156,7 +156,7 @@ fn crossings(links: &Links, target_ms: i64) -> Vec<usize> {
             is_before_target = false;
         }
         // A label that is clearly before the target lets the labels pass the target again.
-        if target_ms.saturating_sub(segment.until_ms) > STEP_BACK_MS {
+        if is_step_back(target_ms, segment.until_ms) {
             is_before_target = true;
         }
     }
@@ -243,7 +243,7 @@ impl<'a> Search<'a> {
     /// Returns an uncertain cut if one of the writes in `rest` is dated well before the target,
     /// although it follows `cut` in the log. Such a write shows that a clock went back.
     fn cut_for_step_in(&self, rest: &[Write], cut: Option<&Cut>) -> Option<Cut> {
-        let is_early = |it: &&Write| self.target_ms.saturating_sub(it.latest_ms) > STEP_BACK_MS;
+        let is_early = |it: &&Write| is_step_back(self.target_ms, it.latest_ms);
         let after_step = rest.iter().rfind(is_early)?;
         let mut choices = vec![Choice::new(after_step.revision, Basis::AfterStep)];
         if let Some(cut) = cut {
@@ -398,7 +398,7 @@ impl<'a> Search<'a> {
         let stored = self.labels.highest_label_before(write.position.index);
         let latest =
             preceding.iter().map(Write::label).chain(stored).max_by_key(|it| it.earliest_ms);
-        latest.filter(|it| it.earliest_ms - write.latest_ms > STEP_BACK_MS)
+        latest.filter(|it| is_step_back(it.earliest_ms, write.latest_ms))
     }
 
     /// Whether a label or a backup from the entry `index` on shows that, by the target time, the

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use super::catalog::Catalog;
 use super::links::{Link, Links};
 use super::stretch::Stretch;
-use crate::clock::STEP_BACK_MS;
+use crate::clock::is_step_back;
 use crate::format::names::{BackupName, Heartbeat};
 
 /// The time that a backup's checkpoint is allowed to take. A backup is dated when its checkpoint is
@@ -54,11 +54,6 @@ pub(super) struct Labels {
     backups: Vec<Label>,
     /// The current time, which should be later than every stored time.
     now: Label,
-}
-
-/// Whether a clock was set back, given that it showed `first_ms` and afterwards `second_ms`.
-fn is_step_back(first_ms: i64, second_ms: i64) -> bool {
-    first_ms.saturating_sub(second_ms) > STEP_BACK_MS
 }
 
 impl Labels {
@@ -156,7 +151,7 @@ fn stored_labels(
 
     let mut labels = Vec::with_capacity(1 + links.len() + catalog.heartbeats().len());
     labels.push(start);
-    for link in links.iter().filter(is_whole) {
+    for link in links.iter().filter(Link::is_whole) {
         labels.push(label_after(link, link.segment.until_ms));
     }
     for heartbeat in catalog.heartbeats().iter().filter(|it| it.timeline == first.timeline) {
@@ -187,12 +182,6 @@ fn fill_unknown_revisions(labels: &mut [Label]) {
     }
 }
 
-/// Whether the link uses its segment up to the last entry, to which the segment's time refers. That
-/// is not so if the next segment overlaps it.
-fn is_whole(link: &Link) -> bool {
-    link.segment.last == link.last
-}
-
 /// Returns the label for a time that is stated for the last entry of the link's segment.
 fn label_after(link: Link, stated_ms: i64) -> Label {
     Label {
@@ -207,7 +196,7 @@ fn label_after(link: Link, stated_ms: i64) -> Label {
 fn link_followed_by(links: &Links, heartbeat: &Heartbeat) -> Option<Link> {
     let link = links.get(links.partition_point(|link| link.last < heartbeat.index))?;
     let is_same_entry = link.last == heartbeat.index && link.segment.checksum == heartbeat.checksum;
-    (is_same_entry && is_whole(&link)).then_some(link)
+    (is_same_entry && link.is_whole()).then_some(link)
 }
 
 /// Returns the backups in and after the stretch that are dated earlier than a label before them.
@@ -226,7 +215,7 @@ fn backups_after_step(
     let is_after_step = |backup: &&BackupName| {
         let (before, _) = labels.split_at(labels.partition_point(|it| it.index <= backup.index));
         let mut compared = before.iter().rev().take(COMPARED_LABELS_MAX);
-        compared.any(|it| it.earliest_ms - backup.unix_ms > STEP_BACK_MS)
+        compared.any(|it| is_step_back(it.earliest_ms, backup.unix_ms))
     };
     catalog.backups().iter().filter(is_in_or_after_stretch).filter(is_after_step).copied().collect()
 }

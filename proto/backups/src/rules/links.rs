@@ -35,6 +35,12 @@ impl Link {
         Self { segment, last: segment.last, written_ms: 0 }
     }
 
+    /// Whether the link uses its segment up to the last entry, to which the time, the revision and
+    /// the checksum in the segment's name refer. That is not so if the next segment overlaps it.
+    pub(super) fn is_whole(&self) -> bool {
+        self.last == self.segment.last
+    }
+
     /// An upper bound for the times of the segment's entries. The time in the name alone is too
     /// early if a clock was behind.
     pub(super) fn latest_ms(&self) -> i64 {

@@ -134,8 +134,7 @@ fn find_stretch_with<'s>(
 fn index_that_reaches(stretch: &Stretch<'_>, revision: i64) -> u64 {
     let reaches = |link: &Link| {
         // The revision in a segment's name applies only if the segment is used to its end.
-        let is_used_whole = link.last == link.segment.last;
-        is_used_whole && link.segment.revision >= revision
+        link.is_whole() && link.segment.revision >= revision
     };
     stretch.links.iter().find(reaches).map_or(stretch.last_index(), |link| link.last)
 }

@@ -194,7 +194,7 @@ impl Catalog {
     fn complete_ms(&self, timeline: Id, last_index: u64, last_link: Option<Link>) -> i64 {
         // The time and the checksum in a segment's name refer to its last entry, so they apply only
         // if the segment is used whole, and ends the stretch.
-        let whole_link = last_link.filter(|link| link.last == link.segment.last);
+        let whole_link = last_link.filter(Link::is_whole);
         let last_segment = whole_link.map(|link| link.segment).filter(|it| it.last == last_index);
         let is_at_end = |heartbeat: &&Heartbeat| {
             heartbeat.timeline == timeline
@@ -233,7 +233,7 @@ fn count_without_gap(links: &Links, start_index: u64) -> usize {
 /// The highest revision that `links` or `backups` are known to reach.
 fn highest_revision(links: &Links, backups: &[BackupName]) -> i64 {
     // The revision in a segment's name applies only if the segment is used to its end.
-    let whole_links = links.iter().filter(|link| link.last == link.segment.last);
+    let whole_links = links.iter().filter(Link::is_whole);
     let revisions = whole_links.map(|link| link.segment.revision);
     revisions.chain(backups.iter().map(|it| it.revision)).max().unwrap_or(0)
 }

@@ -105,8 +105,7 @@ impl WriteReader<'_> {
 
         // A segment's name states the revision at its last entry, so it counts only if the stretch
         // uses the segment up to that entry.
-        let earlier =
-            self.stretch.links.iter().take(link_at).filter(|it| it.last == it.segment.last);
+        let earlier = self.stretch.links.iter().take(link_at).filter(Link::is_whole);
         let mut known_revision =
             earlier.map(|it| it.segment.revision).fold(self.stretch.first.revision, i64::max);
         let mut writes = Vec::new();

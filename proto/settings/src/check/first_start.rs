@@ -136,11 +136,6 @@ pub fn peer_address_mismatch(settings: &Settings, retry_timeout: Duration) -> Op
     Some(settings.finding(INITIAL_CLUSTER, reason, remedy))
 }
 
-/// Whether METASTORE_FORCE_NEW_CLUSTER is on. Its value numbers the recovery, and `true` is 1.
-fn is_forced(settings: &Settings) -> bool {
-    settings.member.force_new_cluster > 0
-}
-
 /// Whether core must refuse to start with an empty data directory because
 /// METASTORE_FORCE_NEW_CLUSTER is set. The setting keeps a member's data and removes all other
 /// members, so an empty directory suggests a missing volume. Core refuses in two cases:
@@ -158,7 +153,7 @@ pub fn force_requires_data(settings: &Settings) -> bool {
             && !has_etcd_spelling
     });
     let has_others = settings.expects_peers() || settings.member.discovery.is_some();
-    is_forced(settings) && (settings.pod.is_some() || (is_process_variable && has_others))
+    settings.member.is_forced() && (settings.pod.is_some() || (is_process_variable && has_others))
 }
 
 /// Returns an error if the data was restored from the directory of an etcd member, and the settings
@@ -207,7 +202,7 @@ fn is_too_few(listed: usize, members: usize) -> bool {
 /// depends on the other pods.
 pub fn predict_directory_error(settings: &Settings) -> Option<ConfigError> {
     match contents(settings) {
-        Contents::Restored if !is_forced(settings) => omitted_peers(settings),
+        Contents::Restored if !settings.member.is_forced() => omitted_peers(settings),
         Contents::Empty if settings.pod.is_none() => empty_directory_error(settings),
         Contents::Restored | Contents::Empty | Contents::Member => None,
     }

@@ -249,7 +249,8 @@ fn file_finding(path: &Path, reason: String, remedy: impl Into<String>) -> Findi
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
 }
 
-fn has_known_prefix(name: &str) -> bool {
+/// Whether `name` begins like a variable of metastore or of etcd.
+pub(crate) fn has_known_prefix(name: &str) -> bool {
     name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX)
 }
 

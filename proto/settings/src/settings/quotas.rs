@@ -140,7 +140,8 @@ fn parse_key_limit(number: &str) -> Parsed<u64> {
 fn parse_byte_limit(text: &str) -> Parsed<u64> {
     let amount =
         parse::bytes(text).map_err(|_| refusal(format!("{text:?} is no limit"), EXAMPLE))?;
-    let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.').trim_start();
+    let (_, after_number) = parse::split_after_number(text);
+    let unit = after_number.trim_start();
     // The unit must clearly mean bytes, as `MB` and `Mi` do. `k` and `M` are ambiguous, because
     // Kubernetes uses them for numbers of objects too.
     if unit.ends_with(['b', 'B', 'i']) {

@@ -189,9 +189,8 @@ fn refuse_ambiguous_unit(amount: &str) -> Parsed<()> {
 /// If `text` ends in a bare multiplier such as `k` or `Mi`, returns the letter that would make it
 /// bytes: `b` after a lower-case multiplier, otherwise `B`.
 fn missing_byte_suffix(text: &str) -> Option<char> {
-    let suffix = text
-        .trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.')
-        .trim_start();
+    let (_, after_number) = parse::split_after_number(text);
+    let suffix = after_number.trim_start();
     let is_bare_multiplier = !suffix.is_empty() && !suffix.ends_with(['b', 'B']);
     if !is_bare_multiplier || parse::bytes(text).is_err() {
         return None;

@@ -385,6 +385,11 @@ impl Settings {
 }
 
 impl MemberSettings {
+    /// Whether METASTORE_FORCE_NEW_CLUSTER is on, even if its number has already taken effect.
+    pub fn is_forced(&self) -> bool {
+        self.force_new_cluster > 0
+    }
+
     /// The data directory as logs and reports name it.
     pub fn absolute_data_dir(&self) -> PathBuf {
         std::path::absolute(&self.data_dir).unwrap_or_else(|_| self.data_dir.clone())

@@ -91,7 +91,7 @@ fn duration_part(text: &str) -> Parsed<(Duration, &str)> {
 }
 
 /// Splits `text` after its leading digits and decimal points.
-fn split_after_number(text: &str) -> (&str, &str) {
+pub(crate) fn split_after_number(text: &str) -> (&str, &str) {
     text.split_at(text.find(|it| !is_digit_or_point(it)).unwrap_or(text.len()))
 }
 

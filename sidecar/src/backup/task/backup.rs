@@ -20,9 +20,6 @@ use crate::backup::relation::Relation;
 use crate::backup::scheduled::Backup;
 use crate::backup::state::age;
 
-/// The id of the empty set of public keys, which an unencrypted backup has.
-const NO_RECIPIENTS: Id = Id(0);
-
 impl Task {
     pub(super) fn start_backup_if_due(&mut self, own: &OwnMember) -> Option<Backup> {
         self.record_whether_backup_is_due(own);
@@ -106,7 +103,7 @@ impl Task {
         // backup is unencrypted, any sidecar with keys may turn encryption on, after which the
         // sidecars without keys store nothing.
         let may_change_keys =
-            self.head().author() == Some(own.id) || last.recipients == NO_RECIPIENTS;
+            self.head().author() == Some(own.id) || last.recipients == Id::NO_RECIPIENTS;
         let have_keys_changed = last.recipients != settings.recipients.id();
         age(last.unix_ms, now_ms) >= settings.interval || (may_change_keys && have_keys_changed)
     }

@@ -93,7 +93,7 @@ impl Task {
     fn show_encryption(&self, state: &mut BackupState, lacks_recipients: bool) {
         state.lacks_recipients = lacks_recipients;
         let Some(last) = self.head().backups.last() else { return };
-        let is_last_encrypted = last.recipients != Id(0);
+        let is_last_encrypted = last.recipients != Id::NO_RECIPIENTS;
         // After an encrypted backup, a sidecar without public keys (recipients) either lacks them
         // and stores nothing, or has encryption explicitly turned off.
         let has_no_keys = self.context.settings.recipients.is_empty();

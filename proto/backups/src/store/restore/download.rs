@@ -24,8 +24,6 @@ const DOWNLOADS_IN_FLIGHT: usize = 4;
 const PIECE_BYTES_MAX: u64 = PIECE_BYTES + (1 << 20);
 /// The size limit of a stored segment. Its last entry may be as large as the largest request.
 const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (32 << 20);
-/// The id of the empty set of encryption keys, under which unencrypted pieces are stored.
-pub(super) const UNENCRYPTED: Id = Id(0);
 
 /// Reads the objects of one restore from `archive`, and decrypts them with `identities`.
 pub(super) struct Reader<'a> {
@@ -146,7 +144,7 @@ impl Reader<'_> {
     ) -> Result<Bytes> {
         let stored = downloads.take()?;
         let object = format!("{} (of {})", piece_path(recipients, piece.hash), piece.file.name);
-        let content = if recipients == UNENCRYPTED {
+        let content = if recipients == Id::NO_RECIPIENTS {
             stored
         } else {
             self.identities.decrypt(&object, &stored)?.into()

@@ -1,9 +1,8 @@
 //! The warnings of a restore that has succeeded.
 
 use super::attempt::Attempt;
-use super::download::UNENCRYPTED;
 use super::request::Restore;
-use crate::format::names::BackupName;
+use crate::format::names::{BackupName, Id};
 use crate::rules::plan::Plan;
 use crate::rules::stretch::Span;
 
@@ -14,7 +13,7 @@ impl Attempt<'_> {
         if let Some(warning) = &plan.warning {
             warnings.push(warning.clone());
         }
-        let is_encrypted = backup.recipients != UNENCRYPTED;
+        let is_encrypted = backup.recipients != Id::NO_RECIPIENTS;
         if is_encrypted && self.reader.last_unencrypted_segment.get() > backup.index {
             let mixed = "the backup is encrypted, but a part of the log after it is not: give \
                 every sidecar the same METASTORE_BACKUP_RECIPIENTS";

@@ -272,14 +272,19 @@ pub struct Claim {
     /// The last revision that the standby has applied.
     pub revision: i64,
     /// The version of the standby's copy of the users and roles.
-    pub users: AuthVersion,
+    pub auth_version: AuthVersion,
 }
 
 impl Claim {
     /// Whether the standby can catch up with a source in the given state without a snapshot. The
     /// source must still retain all missing revisions, and the users must already be equal.
-    pub(crate) fn can_catch_up(&self, compacted: i64, revision: i64, users: AuthVersion) -> bool {
-        (compacted..=revision).contains(&self.revision) && self.users == users
+    pub(crate) fn can_catch_up(
+        &self,
+        compacted: i64,
+        revision: i64,
+        auth_version: AuthVersion,
+    ) -> bool {
+        (compacted..=revision).contains(&self.revision) && self.auth_version == auth_version
     }
 }
 

@@ -4,13 +4,13 @@
 use std::io::{Write, stderr, stdout};
 
 use metastore_messages::words::shell_quoted;
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 
 use crate::rules::{Advice, Direction, EXPORT_FILE, Hosts, Record, Refusal, Route, Step, Task};
 
 /// Makes each line safe for a terminal. The text may contain names and errors from other hosts.
 fn printable(text: &str) -> String {
-    text.lines().map(harmless).collect::<Vec<_>>().join("\n")
+    text.lines().map(escape_unprintable).collect::<Vec<_>>().join("\n")
 }
 
 pub(crate) fn say(text: &str) {

@@ -86,7 +86,7 @@ fn parse_claim(request: &pb::HandOverRequest, own_cluster_id: u64) -> Result<Cla
         successor: Successor { cluster_id, hand_overs },
         source_hand_overs,
         revision,
-        users: auth_version,
+        auth_version,
     })
 }
 

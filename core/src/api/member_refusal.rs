@@ -22,7 +22,7 @@ use crate::replica::{Unfit, Withheld};
 pub(super) fn refusal(call: &Call) -> Option<Status> {
     let context = &call.worker.context;
     let member_status = &context.replica.status;
-    let rpc = call.record.rpc.rpc;
+    let rpc = call.record.rpc.definition;
     let refusal_for_withheld_data = || match member_status.withholds_data()? {
         // The leader answers lease renewals, so this member's old data matters only if it might
         // contain outdated rights.

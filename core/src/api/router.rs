@@ -155,7 +155,7 @@ fn start_call(
         None => dispatch(call, body),
         Some(_) if is_catching_up => Box::pin(after_catching_up(call, body)),
         // The refusal is delayed to slow down the client's retries.
-        Some(refused) if is_renewal(rpc_metrics.rpc) => {
+        Some(refused) if is_renewal(rpc_metrics.definition) => {
             Box::pin(sleep(lease::RETRY_DELAY).map(|()| refused.into_http()))
         }
         Some(refused) => refuse(refused),
@@ -187,7 +187,7 @@ fn is_grpc(head: &Parts) -> bool {
 }
 
 fn dispatch(call: Call, body: RequestBody) -> ResponseFuture {
-    let Rpc { service, method, .. } = *call.record.rpc.rpc;
+    let Rpc { service, method, .. } = *call.record.rpc.definition;
     match (service, method) {
         (KV, "Range") => Box::pin(rpc::unary(call, body, kv::range)),
         (KV, "Put") => Box::pin(rpc::unary(call, body, kv::put)),

@@ -23,7 +23,7 @@ pub(super) fn run_command(name: &str, run: impl FnOnce() -> Result<(), Fault>) -
 /// contain a file name with control characters, or a private key that was given in place of a path.
 /// A closed stream does not change the exit code.
 pub(super) fn print_error(name: &str, text: &str) {
-    let text = metastore_settings::harmless(&without_private_keys(text));
+    let text = metastore_settings::escape_unprintable(&without_private_keys(text));
     drop(writeln!(stderr(), "metastore-core {name}: {text}"));
 }
 

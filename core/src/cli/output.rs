@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use metastore_domain::Fault;
-use metastore_settings::harmless_json;
+use metastore_settings::escape_unprintable_in_json;
 use serde::Serialize;
 
 /// sysexits.h: the command line or the configuration is wrong.
@@ -24,7 +24,7 @@ pub(crate) fn print_result<T: Serialize>(
 ) -> Result<(), Fault> {
     let output = if as_json {
         let json = serde_json::to_string(result);
-        harmless_json(&json.map_err(|error| Fault::system(error.to_string()))?)
+        escape_unprintable_in_json(&json.map_err(|error| Fault::system(error.to_string()))?)
     } else {
         text(result)
     };

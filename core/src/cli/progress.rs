@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use metastore_core::restore::{Progress, Stage};
 use metastore_messages::words::bytes;
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use parking_lot::Mutex;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
@@ -90,7 +90,7 @@ impl Display {
 fn describe(progress: &Progress) -> String {
     let Progress { ref stage, done, total } = *progress;
     match (stage, total) {
-        (Stage::Waiting(why), _) => harmless(why),
+        (Stage::Waiting(why), _) => escape_unprintable(why),
         (Stage::Listing, _) => "the backups and the log".to_owned(),
         (Stage::Confirming(wait), _) => {
             format!("waiting {} s to see whether keys are deleted again", wait.as_secs())

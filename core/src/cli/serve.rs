@@ -121,8 +121,8 @@ fn run(settings: &Settings, secrets: &Secrets, warnings: &[Warning]) -> ! {
         Err(fault) => {
             // The message names settings as the operator wrote them. Its control characters are
             // escaped, because it may contain the name of a file that core did not create.
-            let message = settings.reworded(&fault.to_string());
-            tracing::error!("core stops: {}", metastore_settings::harmless(&message));
+            let message = settings.respell_variables(&fault.to_string());
+            tracing::error!("core stops: {}", metastore_settings::escape_unprintable(&message));
             flush_log();
             fault.kind.exit_code()
         }

@@ -94,7 +94,7 @@ fn check_host(review: &mut Review) {
     let tls_findings = tls::check(settings);
     errors.extend(tls_findings.errors);
     warnings.extend(tls_findings.warnings);
-    if let Ok(Some(foreign)) = data_dir::foreign(&settings.member.data_dir) {
+    if let Ok(Some(foreign)) = data_dir::why_foreign(&settings.member.data_dir) {
         errors.push(settings.finding("METASTORE_DATA_DIR", foreign.reason, foreign.remedy));
     }
     warnings.extend(metastore_settings::unit_warnings(settings, Process::Core));

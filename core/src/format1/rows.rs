@@ -148,7 +148,7 @@ impl<'r> OldRows<'r> {
                 return Err(gap_after(last));
             }
             last = event.at;
-            if !is_created && let Some(ended) = self.ended_by(&event)? {
+            if !is_created && let Some(ended) = self.version_ended_by(&event)? {
                 event.ended = Some(output.split_off_value(&ended));
             }
             output.batch.add(&Mutation::LogEvent(event));
@@ -159,7 +159,7 @@ impl<'r> OldRows<'r> {
 
     /// Looks up the version that `event` has replaced or deleted. Returns `None` if a compaction
     /// has removed that version.
-    fn ended_by(&self, event: &LoggedEvent) -> Result<Option<Version>, Fault> {
+    fn version_ended_by(&self, event: &LoggedEvent) -> Result<Option<Version>, Fault> {
         let key = [&codec::escape_key(&event.key)[..], &encode_position(event.at)].concat();
         let revision = event.at.main;
         match self.reads.get(Column::History, &key)? {

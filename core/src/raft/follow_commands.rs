@@ -60,14 +60,14 @@ pub(super) fn to_wire(follow: &Follow) -> wire::Follow {
                 }
             })
         }
-        &Follow::HandOver(Claim { successor, source_hand_overs, revision, users }) => {
+        &Follow::HandOver(Claim { successor, source_hand_overs, revision, auth_version }) => {
             WireChange::HandOver(wire::HandOver {
                 successor_id: successor.cluster_id,
                 hand_overs: successor.hand_overs,
                 revision,
                 source_hand_overs,
-                is_auth_enabled: users.is_enabled,
-                auth_revision: users.revision,
+                is_auth_enabled: auth_version.is_enabled,
+                auth_revision: auth_version.revision,
             })
         }
     };
@@ -116,7 +116,10 @@ pub(super) fn from_wire(follow: wire::Follow) -> Option<Follow> {
             successor: Successor { cluster_id: it.successor_id, hand_overs: it.hand_overs },
             revision: it.revision,
             source_hand_overs: it.source_hand_overs,
-            users: AuthVersion { is_enabled: it.is_auth_enabled, revision: it.auth_revision },
+            auth_version: AuthVersion {
+                is_enabled: it.is_auth_enabled,
+                revision: it.auth_revision,
+            },
         }),
     })
 }

@@ -184,9 +184,14 @@ fn follow() -> impl Strategy<Value = Follow> {
             .prop_map(|(attempt, change)| Follow::TakeOver { attempt, change }),
         any::<(u64, u64, u64, i64, (bool, u64))>().prop_map(
             |(cluster_id, hand_overs, source_hand_overs, revision, (is_enabled, auth_revision))| {
-                let users = AuthVersion { is_enabled, revision: auth_revision };
+                let auth_version = AuthVersion { is_enabled, revision: auth_revision };
                 let successor = role::Successor { cluster_id, hand_overs };
-                Follow::HandOver(role::Claim { successor, source_hand_overs, revision, users })
+                Follow::HandOver(role::Claim {
+                    successor,
+                    source_hand_overs,
+                    revision,
+                    auth_version,
+                })
             }
         ),
     ]

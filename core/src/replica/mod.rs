@@ -58,4 +58,4 @@ pub use write::store_writer::PartSizes;
 
 // These are part of the replica's own interface: of its inputs, its status and its readers.
 pub use crate::raft::{Follower, Proposal, Role, TraceContext};
-pub use crate::store::Kept;
+pub use crate::store::HistoryGuard;

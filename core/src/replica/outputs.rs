@@ -12,7 +12,7 @@ use metastore_messages::peer::Packet;
 use super::status::MemberStatus;
 use super::timing::stages::{Replicated, WriteTimes};
 use crate::raft::TraceContext;
-use crate::store::{Kept, Store};
+use crate::store::{HistoryGuard, Store};
 
 /// The results of one or more iterations of the replica.
 #[derive(Debug, Default)]
@@ -108,7 +108,7 @@ pub struct EventBatch {
 /// the reclaiming of disk space stops waiting for it (`store/kept.rs`).
 #[derive(Debug, Clone)]
 pub struct Hold {
-    kept: Kept,
+    kept: HistoryGuard,
     compacted: i64,
 }
 

@@ -11,7 +11,9 @@ use metastore_domain::lease::expiry::TimeToLive;
 use metastore_domain::role::AuthVersion;
 use metastore_domain::standby::Outcome;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
-use metastore_settings::{Login, Password, harmless, invisible_in_password, password_text};
+use metastore_settings::{
+    Login, Password, escape_unprintable, invisible_in_password, password_text,
+};
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
@@ -122,7 +124,7 @@ impl SourceClient {
         client.cluster_id = header.cluster_id;
         client.member_id = header.member_id;
         let shortened_version = format!("{:.40}", status.version);
-        client.version = harmless(&shortened_version);
+        client.version = escape_unprintable(&shortened_version);
         // Unlike a member, etcd's gRPC proxy lacks the health service.
         let proxy_refusal = CallFailure::Refused(Refusal::GrpcProxy);
         client.is_grpc_proxy = health.is_err_and(|error| CallFailure::of(&error) == proxy_refusal);

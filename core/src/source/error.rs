@@ -58,7 +58,7 @@ impl SourceError {
         }
         let text: String = status.message().chars().take(TEXT_CHARS_MAX).collect();
         // The text is untrusted, so its control characters are escaped.
-        let text = metastore_settings::harmless(&text);
+        let text = metastore_settings::escape_unprintable(&text);
         match (CallFailure::of(status), status.code()) {
             (CallFailure::Refused(Refusal::Password), _) => {
                 Self::Refused(format!("the source {url} refuses the user or the password"))

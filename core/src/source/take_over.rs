@@ -99,12 +99,12 @@ impl SourceClient {
     /// `limit`.
     pub async fn hand_over(
         &self,
-        Claim { successor, source_hand_overs, revision, users }: Claim,
+        Claim { successor, source_hand_overs, revision, auth_version }: Claim,
         limit: Duration,
     ) -> Result<wire::HandOverResponse, FailedChange> {
         let Successor { cluster_id, hand_overs } = successor;
-        let is_auth_enabled = users.is_enabled;
-        let auth_revision = users.revision;
+        let is_auth_enabled = auth_version.is_enabled;
+        let auth_revision = auth_version.revision;
         let request = wire::HandOverRequest {
             successor: Some(wire::Successor { cluster_id, hand_overs }),
             revision,

@@ -1,10 +1,10 @@
 //! Keeps compacted history on the disk while readers still need it.
 //!
 //! A compaction removes rows permanently, even from a RocksDB snapshot. A reader whose response
-//! takes several reads therefore holds a [`Kept`], and [`super::Store::reclaim`] first waits for
-//! all readers that started before it. It waits for a minute, and longer while the readers make
-//! progress. It stops waiting when writes have used up a third of the free space, because a slow
-//! client must not fill the disk.
+//! takes several reads therefore holds a [`HistoryGuard`], and [`super::Store::reclaim`] first
+//! waits for all readers that started before it. It waits for a minute, and longer while the
+//! readers make progress. It stops waiting when writes have used up a third of the free space,
+//! because a slow client must not fill the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -40,7 +40,7 @@ impl Pressure {
 /// A guard that keeps a compaction from removing the history that was readable when the guard was
 /// created. The compaction waits for the guard to be dropped, for a limited time.
 #[derive(Debug, Clone)]
-pub struct Kept(Arc<Generation>);
+pub struct HistoryGuard(Arc<Generation>);
 
 /// The state that is shared by all readers that started between two compactions.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ struct Generation {
     bytes_read: AtomicUsize,
 }
 
-impl Kept {
+impl HistoryGuard {
     /// Whether a compaction has stopped waiting for this reader. If so, the reader's latest reads
     /// may have missed rows.
     pub fn is_over(&self) -> bool {
@@ -64,14 +64,14 @@ impl Kept {
     }
 }
 
-/// The readers that started since the last compaction. Each [`Kept`] is a clone of the `Arc`, so
-/// the reference count shows whether any reader is left.
+/// The readers that started since the last compaction. Each [`HistoryGuard`] is a clone of the
+/// `Arc`, so the reference count shows whether any reader is left.
 #[derive(Debug, Default)]
 pub(super) struct Readers(Mutex<Arc<Generation>>);
 
 impl Readers {
-    pub(super) fn keep(&self) -> Kept {
-        Kept(Arc::clone(&self.0.lock()))
+    pub(super) fn keep(&self) -> HistoryGuard {
+        HistoryGuard(Arc::clone(&self.0.lock()))
     }
 
     /// Starts a new generation, and waits until the readers of the previous generation have

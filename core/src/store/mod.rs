@@ -60,7 +60,7 @@
 //!   `reclaim`, and delete rows of `garbage`.
 //! * [`Store::reclaim`] removes compacted rows permanently, and a RocksDB snapshot does not protect
 //!   them. The record of the compaction must be durable first. A reader whose response takes
-//!   several reads holds a [`Kept`], which delays the removal.
+//!   several reads holds a [`HistoryGuard`], which delays the removal.
 //! * A row that does not decode is a fault, and the member stops. Readers never skip it.
 //!
 //! # Folders
@@ -91,7 +91,7 @@ mod store;
 pub use batch::Batch;
 pub use columns::Column;
 pub use engine::{Cursor, Engine, Reads, TableFile};
-pub use kept::{Kept, Pressure};
+pub use kept::{HistoryGuard, Pressure};
 pub use read::counts::Counts;
 pub use read::prefetch::Prefetched;
 pub use read::rows::Rows;

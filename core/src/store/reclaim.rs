@@ -30,7 +30,7 @@ use super::batch::Batch;
 use super::codec;
 use super::columns::Column;
 use super::engine::TableFile;
-use super::kept::{IDLE_TIMEOUT, Kept, Pressure};
+use super::kept::{HistoryGuard, IDLE_TIMEOUT, Pressure};
 use super::read::births;
 use super::state::StateRow;
 use super::store::Store;
@@ -112,7 +112,7 @@ enum RewriteOutcome {
 impl Store {
     /// Keeps everything readable that can be read now, until the guard is dropped.
     /// [`Self::reclaim`] waits for the guard for a limited time (`kept.rs`).
-    pub fn keep(&self) -> Kept {
+    pub fn keep(&self) -> HistoryGuard {
         self.readers.keep()
     }
 

@@ -16,7 +16,7 @@ use super::columns::{
     META_LINEAGE, META_STATE,
 };
 use super::engine::{Cursor, Reads};
-use super::read::role::{hand_over, role, take_over};
+use super::read::role::{hand_over, standby, take_over};
 use super::read::users;
 use super::state::{Applied, StateRow};
 use super::store::Store;
@@ -76,7 +76,7 @@ impl Store {
             membership: membership(reads)?,
             marks: Marks::restore(read_all(reads, Column::Marks, two_numbers)?),
             auth: users::recover(reads, level)?,
-            standby: role(reads)?,
+            standby: standby(reads)?,
             take_over: take_over(reads)?,
             hand_over: hand_over(reads)?,
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::finding::Finding;
-use super::shown::{harmless, redact_value, shortened};
+use super::shown::{escape_unprintable, redact_value, shortened};
 use super::variable::Variable;
 
 /// Where the effective text comes from.
@@ -145,8 +145,9 @@ impl Effective {
 
 impl fmt::Display for Effective {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = harmless(&self.masked().unwrap_or_default());
-        let written = self.written_as().map(|it| format!(" {}", harmless(&it))).unwrap_or_default();
+        let text = escape_unprintable(&self.masked().unwrap_or_default());
+        let written =
+            self.written_as().map(|it| format!(" {}", escape_unprintable(&it))).unwrap_or_default();
         write!(f, "{}={text} ({}{written})", self.variable.name, self.source.as_str())
     }
 }

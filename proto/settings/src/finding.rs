@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::shown::{self, harmless};
+use super::shown::{self, escape_unprintable};
 
 /// Something that an operator should change. Control characters are escaped both in `Display` and
 /// in the JSON form, so no value from the environment can send commands to a terminal.
@@ -62,7 +62,7 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.written_as.as_ref().unwrap_or(&self.variable);
         let [variable, reason, remedy] =
-            [name, &self.reason, &self.remedy].map(|text| harmless(text));
+            [name, &self.reason, &self.remedy].map(|text| escape_unprintable(text));
         match &self.value {
             Some(value) => write!(f, "{variable}={value:?}: {reason}; {remedy}"),
             None => write!(f, "{variable}: {reason}; {remedy}"),

@@ -79,7 +79,7 @@ pub use settings::{
     AdminSettings, DEFAULT_QUOTA, LimitSettings, ListenSettings, MemberSettings, RaftSettings,
     RateSettings, Settings, StoreSettings, Suspects, WarningSettings, WatchSettings,
 };
-pub use shown::{harmless, harmless_json};
+pub use shown::{escape_unprintable, escape_unprintable_in_json};
 pub use table::TABLE;
 pub use value::ciphers::{CipherSuite, TlsVersion};
 pub use value::key::unescaped_key;

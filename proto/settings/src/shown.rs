@@ -11,7 +11,7 @@ pub(crate) const HIDDEN: &str = "<hidden>";
 
 /// Escapes control characters and other invisible characters as Rust does (`\u{1b}`), so that the
 /// text stays on one line and cannot send commands to a terminal.
-pub fn harmless(text: &str) -> String {
+pub fn escape_unprintable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
         if is_printable(character) {
@@ -25,7 +25,7 @@ pub fn harmless(text: &str) -> String {
 
 /// Escapes the invisible characters in a JSON document with JSON's own syntax (`\u009b`), so that
 /// the document still has the same values.
-pub fn harmless_json(document: &str) -> String {
+pub fn escape_unprintable_in_json(document: &str) -> String {
     let mut shown = String::with_capacity(document.len());
     for character in document.chars() {
         match character {
@@ -49,20 +49,20 @@ fn is_printable(character: char) -> bool {
     matches!(character, '"' | '\'' | '\\') || character.escape_debug().len() == 1
 }
 
-/// Serializes a text after [`harmless`]. JSON's own escaping is not enough: it leaves some control
-/// characters as they are, and a tool such as `jq -r` unescapes the others.
+/// Serializes a text after [`escape_unprintable`]. JSON's own escaping is not enough: it leaves
+/// some control characters as they are, and a tool such as `jq -r` unescapes the others.
 pub(super) fn serialize<S: Serializer>(
     text: impl AsRef<str>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&harmless(text.as_ref()))
+    serializer.serialize_str(&escape_unprintable(text.as_ref()))
 }
 
 pub(super) fn serialize_optional<S: Serializer>(
     text: &Option<String>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    text.as_deref().map(harmless).serialize(serializer)
+    text.as_deref().map(escape_unprintable).serialize(serializer)
 }
 
 /// The beginning of a value that is too long for a message.
@@ -162,7 +162,7 @@ mod tests {
             ("a\u{202e}b\u{200b}\u{2028}", "a\\u{202e}b\\u{200b}\\u{2028}"),
             ("it's \"C:\\x\" – ä 🦀", "it's \"C:\\x\" – ä 🦀"),
         ] {
-            assert_eq!(harmless(text), expected);
+            assert_eq!(escape_unprintable(text), expected);
         }
     }
 
@@ -173,7 +173,7 @@ mod tests {
             ("[\"\u{7f}\u{9b}\u{202e}\"]", "[\"\\u007f\\u009b\\u202e\"]"),
             ("[\"\u{e0001} – ä 🦀\"]", "[\"\\udb40\\udc01 – ä 🦀\"]"),
         ] {
-            assert_eq!(harmless_json(document), expected);
+            assert_eq!(escape_unprintable_in_json(document), expected);
         }
     }
 

@@ -20,7 +20,7 @@ use metastore_messages::admin::{
 };
 use metastore_messages::cause::{nothing_listens, root};
 use metastore_messages::socket_path;
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use thiserror::Error as ThisError;
 use tokio::io::{AsyncWriteExt, DuplexStream, copy, duplex, split};
 use tokio::net::UnixStream;
@@ -234,7 +234,7 @@ impl From<Status> for CoreError {
 
 /// A text that is safe in a log, on the page and in the reason of a probe.
 fn printable(text: &str) -> String {
-    harmless(text).chars().take(TEXT_MAX).collect()
+    escape_unprintable(text).chars().take(TEXT_MAX).collect()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use metastore_backups::{
     Archive, BackupName, ErrorKind, Id, Manifest, Repository, Result, Span, shown_time,
 };
 use metastore_messages::words::{bytes, counted, id};
-use metastore_settings::{harmless, harmless_json};
+use metastore_settings::{escape_unprintable, escape_unprintable_in_json};
 use serde::Serialize;
 
 use crate::cli::process::with_repository;
@@ -57,7 +57,7 @@ pub fn execute(is_json: bool) -> ExitCode {
     with_repository(|_, repository| {
         let listing = list(repository)?;
         if is_json {
-            Ok(harmless_json(&format!("{:#}\n", serde_json::json!(listing))))
+            Ok(escape_unprintable_in_json(&format!("{:#}\n", serde_json::json!(listing))))
         } else {
             Ok(text(&listing))
         }
@@ -147,12 +147,12 @@ fn describe_backup(
 
 fn text(listing: &Listing) -> String {
     if listing.clusters.is_empty() {
-        return format!("{} has no backup\n", harmless(&listing.url));
+        return format!("{} has no backup\n", escape_unprintable(&listing.url));
     }
     let clusters: Vec<String> = listing
         .clusters
         .iter()
-        .map(|cluster| lines(cluster).iter().map(|line| harmless(line) + "\n").collect())
+        .map(|cluster| lines(cluster).iter().map(|line| escape_unprintable(line) + "\n").collect())
         .collect();
     clusters.join("\n")
 }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use metastore_backups::{ErrorKind, Repository};
-use metastore_settings::{Settings, environment, harmless};
+use metastore_settings::{Settings, environment, escape_unprintable};
 use tokio::runtime::Runtime;
 
 /// `EX_USAGE`: the environment or the command line is wrong.
@@ -39,7 +39,7 @@ pub(super) fn refuse(text: &str) -> ExitCode {
 
 /// Prints an error or a warning on standard error, with its control characters escaped.
 pub(super) fn complain(level: &str, text: &str) {
-    drop(writeln!(io::stderr(), "{level}: {}", harmless(text)));
+    drop(writeln!(io::stderr(), "{level}: {}", escape_unprintable(text)));
 }
 
 /// Runs a command unless the settings have errors.

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use metastore_messages::http::{self, Response};
-use metastore_settings::{harmless, harmless_json};
+use metastore_settings::{escape_unprintable, escape_unprintable_in_json};
 use serde::Serialize;
 
 use crate::cli::arguments::{Format, Status};
@@ -115,9 +115,10 @@ fn fetch_and_render(address: SocketAddr, options: Status, colour: Colour) -> (Ou
         Ok(Rendered { passes: true, text }) => (Outcome::Healthy, text),
         Ok(Rendered { passes: false, text }) => (Outcome::Unhealthy, text),
         // The error may quote another program.
-        Err(error) => {
-            (Outcome::NoSidecar, format!("metastore-sidecar status: {}\n", harmless(&error)))
-        }
+        Err(error) => (
+            Outcome::NoSidecar,
+            format!("metastore-sidecar status: {}\n", escape_unprintable(&error)),
+        ),
     }
 }
 
@@ -126,7 +127,7 @@ fn whole_report(address: SocketAddr, format: Format, colour: Colour) -> Result<R
     let (body, report) = fetch_report(address)?;
     let text = match format {
         Format::Text => render(&report, colour),
-        Format::Json => format!("{}\n", harmless_json(&body)),
+        Format::Json => format!("{}\n", escape_unprintable_in_json(&body)),
     };
     Ok(Rendered { passes: report.healthy, text })
 }
@@ -317,7 +318,7 @@ mod tests {
         {
             let (_, text) = fetch_and_render(server(response), as_format(format), Colour::Off);
             for line in text.lines() {
-                assert_eq!(harmless(line), line);
+                assert_eq!(escape_unprintable(line), line);
             }
         }
     }

@@ -8,7 +8,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use metastore_messages::admin::{ObserveRequest, ObserveResponse, Phase, Process};
-use metastore_settings::{compaction, harmless};
+use metastore_settings::{compaction, escape_unprintable};
 use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -101,7 +101,7 @@ fn log_response(observation: &Observation, response: &ObserveResponse) {
             info!(version = process.version, "core has restarted");
         }
         Some(before) if before.phase != process.phase => {
-            info!("core is {}", harmless(&phase_in_words(response)));
+            info!("core is {}", escape_unprintable(&phase_in_words(response)));
         }
         Some(_) if observation.silence.is_some() || observation.refusal.is_some() => {
             info!("core answers the sidecar again");

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// What is known of the StatefulSet.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Knowledge {
+pub(crate) struct ObservedStatefulSet {
     /// The newest state, however old it is.
     pub last: Option<Reading>,
     /// The revision of that state's template; `None` until the StatefulSet controller has seen it.
@@ -43,7 +43,7 @@ pub(crate) struct Reading {
     pub read_began_at: Instant,
 }
 
-impl Knowledge {
+impl ObservedStatefulSet {
     /// The newest state, or `None` if an error means that it may be outdated.
     pub(crate) fn current(&self) -> Option<Reading> {
         if self.error.is_none() { self.last } else { None }
@@ -121,7 +121,7 @@ pub(crate) async fn follow(
     api: &Api,
     name: &str,
     refresh: &Notify,
-    publish: &watch::Sender<Knowledge>,
+    publish: &watch::Sender<ObservedStatefulSet>,
 ) {
     loop {
         let ended = tokio::select! {
@@ -141,7 +141,7 @@ pub(crate) async fn follow(
 async fn watch_once(
     api: &Api,
     name: &str,
-    publish: &watch::Sender<Knowledge>,
+    publish: &watch::Sender<ObservedStatefulSet>,
 ) -> Result<(), ApiError> {
     let read_began_at = Instant::now();
     // A Role for one object allows a watch only with this selector.
@@ -174,7 +174,7 @@ async fn watch_once(
 
 /// Parses one watch event. Returns `None` for an event without a number of replicas, such as a
 /// bookmark.
-fn parse(line: &[u8], read_began_at: Instant) -> Result<Option<Knowledge>, ApiError> {
+fn parse(line: &[u8], read_began_at: Instant) -> Result<Option<ObservedStatefulSet>, ApiError> {
     let Event { kind, object } = serde_json::from_slice(line).map_err(failed)?;
     let is_deleted = kind == "DELETED" || object.metadata.deletion_timestamp.is_some();
     let replicas = match (kind.as_str(), object.spec.replicas) {
@@ -189,7 +189,11 @@ fn parse(line: &[u8], read_began_at: Instant) -> Result<Option<Knowledge>, ApiEr
         Status::Observed(status) => status.revision(object.metadata.generation).map(str::to_owned),
         Status::Other(_) => None,
     };
-    Ok(Some(Knowledge { last: Some(Reading { replicas, read_began_at }), revision, error: None }))
+    Ok(Some(ObservedStatefulSet {
+        last: Some(Reading { replicas, read_began_at }),
+        revision,
+        error: None,
+    }))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_messages::admin::{ConfigureResponse, Setting};
-use metastore_settings::{Process, ValueSource, harmless};
+use metastore_settings::{Process, ValueSource, escape_unprintable};
 use prometheus::IntGauge;
 use prometheus::core::Collector;
 use tokio::select;
@@ -26,12 +26,12 @@ use crate::metrics::families::{VALID, opts};
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The variables in the file that concern core.
-pub type ForCore = Arc<[Setting]>;
+pub type CoreVariables = Arc<[Setting]>;
 
 /// Extracts core's variables from the file's content. Ignores the sidecar's environment: core
 /// applies its own environment, which may set a different log level. Leaves out secrets, which
 /// core reads only at its start.
-pub fn variables_for_core(content: &str) -> ForCore {
+pub fn variables_for_core(content: &str) -> CoreVariables {
     // Run the usual settings parser on a fake environment, whose only variable names a fake file
     // with this content.
     const FAKE_PATH: &str = "the file";
@@ -52,7 +52,7 @@ pub struct CoreSettings<C> {
     pub observed: watch::Receiver<Observation>,
     /// The settings that core should have. With `None`, the sidecar has no file, and core keeps its
     /// settings.
-    pub wanted: watch::Receiver<Option<ForCore>>,
+    pub wanted: watch::Receiver<Option<CoreVariables>>,
     /// Publishes warnings about settings that have not taken effect in core, one sentence each.
     pub publish: watch::Sender<Arc<[String]>>,
     pub metrics: CoreSettingsMetrics,
@@ -62,7 +62,7 @@ pub struct CoreSettings<C> {
 #[derive(Clone, PartialEq)]
 struct Delivery {
     boot_id: u64,
-    settings: ForCore,
+    settings: CoreVariables,
 }
 
 impl<C: CoreClient> CoreSettings<C> {
@@ -165,9 +165,13 @@ fn older_core_warnings(names: &[&str]) -> Vec<String> {
 /// core's environment overrides, and core's own warnings.
 fn warnings_of(settings: &[Setting], response: &ConfigureResponse) -> Vec<String> {
     let errors = response.mistakes.iter();
-    let errors = errors.map(|it| format!("core keeps its old settings: {}", harmless(it)));
+    let errors =
+        errors.map(|it| format!("core keeps its old settings: {}", escape_unprintable(it)));
     let later = response.at_next_start.iter().map(|name| {
-        format!("{} has changed: the new value takes effect at core's next start", harmless(name))
+        format!(
+            "{} has changed: the new value takes effect at core's next start",
+            escape_unprintable(name)
+        )
     });
     // If core has accepted the file but uses another value, its own environment sets that value.
     let is_overridden = |given: &&Setting| {
@@ -177,7 +181,7 @@ fn warnings_of(settings: &[Setting], response: &ConfigureResponse) -> Vec<String
     let overridden = settings.iter().filter(is_overridden).map(|Setting { name, .. }| {
         format!("{name} of METASTORE_ENV_FILE has no effect: core's own environment sets it")
     });
-    let warnings = response.warnings.iter().map(|it| harmless(it));
+    let warnings = response.warnings.iter().map(|it| escape_unprintable(it));
     errors.chain(later).chain(overridden).chain(warnings).collect()
 }
 

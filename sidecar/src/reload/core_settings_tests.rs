@@ -11,7 +11,7 @@ fn setting(name: &str, text: &str) -> Setting {
 /// The task beside a core that gives these responses.
 struct Bench {
     observe: watch::Sender<Observation>,
-    want: watch::Sender<Option<ForCore>>,
+    want: watch::Sender<Option<CoreVariables>>,
     findings: watch::Receiver<Arc<[String]>>,
     calls: mpsc::Receiver<Vec<Setting>>,
     metrics: CoreSettingsMetrics,

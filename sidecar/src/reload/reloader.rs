@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::metrics::families::{VALID, opts};
-use crate::reload::core_settings::{ForCore, variables_for_core};
+use crate::reload::core_settings::{CoreVariables, variables_for_core};
 use crate::tunable::Tunable;
 use crate::validate::report::concerns_the_sidecar;
 
@@ -57,7 +57,7 @@ pub struct Reloader<H> {
     /// Publishes the warnings that the status page shows, one sentence each.
     pub warnings_sender: watch::Sender<Arc<[String]>>,
     /// Publishes core's variables to the task that sends them to core.
-    pub core_settings_sender: watch::Sender<Option<ForCore>>,
+    pub core_settings_sender: watch::Sender<Option<CoreVariables>>,
     pub metrics: ReloadMetrics,
 }
 
@@ -308,7 +308,7 @@ mod tests {
         hangup: mpsc::Sender<()>,
         tunable: watch::Receiver<Tunable>,
         warnings: watch::Receiver<Arc<[String]>>,
-        for_core: watch::Receiver<Option<ForCore>>,
+        for_core: watch::Receiver<Option<CoreVariables>>,
         metrics: ReloadMetrics,
     }
 

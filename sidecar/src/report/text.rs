@@ -1,8 +1,8 @@
 //! Renders the status report for a terminal, in at most 80 columns and readable without colour.
-//! Strings from the report pass through `harmless`, which escapes control characters.
+//! Strings from the report pass through `escape_unprintable`, which escapes control characters.
 
 use metastore_messages::words::moment;
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 
 use super::drawing::{Drawing, HEIGHT, WINDOW_NOTE, drawings};
 use super::headline::{Item, headline, items};
@@ -148,12 +148,16 @@ impl Page {
 
     fn head(&mut self, report: &Report) {
         let headline = headline(report);
-        let name = report.member.as_ref().map(|member| harmless(&member.name)).unwrap_or_default();
+        let name = report
+            .member
+            .as_ref()
+            .map(|member| escape_unprintable(&member.name))
+            .unwrap_or_default();
         // Cut the name, so that the headline and the time fit on the same line.
         let name: String = name.chars().take(MEMBER_NAME_MAX).collect();
-        let word = harmless(&headline.title.to_uppercase());
+        let word = escape_unprintable(&headline.title.to_uppercase());
         let left = if name.is_empty() { String::new() } else { format!("{name}  ") };
-        let at = harmless(&moment(&report.at));
+        let at = escape_unprintable(&moment(&report.at));
         let columns_used = left.chars().count() + word.len() + at.len();
         let gap = " ".repeat(WIDTH.saturating_sub(columns_used).max(1));
         let word = self.colour.paint(headline.level, &word);
@@ -180,7 +184,7 @@ impl Page {
                 if probe.passes { (Level::Good, "ok") } else { (Level::Bad, "FAILS") };
             let word = self.colour.paint(level, &format!("{word:<PROBE_STATUS_WIDTH$}"));
             let reason = probe.reason.as_deref().unwrap_or_default();
-            let lead = format!("  {:<PROBE_NAME_WIDTH$}{word}", harmless(&probe.name));
+            let lead = format!("  {:<PROBE_NAME_WIDTH$}{word}", escape_unprintable(&probe.name));
             let indent = MARGIN + PROBE_NAME_WIDTH + PROBE_STATUS_WIDTH;
             self.wrapped(&lead, indent, Level::Plain, reason);
         }
@@ -194,7 +198,8 @@ impl Page {
             let measured = format_reading(check.reading.as_ref());
             let probes = format!("({})", check.probes.join(", "));
             let detail = check.reason.clone().unwrap_or(measured);
-            let lead = format!("  {:<CHECK_NAME_WIDTH$}{word}", harmless(label(&check.name)));
+            let lead =
+                format!("  {:<CHECK_NAME_WIDTH$}{word}", escape_unprintable(label(&check.name)));
             let indent = MARGIN + CHECK_NAME_WIDTH + CHECK_STATUS_WIDTH;
             self.wrapped(&lead, indent, Level::Plain, &format!("{detail} {probes}"));
         }
@@ -236,7 +241,7 @@ impl Page {
     fn table(&mut self, table: &Table) {
         self.title(&table.title.to_uppercase());
         for line in &table.lines {
-            let name = harmless(&line.name);
+            let name = escape_unprintable(&line.name);
             let indent = MARGIN + FIRST_COLUMN_WIDTH;
             let lead = if name.chars().count() < FIRST_COLUMN_WIDTH {
                 format!("  {name:<FIRST_COLUMN_WIDTH$}")
@@ -288,7 +293,7 @@ fn bar(point: u64) -> char {
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
-    let text = harmless(text);
+    let text = escape_unprintable(text);
     for piece in text.split_whitespace().flat_map(|word| split_long_word(word, width)) {
         let columns_used = line.chars().count();
         if columns_used > 0 && columns_used + 1 + piece.chars().count() > width {

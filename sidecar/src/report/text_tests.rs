@@ -77,7 +77,7 @@ fn no_text_of_a_report_steers_the_terminal() {
     let text = render(&serde_json::from_value(report).unwrap(), Colour::Off);
     assert!(text.contains("\\u{1b}[31m\\n\\u{7f}\\u{9b}2J\\u{202e}"), "{text}");
     for line in text.lines() {
-        assert_eq!(harmless(line), line);
+        assert_eq!(escape_unprintable(line), line);
     }
 }
 

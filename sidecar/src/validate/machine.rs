@@ -110,7 +110,7 @@ fn check_volume_size(total: Option<u64>, settings: &Settings) -> Option<Finding>
 /// Reports another program's data, in the words with which core would refuse it. Reports nothing if
 /// this user may not read the directory.
 fn check_foreign_data(data: &Path, settings: &Settings) -> Option<Finding> {
-    let foreign = data_dir::foreign(data).ok().flatten()?;
+    let foreign = data_dir::why_foreign(data).ok().flatten()?;
     Some(settings.finding(DATA, foreign.reason, foreign.remedy))
 }
 

@@ -1,10 +1,10 @@
 //! Formats the result of `metastore-sidecar validate` as text or JSON.
 //!
 //! The settings parser has already removed passwords, and escaped the control characters in its
-//! errors and warnings. Texts that come from core are escaped here, with `harmless`.
+//! errors and warnings. Texts that come from core are escaped here, with `escape_unprintable`.
 
 use metastore_messages::words::{bytes, counted};
-use metastore_settings::{Effective, Finding, harmless};
+use metastore_settings::{Effective, Finding, escape_unprintable};
 use serde::Serialize;
 
 use super::core::CoreState;
@@ -32,12 +32,12 @@ pub fn text(report: &Report, explain: bool) -> String {
         // `report.warnings` already has a line for the state `Unknown`.
         CoreState::Absent | CoreState::Unknown(_) => {}
         CoreState::Silent(reason) => {
-            text += &format!("core does not answer: {}\n", harmless(reason));
+            text += &format!("core does not answer: {}\n", escape_unprintable(reason));
         }
         CoreState::Responding(warnings) => {
             let is_new = |it: &&String| !report.warnings.iter().any(|own| own.to_string() == **it);
             for warning in warnings.iter().filter(is_new) {
-                text += &format!("core warns: {}\n", harmless(warning));
+                text += &format!("core warns: {}\n", escape_unprintable(warning));
             }
         }
     }
@@ -68,7 +68,9 @@ fn default_quota(effective: &Effective, report: &Report) -> Option<String> {
 /// which may ever be removed.
 pub fn json(report: &Report, explain: bool) -> String {
     let warnings = match &report.core {
-        CoreState::Responding(warnings) => warnings.iter().map(|it| harmless(it)).collect(),
+        CoreState::Responding(warnings) => {
+            warnings.iter().map(|it| escape_unprintable(it)).collect()
+        }
         CoreState::Absent | CoreState::Unknown(_) | CoreState::Silent(_) => Vec::new(),
     };
     let setting = |effective| Setting::new(effective, report);
@@ -116,9 +118,9 @@ impl Setting {
     fn new(effective: &Effective, report: &Report) -> Self {
         Self {
             variable: effective.variable.name,
-            value: effective.redacted().as_deref().map(harmless),
+            value: effective.redacted().as_deref().map(escape_unprintable),
             source: effective.source.as_str(),
-            written_as: effective.written_as().as_deref().map(harmless),
+            written_as: effective.written_as().as_deref().map(escape_unprintable),
             at_run_time: effective.variable.is_reloadable(),
             meaning: meaning(effective, report),
         }

@@ -56,8 +56,9 @@ fn reads_back(settings: &Settings) {
     let variables = settings.effective.iter().map(|effective| {
         let name = effective.variable.name;
         let source = effective.source.as_str();
-        let written =
-            effective.written_as().map(|it| format!(" {}", metastore_settings::harmless(&it)));
+        let written = effective
+            .written_as()
+            .map(|it| format!(" {}", metastore_settings::escape_unprintable(&it)));
         let source = source.to_owned() + &written.unwrap_or_default();
         let line = effective.to_string();
         assert!(line.starts_with(&format!("{name}=")), "a line is NAME=VALUE: {line}");

@@ -97,7 +97,7 @@ fn read(rows: &Rows<'_>, range: &KeyRange, at: At) -> Result<(), Fault> {
 fn look_up(rows: &Rows<'_>, key: &[u8], revision: i64) -> Result<(), Fault> {
     let live = rows.live(key)?;
     let at = live.map_or(Revision::start_of(revision), |version| version.modified);
-    rows.ended_by(at)?;
+    rows.version_ended_by(at)?;
     rows.ended(at, 3, Detail::Whole, &mut |_row| ControlFlow::Continue(()))?;
     rows.written_at(key, at)?;
     rows.version_before(key, Revision::start_of(revision))?;

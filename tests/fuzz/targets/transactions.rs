@@ -10,7 +10,7 @@ use std::sync::Arc;
 use libfuzzer_sys::fuzz_target;
 use metastore_core::api::etcd::builder::ResponseBuilder;
 use metastore_core::api::etcd::{check, convert, responses};
-use metastore_core::api::limits::{Budget, Clients, Held};
+use metastore_core::api::limits::{Budget, Clients, MemoryKind};
 use metastore_core::replica::{MemberStatus, Reader};
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Applied, Batch, Store};
@@ -68,7 +68,8 @@ fn apply(
         Ok(Response::Txn(response)) => {
             let reader = Reader::new(store.clone(), Arc::new(MemberStatus::new()));
             let client = Clients::default().connect(([127, 0, 0, 1], 1).into(), drop);
-            let memory = Budget::new(BUDGET_BYTES).share(Held::Responses, &client.client.memory);
+            let memory =
+                Budget::new(BUDGET_BYTES).share(MemoryKind::Responses, &client.client.memory);
             let mut builder = ResponseBuilder::new(memory);
             let kept = reader.keep();
             let header = ResponseHeader::default();

@@ -106,7 +106,7 @@ impl World {
         let model = &self.history.model;
         reads::check_range(&member.reader, &query, model)?;
         let shown = reads::check_get(&member.reader, &key, model)?;
-        if member.status.reads_are_linear() {
+        if member.status.has_all_acknowledged_writes() {
             reads::check_fresh(shown, self.outcomes.newest())?;
         }
         reads::check_events(&member.reader, &spec, (from, max), model)?;

@@ -316,14 +316,21 @@ impl Pair {
         let own = self.settled(Command::NO_OP)?;
         let successor = Successor { cluster_id: 9, hand_overs: 0 };
         let revision = own.revision;
-        let claim =
-            Claim { successor, source_hand_overs: 0, revision, users: own.auth.tables.version() };
+        let claim = Claim {
+            successor,
+            source_hand_overs: 0,
+            revision,
+            auth_version: own.auth.tables.version(),
+        };
         let hand_over = |claim| Command::Follow(Follow::HandOver(claim));
         for wrong in [
             Claim { revision: own.compacted - 1, ..claim },
             Claim { revision: revision + 1, ..claim },
             Claim {
-                users: AuthVersion { revision: claim.users.revision + 1, ..claim.users },
+                auth_version: AuthVersion {
+                    revision: claim.auth_version.revision + 1,
+                    ..claim.auth_version
+                },
                 ..claim
             },
         ] {
@@ -333,7 +340,7 @@ impl Pair {
         let request = self.request();
         let fenced = self.settled(request)?;
         let state = (fenced.standby, fenced.revision, fenced.auth.tables.version());
-        same("the state", &state, &(Some(Standby::of(9)), revision, claim.users))?;
+        same("the state", &state, &(Some(Standby::of(9)), revision, claim.auth_version))?;
         let has_checkpoint = fenced.leases.iter().any(|it| fenced.leases.left(it.0) != 0);
         require(!has_checkpoint, || "a standby has a checkpoint of a lease".to_owned())?;
         self.commit((3, Begin(kind)), Phase::Fencing)?;

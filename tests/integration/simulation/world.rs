@@ -305,7 +305,7 @@ impl World {
     /// enough, also while it replays.
     fn check_linear(&self) -> Verdict {
         let Some(member) = &self.member else { return Ok(()) };
-        if member.status.reads_are_linear() {
+        if member.status.has_all_acknowledged_writes() {
             reads::check_fresh(member.status.visible_revision(), self.outcomes.newest())?;
         }
         Ok(())

@@ -15,11 +15,11 @@ const BYTES_PER_UNIT: u64 = 4096;
 impl Command {
     /// The estimated time to apply the command, in units of one small put.
     pub fn work(&self) -> usize {
-        self.operations() + (self.entry_bytes() / BYTES_PER_UNIT) as usize
+        self.operation_work() + (self.entry_bytes() / BYTES_PER_UNIT) as usize
     }
 
     /// The part of the work that does not depend on the size of keys and values.
-    pub fn operations(&self) -> usize {
+    pub fn operation_work(&self) -> usize {
         match self {
             _ if self.needs_own_write() => UNKNOWN_WORK,
             Self::Txn(txn) => txn.work(),

@@ -50,7 +50,7 @@ impl World {
             successor,
             source_hand_overs,
             revision: 1,
-            users: AuthVersion { is_enabled: false, revision: 1 },
+            auth_version: AuthVersion { is_enabled: false, revision: 1 },
         };
         self.with(at, |site| {
             let after = HandOver::after_claim(site.hand_over, &claim);

@@ -17,7 +17,7 @@ use metastore_domain::cluster::siblings::Replicas;
 use metastore_messages::admin as pb;
 use metastore_messages::peer::MembersRequest;
 use metastore_messages::peer::members_request::Kind;
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use tonic::Status;
 
 use super::stopping::{between, is_voter, other_voters};
@@ -110,7 +110,7 @@ pub(super) fn scale(
     status.scale.update(|scale| {
         scale.replicas = Some(match request.replicas {
             Some(replicas) => Replicas::Known(replicas),
-            None => Replicas::Unknown(harmless(&request.unknown_because)),
+            None => Replicas::Unknown(escape_unprintable(&request.unknown_because)),
         });
         // The sidecar sets this if the pod stops but its member stays in the cluster.
         scale.may_stop = request.may_stop;

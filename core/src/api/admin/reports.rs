@@ -61,9 +61,9 @@ fn slow_call(call: &CallRecord) -> pb::SlowCall {
     let age_us = clock::monotonic_us() - call.received_at;
     pb::SlowCall {
         age_ms: (age_us / 1000).unsigned_abs(),
-        method: call.rpc.rpc.method.to_owned(),
+        method: call.rpc.definition.method.to_owned(),
         client: call.connection.shown_client(),
-        took_ms: u64::from(call.took_us()) / 1000,
+        took_ms: u64::from(call.processing_us()) / 1000,
         stages: stages.collect(),
         trace_id: call.trace.map(|ids| ids.to_string()).unwrap_or_default(),
         late_members: call.late_members.get().cloned().unwrap_or_default(),

@@ -4,7 +4,7 @@
 //! *deferred*: they are read while the client receives the response. gRPC sends the length of a
 //! message first, so deferred rows are read twice. The first read skips large values, and only adds
 //! up the lengths. Until the second read, the response keeps a *cursor*, which is the position of
-//! the deferred rows in the store, in a [`Later`].
+//! the deferred rows in the store, in a [`DeferredParts`].
 
 use std::collections::VecDeque;
 
@@ -16,9 +16,9 @@ use metastore_domain::view::Detail;
 use metastore_messages::failpoints::Limit;
 use prost::Message;
 
-use crate::api::limits::{Held, Share};
+use crate::api::limits::{MemoryKind, Share};
 use crate::api::status;
-use crate::api::wire::response::{EncodedResponse, Later, UNCOUNTED_BYTES};
+use crate::api::wire::response::{DeferredParts, EncodedResponse, UNCOUNTED_BYTES};
 use crate::replica::{Slices, Taken, Unreadable};
 
 /// The maximum length of a part of the response, unless a single row is longer.
@@ -65,7 +65,7 @@ enum Part {
     /// Bytes that are in memory.
     Held(Bytes),
     /// Rows that are read while the response is sent.
-    Deferred(Later),
+    Deferred(DeferredParts),
 }
 
 impl Part {
@@ -203,7 +203,7 @@ impl ResponseBuilder {
     /// charged.
     fn reserve_cursor(&mut self, bytes: usize) -> Result<Share, Unreadable> {
         self.cursor_bytes += bytes;
-        let mut memory = self.memory.of_kind(Held::Buffers);
+        let mut memory = self.memory.of_kind(MemoryKind::Buffers);
         let fits = self.cursor_bytes <= UNCOUNTED_CURSOR_BYTES || memory.grow(bytes);
         if fits { Ok(memory) } else { Err(Unreadable::NoMemory) }
     }
@@ -315,7 +315,7 @@ fn deferred_rows(
     mut rows: impl Slices,
     lengths: RowLengths,
     cursor_memory: Share,
-) -> Later {
+) -> DeferredParts {
     let RowLengths { total: len, longest } = lengths;
     let mut left = len;
     let next = move |wanted_bytes: usize| {
@@ -332,11 +332,11 @@ fn deferred_rows(
         left = left.saturating_sub(out.len());
         read.map(|()| Some(out.freeze())).map_err(|error| status::unreadable(&error))
     };
-    Later { len, longest, next: Box::new(next) }
+    DeferredParts { len, longest, next: Box::new(next) }
 }
 
 /// Chains several parts into one deferred part.
-fn chain_parts(mut parts: VecDeque<Part>) -> Later {
+fn chain_parts(mut parts: VecDeque<Part>) -> DeferredParts {
     let len = parts.iter().map(Part::len).sum();
     let longest = parts.iter().map(Part::longest).max().unwrap_or(0);
     let next = move |wanted_bytes| {
@@ -353,7 +353,7 @@ fn chain_parts(mut parts: VecDeque<Part>) -> Later {
         }
         Ok(None)
     };
-    Later { len, longest, next: Box::new(next) }
+    DeferredParts { len, longest, next: Box::new(next) }
 }
 
 fn continue_if(wants_more: bool) -> Taken {

@@ -19,12 +19,12 @@ use super::range_reads::{get, is_get, list};
 use super::{check, convert, responses};
 use crate::api::forward::{self, Written};
 use crate::api::grpc::from_wire::{EncodedTxn, FromWire};
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::read_pool::ReadPool;
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::Stage;
-use crate::api::wire::response::{EncodedResponse, Later};
+use crate::api::wire::response::{DeferredParts, EncodedResponse};
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 use crate::replica::{Reader, Unreadable};
@@ -72,7 +72,7 @@ async fn respond(
 ) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
     let reader = context.replica.reader.clone();
-    let mut builder = ResponseBuilder::new(call.memory(Held::Responses));
+    let mut builder = ResponseBuilder::new(call.memory(MemoryKind::Responses));
     let build_response = move || encode(&mut builder, &reader).map(|()| builder.into_response());
     let pools = &context.admission.read_pools;
     pools.read_rows(rows_to_read, pool, Some(&call.record), build_response).await
@@ -106,7 +106,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<EncodedResponse,
 fn mark_as_applied(response: Result<EncodedResponse, Status>) -> Result<EncodedResponse, Status> {
     let mut response = response.map_err(status::after_write)?;
     // `later` reads the remaining parts of a long response while the client receives it.
-    response.later = response.later.map(|Later { len, longest, mut next }| Later {
+    response.later = response.later.map(|DeferredParts { len, longest, mut next }| DeferredParts {
         len,
         longest,
         next: Box::new(move |bytes| next(bytes).map_err(status::after_write)),

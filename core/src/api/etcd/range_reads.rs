@@ -14,7 +14,7 @@ use tonic::Status;
 use super::builder::ResponseBuilder;
 use super::convert::RANGE_KVS_TAG;
 use super::responses;
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
@@ -56,7 +56,7 @@ pub(super) async fn get(call: &Call, query: &Range) -> Result<Option<EncodedResp
     let mut memory = None;
     let len = version.as_ref().map_or(0, Version::whole_len);
     if len > UNCOUNTED_BYTES {
-        let empty_share = call.memory(Held::Responses).for_message(len);
+        let empty_share = call.memory(MemoryKind::Responses).for_message(len);
         memory = empty_share.try_with_bytes(len);
         if memory.is_none() {
             return Ok(None);
@@ -85,7 +85,7 @@ pub(super) async fn list(call: &Call, query: Range) -> Result<EncodedResponse, S
     let context = &call.worker.context;
     let header_for_revision = header::before_read(context);
     let mut rows = context.replica.reader.list(query);
-    let mut builder = ResponseBuilder::new(call.memory(Held::Responses));
+    let mut builder = ResponseBuilder::new(call.memory(MemoryKind::Responses));
     let pools = &context.admission.read_pools;
     if rows.is_in_key_order_without_filter() {
         // Tests can lower this limit in a debug build.

@@ -24,7 +24,7 @@ use super::convert::RANGE_KVS_TAG;
 use super::responses;
 use super::{check, convert};
 use crate::api::forward;
-use crate::api::limits::{Held, Share, Turn};
+use crate::api::limits::{MemoryKind, Share, Turn};
 use crate::api::status;
 use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::wire::response_body::ResponseStream;
@@ -79,7 +79,7 @@ async fn stream(
     // The length of the last row that did not fit into the memory of its message. Later messages
     // reserve at least this much.
     let mut refused_row_len = 0;
-    let mut listing_memory = call.memory(Held::Buffers);
+    let mut listing_memory = call.memory(MemoryKind::Buffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
         let granted = tokio::select! {
@@ -125,7 +125,7 @@ async fn stream(
 /// Waits until the memory for one message, of at least `bytes_min`, is reserved. Returns `None` if
 /// the wait times out.
 async fn wait_for_message_memory(call: &Call, bytes_min: usize) -> Option<Share> {
-    let memory = call.memory(Held::Responses);
+    let memory = call.memory(MemoryKind::Responses);
     let affordable_bytes =
         if memory.is_ample() { BATCH_BYTES_MAX } else { memory.supply().part_bytes() };
     let request_bytes_max = call.worker.context.settings().limits.max_request_bytes;

@@ -1,8 +1,8 @@
 //! Encodes the responses of the KV service. The outcome of a command only identifies the key-value
 //! pairs (rows) of its response, so they are read from the store here.
 //!
-//! A `Kept` is a guard that the handler has taken before the command ran. It keeps replaced and
-//! deleted rows readable, even if a compaction follows.
+//! The handler has taken a `HistoryGuard` before the command ran. It keeps replaced
+//! and deleted rows readable, even if a compaction follows.
 
 use metastore_domain::KeyValue;
 use metastore_domain::effects::{Deleted, OperationResponse, OperationResult, TxnResponse};
@@ -10,7 +10,7 @@ use metastore_messages::etcdserverpb as pb;
 
 use super::builder::ResponseBuilder;
 use super::convert::{DELETED_KVS_TAG, RANGE_KVS_TAG, REPLACED_KV_TAG};
-use crate::replica::{Kept, Listing, Reader, Unreadable};
+use crate::replica::{HistoryGuard, Listing, Reader, Unreadable};
 
 /// The protobuf tag of field 3 of `TxnResponse`: the field number, and the wire type 2 for a
 /// message.
@@ -43,7 +43,7 @@ pub fn range(
 pub fn put(
     builder: &mut ResponseBuilder,
     reader: &Reader,
-    kept: &Kept,
+    kept: &HistoryGuard,
     previous: Option<KeyValue>,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
@@ -61,7 +61,7 @@ pub fn put(
 pub fn delete_range(
     builder: &mut ResponseBuilder,
     reader: &Reader,
-    kept: &Kept,
+    kept: &HistoryGuard,
     deleted: Deleted,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
@@ -77,7 +77,7 @@ pub fn delete_range(
 pub fn txn(
     builder: &mut ResponseBuilder,
     reader: &Reader,
-    kept: &Kept,
+    kept: &HistoryGuard,
     response: TxnResponse,
     header: pb::ResponseHeader,
 ) -> Result<(), Unreadable> {
@@ -98,7 +98,7 @@ pub fn txn(
 fn operation(
     builder: &mut ResponseBuilder,
     reader: &Reader,
-    kept: &Kept,
+    kept: &HistoryGuard,
     outcome: OperationResult,
 ) -> Result<(), Unreadable> {
     let header = pb::ResponseHeader { revision: outcome.revision, ..Default::default() };

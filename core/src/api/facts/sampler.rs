@@ -117,7 +117,8 @@ impl Sampler {
     /// such as a lock, are not counted.
     fn sample_calls(&mut self, context: &Context) -> EndedCalls {
         let timed_out = context.measured.timed_out.swap(0, Ordering::Relaxed);
-        let quick = context.telemetry.metrics.rpcs.iter().filter(|metrics| is_quick(metrics.rpc));
+        let quick =
+            context.telemetry.metrics.rpcs.iter().filter(|metrics| is_quick(metrics.definition));
         let all = advance(&mut self.calls, quick.map(|metrics| metrics.ended()).sum());
         EndedCalls { all, timed_out }
     }

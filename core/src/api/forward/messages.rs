@@ -21,9 +21,11 @@ use prost::Message;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::status;
-use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, Later, UNCOUNTED_BYTES};
+use crate::api::wire::response::{
+    BATCH_BYTES_MAX, DeferredParts, EncodedResponse, UNCOUNTED_BYTES,
+};
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
 use crate::api::worker::header;
@@ -146,7 +148,7 @@ pub(super) async fn receive(
     // other field, encodes the header for all of them.
     let header = Some(header::at(context, incoming.revision));
     let mut response = EncodedResponse::of(&pb::CompactionResponse { header });
-    let mut memory = call.memory(Held::Responses);
+    let mut memory = call.memory(MemoryKind::Responses);
     let body_bytes = incoming.left;
     // A small response is not charged to the memory budget.
     let fits_in_memory =
@@ -163,9 +165,9 @@ pub(super) async fn receive(
     Ok(EncodedResponse { memory: Some(memory), ..response })
 }
 
-/// Writes the rest of the response to an unnamed file, and returns a [`Later`], which reads the
-/// file in parts while the client receives the response.
-async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Status> {
+/// Writes the rest of the response to an unnamed file, and returns a [`DeferredParts`], which reads
+/// the file in parts while the client receives the response.
+async fn spool(context: &Context, mut incoming: Incoming) -> Result<DeferredParts, Status> {
     let replica = &context.replica;
     let len = incoming.left;
     let mut space = Scratch::new(Arc::clone(&replica.quota), Arc::clone(&replica.status));
@@ -186,7 +188,7 @@ async fn spool(context: &Context, mut incoming: Incoming) -> Result<Later, Statu
         if part.is_empty() { Ok(None) } else { Ok(Some(Bytes::from(part))) }
     };
     // `longest` is the length of the longest row, but the file is not read in rows.
-    Ok(Later { len, longest: 0, next: Box::new(next) })
+    Ok(DeferredParts { len, longest: 0, next: Box::new(next) })
 }
 
 async fn run_blocking(
@@ -203,7 +205,7 @@ fn response_lost<E>(_error: E) -> Status {
 /// Decodes the body of a response from [`receive`], including the part in a scratch file.
 pub(super) fn decode<M: Message + Default>(response: EncodedResponse) -> Result<M, Status> {
     let mut whole = response.body.to_vec();
-    if let Some(Later { mut next, .. }) = response.later {
+    if let Some(DeferredParts { mut next, .. }) = response.later {
         while let Some(part) = next(BATCH_BYTES_MAX)? {
             whole.extend_from_slice(&part);
         }

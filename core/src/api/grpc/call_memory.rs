@@ -18,7 +18,7 @@ use metastore_domain::rejection::AuthError;
 use metastore_messages::rpcs::{Class, Kind, Right};
 
 use crate::api::auth::Remote;
-use crate::api::limits::{CALL_BYTES, Charge, ConnectionMemory, Held, Share, guarded};
+use crate::api::limits::{CALL_BYTES, Charge, ConnectionMemory, MemoryKind, Share, guarded};
 use crate::api::status::{self, StaticStatus};
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
@@ -73,7 +73,7 @@ struct CallProfile {
 
 impl CallProfile {
     fn of(call: &Call) -> Self {
-        let rpc = call.record.rpc.rpc;
+        let rpc = call.record.rpc.definition;
         let is_unary = rpc.kind == Kind::Unary;
         Self {
             is_unary,
@@ -129,8 +129,11 @@ impl CallMemory {
         }
         let profile = CallProfile::of(call);
         let refusal = profile.refusal();
-        let mut share =
-            call.memory(if profile.is_long_lived { Held::Streams } else { Held::Calls });
+        let mut share = call.memory(if profile.is_long_lived {
+            MemoryKind::Streams
+        } else {
+            MemoryKind::Calls
+        });
         if !profile.try_charge(&mut share, open_calls) {
             return Err(refusal);
         }
@@ -156,7 +159,8 @@ impl CallMemory {
             return Ok(None);
         }
         let refusal = status::TOO_MANY_REQUESTS;
-        let share = context.admission.memory.share(Held::Calls, &remote.connection.client.memory);
+        let share =
+            context.admission.memory.share(MemoryKind::Calls, &remote.connection.client.memory);
         let share = share.try_with_bytes(CALL_BYTES + metadata_bytes(head)).ok_or(refusal)?;
         Ok(Some(Arc::new(Self { account: Account::Client { _share: share }, refusal })))
     }
@@ -228,7 +232,7 @@ impl CallMemory {
 /// `InvalidToken` if the RPC requires a login, because that error makes a client log in again and
 /// repeat the call.
 fn unauthenticated_refusal(call: &Call) -> StaticStatus {
-    let requires_login = !matches!(call.record.rpc.rpc.right, Right::Open);
+    let requires_login = !matches!(call.record.rpc.definition.right, Right::Open);
     if has_sent_token(call) && requires_login {
         status::auth(AuthError::InvalidToken)
     } else {

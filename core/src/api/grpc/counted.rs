@@ -44,7 +44,7 @@ impl Counted {
         let since = record.rpc.record_start(&call.metadata.headers);
         record.connection.call_started();
         // A *finite* call ends without a further message from its client. A shutdown waits for it.
-        if record.rpc.rpc.is_finite() {
+        if record.rpc.definition.is_finite() {
             worker.finite_calls.fetch_add(1, Ordering::Relaxed);
         }
         Self { worker, record, since, code: Code::Cancelled }
@@ -61,13 +61,13 @@ impl Drop for Counted {
         match code {
             Code::Cancelled | Code::DeadlineExceeded => record.abandon(),
             // For a stream, the stage `Answered` ends with the last byte.
-            _ if record.rpc.rpc.kind != Kind::Unary => record.pass(Stage::Answered),
+            _ if record.rpc.definition.kind != Kind::Unary => record.pass(Stage::Answered),
             _ => {}
         }
         record.rpc.record_end(code, self.since);
         traces::log(record, code);
         record.connection.call_ended();
-        if record.rpc.rpc.is_finite() {
+        if record.rpc.definition.is_finite() {
             worker.finite_calls.fetch_sub(1, Ordering::Relaxed);
             worker.context.record_call_end(record, code);
         } else {

@@ -32,7 +32,9 @@ use super::from_wire::FromWire;
 use super::read_ahead::ReadAhead;
 use super::request_memory::RequestMemory;
 use super::window::{Http2Body, Next};
-use crate::api::limits::{Connection, Held, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Share};
+use crate::api::limits::{
+    Connection, MemoryKind, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Share,
+};
 use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::framing::Framing;
@@ -478,7 +480,7 @@ impl BodyReader {
         }
     }
 
-    fn share(&self, kind: Held) -> Share {
+    fn share(&self, kind: MemoryKind) -> Share {
         self.worker.context.admission.memory.share(kind, &self.connection.client.memory)
     }
 
@@ -494,7 +496,8 @@ impl BodyReader {
         }
         // The earlier grant is freed before the larger one is requested.
         self.grant = None;
-        let grant = RequestMemory::request(&self.share(Held::Requests), expected(self).max(held));
+        let grant =
+            RequestMemory::request(&self.share(MemoryKind::Requests), expected(self).max(held));
         let is_granted = !grant.is_waiting();
         self.grant = Some(grant);
         is_granted
@@ -511,7 +514,7 @@ impl BodyReader {
         if is_covered_by_call || was_charged_on_arrival {
             return message;
         }
-        let mut share = self.share(Held::Calls);
+        let mut share = self.share(MemoryKind::Calls);
         share.resize(message.len());
         share.attach(message)
     }
@@ -526,7 +529,7 @@ impl BodyReader {
 
     /// Starts to read the frames of an HTTP/2 body in a separate task. Other sources are unchanged.
     fn start_read_ahead(self) -> Self {
-        let share = self.share(Held::Streams);
+        let share = self.share(MemoryKind::Streams);
         let source = match self.source {
             BodySource::Http2(stream) => BodySource::ReadAhead(Box::new(ReadAhead::start(
                 stream,

@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::window::Widened;
-use crate::api::limits::{Held, STALL_TIMEOUT, Share, StallTimer, Turn};
+use crate::api::limits::{MemoryKind, STALL_TIMEOUT, Share, StallTimer, Turn};
 use crate::api::status::{self, StaticStatus};
 
 /// A request waits for memory at most this long.
@@ -41,7 +41,7 @@ pub(super) struct RequestMemory {
 impl RequestMemory {
     /// Asks for `len` bytes for the client of `share`.
     pub(super) fn request(share: &Share, len: usize) -> Box<Self> {
-        let mut granted = share.of_kind(Held::Requests).for_message(len);
+        let mut granted = share.of_kind(MemoryKind::Requests).for_message(len);
         let wait = if granted.grow(len) {
             None
         } else {
@@ -49,7 +49,7 @@ impl RequestMemory {
             let wait = timeout(WAIT_MAX, granted.another().wait_for(len, Turn::Begins));
             Some(wait.map(|outcome| outcome.ok().flatten()).boxed())
         };
-        let incoming = share.of_kind(Held::Incoming).for_message(len);
+        let incoming = share.of_kind(MemoryKind::Incoming).for_message(len);
         let stall = StallTimer::default();
         Box::new(Self { granted, wait, incoming, len, widened: None, stall, since_progress: 0 })
     }

@@ -130,7 +130,8 @@ async fn admit_request<M: FromWire>(
     let admission = rates.admit(request, call_type, || record.pass(Stage::Admitted)).await;
     let admission = admission.map_err(status::too_many)?;
     call.authorize_rpc().await?;
-    let has_copies = bytes.len() > SHORT_BYTES && matches!(record.rpc.rpc.service, AUTH | CLUSTER);
+    let has_copies =
+        bytes.len() > SHORT_BYTES && matches!(record.rpc.definition.service, AUTH | CLUSTER);
     let kept = has_copies.then(|| bytes.clone());
     Ok((M::from_wire(bytes)?, admission, kept))
 }

@@ -17,7 +17,7 @@ use super::probes;
 use super::response::{json, not_found, retry_after, text, text_bytes};
 use crate::api::auth::{Remote, Serves};
 use crate::api::grpc::request_body::BodySource;
-use crate::api::limits::{Held, TooMany};
+use crate::api::limits::{MemoryKind, TooMany};
 use crate::api::status::{self, StaticStatus};
 use crate::api::version;
 use crate::api::worker::context::Context;
@@ -148,7 +148,7 @@ fn metrics(context: &Context, remote: &Remote, head: &Parts) -> Response<Body> {
     let mut memory = context
         .admission
         .memory
-        .share(Held::Buffers, &remote.connection.client.memory)
+        .share(MemoryKind::Buffers, &remote.connection.client.memory)
         .for_message(0);
     // The length is not known yet, so this only checks that any memory is left.
     if !memory.can_grow(0) {

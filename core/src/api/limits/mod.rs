@@ -25,8 +25,8 @@ pub use busiest::{Busiest, ClientUse};
 pub use clients::{Client, Clients, Connection};
 pub use lanes::Lane;
 pub use memory::{
-    Budget, CALL_BYTES, Held, Holdings, Overcommit, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES,
-    STALL_TIMEOUT, Share, StallTimer, Supply, Turn, connection_bytes, guarded,
+    Budget, CALL_BYTES, Holdings, MemoryKind, Overcommit, RECEIVE_BUFFER_BYTES,
+    SMALL_MESSAGE_BYTES, STALL_TIMEOUT, Share, StallTimer, Supply, Turn, connection_bytes, guarded,
 };
 pub use names::{Address, ClientName};
 pub use permits::{Permit, Permits};

@@ -216,10 +216,10 @@ mod tests {
 
     use super::*;
     use crate::api::limits::ledger::CLIENT_BYTES_MAX;
-    use crate::api::limits::{Budget, Held};
+    use crate::api::limits::{Budget, MemoryKind};
 
     fn memory() -> Share {
-        Budget::new(1 << 30).common_share(Held::Unauthenticated)
+        Budget::new(1 << 30).common_share(MemoryKind::Unauthenticated)
     }
 
     const LOGIN_BYTES: usize = 10 << 10;

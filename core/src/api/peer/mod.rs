@@ -28,4 +28,4 @@ pub use link::{ask_if_removed, keep_link};
 pub use moves::reach_at;
 pub use service::PeerService;
 pub use sizes::LimitedService;
-pub use snapshot::FILES_KEPT;
+pub use snapshot::TRANSFER_IDLE_TIMEOUT;

@@ -38,7 +38,7 @@ const PART_BYTES: usize = 1 << 20;
 const QUEUED_PARTS_MAX: usize = 4;
 /// A transfer ends if the receiver accepts nothing for this long, because the transfer keeps files
 /// and log entries on the disk.
-pub const FILES_KEPT: Duration = Duration::from_secs(60);
+pub const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the files stay after the last part was sent, in case that part is lost. A receiver
 /// notices a broken connection within 10 s.
 const KEEP_AFTER_LAST_PART: Duration = Duration::from_secs(20);
@@ -208,7 +208,7 @@ impl Transfer {
                 metrics.succeeded();
             }
             // The last parts of a complete transfer may still be lost with the connection.
-            let kept_for = if is_complete { KEEP_AFTER_LAST_PART } else { FILES_KEPT };
+            let kept_for = if is_complete { KEEP_AFTER_LAST_PART } else { TRANSFER_IDLE_TIMEOUT };
             let Some(next) = self.next_call(kept_for) else { return is_complete };
             call = next;
         }
@@ -287,7 +287,7 @@ impl Transfer {
                     self.newer_call = Some(newer);
                     false
                 }
-                sent = call.parts.send_timeout(part, FILES_KEPT) => sent.is_ok(),
+                sent = call.parts.send_timeout(part, TRANSFER_IDLE_TIMEOUT) => sent.is_ok(),
             }
         };
         let is_taken = self.runtime.block_on(sending);
@@ -348,7 +348,8 @@ mod tests {
             for_rewriting: 0,
         };
         status.space.measure(|| low);
-        let is_complete = timeout(FILES_KEPT / 2, sending).await.expect("it ends").unwrap();
+        let is_complete =
+            timeout(TRANSFER_IDLE_TIMEOUT / 2, sending).await.expect("it ends").unwrap();
         assert!(!is_complete);
     }
 }

@@ -3,7 +3,7 @@
 use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 
 use super::register::{Register, Registered};
-use crate::api::limits::{Budget, Held};
+use crate::api::limits::{Budget, MemoryKind};
 
 #[derive(Debug)]
 pub struct MemoryMetrics {
@@ -46,7 +46,7 @@ impl MemoryMetrics {
     pub fn update(&self, budget: &Budget) {
         let signed = |number| i64::try_from(number).unwrap_or(i64::MAX);
         self.budget.set(signed(budget.total()));
-        for kind in Held::ALL {
+        for kind in MemoryKind::ALL {
             self.used.with_label_values(&[kind.name()]).set(signed(budget.used(kind)));
             self.waiting.with_label_values(&[kind.name()]).set(signed(budget.waiting(kind)));
         }

@@ -173,7 +173,9 @@ impl Metrics {
     /// Finds the RPC for a request path of the form `/service/Method`.
     pub fn find(&self, path: &str) -> Option<&'static RpcMetrics> {
         let (service, method) = path.strip_prefix('/')?.split_once('/')?;
-        self.rpcs.iter().find(|it| it.rpc.method == method && it.rpc.service == service)
+        self.rpcs
+            .iter()
+            .find(|it| it.definition.method == method && it.definition.service == service)
     }
 
     /// Records how long a call took in each stage, if `METASTORE_METRICS` is `extensive`.

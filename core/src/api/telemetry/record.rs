@@ -217,12 +217,13 @@ impl CallRecord {
 
     /// The time from the arrival of the whole request to the newest stage, in microseconds. It
     /// excludes the waits for admission, and the time that a slow client takes to send or to read.
-    pub fn took_us(&self) -> u32 {
+    pub fn processing_us(&self) -> u32 {
         let period = self.work_period_us();
         period.end - period.start
     }
 
-    /// When the time of [`Self::took_us`] began and ended, in microseconds since `received_at`.
+    /// When the time of [`Self::processing_us`] began and ended, in microseconds since
+    /// `received_at`.
     fn work_period_us(&self) -> Range<u32> {
         let received = self.passed_us(Stage::Received);
         let from = received.max(self.passed_us(Stage::Admitted));

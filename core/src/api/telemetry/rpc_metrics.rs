@@ -39,7 +39,7 @@ static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 /// An RPC of the table [`RPCS`], with its counters.
 #[derive(Debug)]
 pub struct RpcMetrics {
-    pub rpc: &'static Rpc,
+    pub definition: &'static Rpc,
     /// The RPC's index in [`RPCS`], which selects its rate limits.
     pub call_type: usize,
     started: IntCounter,
@@ -87,7 +87,7 @@ impl RpcMetrics {
             let labels = [kind, service, method];
             let code = |code| handled.with_label_values(&[kind, service, method, code]);
             Self {
-                rpc,
+                definition: rpc,
                 call_type,
                 started: started.with_label_values(&labels),
                 handled: CODES.map(code).to_vec(),

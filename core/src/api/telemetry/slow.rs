@@ -35,8 +35,8 @@ impl SlowCalls {
             // The name of a client without a user or a certificate already contains its address.
             let address = record.connection.has_identity().then_some(record.connection.address);
             let address = address.map(display);
-            let method = record.rpc.rpc.method;
-            let took_ms = record.took_us() / 1000;
+            let method = record.rpc.definition.method;
+            let took_ms = record.processing_us() / 1000;
             let trace = record.trace.map(|ids| ids.to_string()).unwrap_or_default();
             let request_bytes = record.request_bytes.load(Ordering::Relaxed);
             let response_bytes = record.response_bytes.load(Ordering::Relaxed);

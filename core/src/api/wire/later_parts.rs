@@ -15,7 +15,7 @@ use futures_util::stream::try_unfold;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::response::{Later, ReadNextPart};
+use super::response::{DeferredParts, ReadNextPart};
 use crate::api::limits::{SMALL_MESSAGE_BYTES, Share, Supply, Turn};
 use crate::api::read_pool::{PendingRead, ReadPool};
 use crate::api::status;
@@ -39,8 +39,8 @@ pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + S
 /// Returns the stream of the parts of `later`, the portion of a response that is still in the
 /// store. Each part is charged to the same client as `memory`. Without `memory`, nothing is
 /// charged.
-pub(super) fn read(later: Later, memory: Option<Share>) -> LaterParts {
-    let Later { len, longest, next } = later;
+pub(super) fn read(later: DeferredParts, memory: Option<Share>) -> LaterParts {
+    let DeferredParts { len, longest, next } = later;
     let empty_share = memory.map(|memory| memory.for_message(len));
     let remainder =
         Remainder { remaining_len: len, longest_row_len: longest, empty_share, turn_began: None };
@@ -176,7 +176,7 @@ mod tests {
     use futures_util::StreamExt;
 
     use super::*;
-    use crate::api::limits::{Budget, Clients, Held};
+    use crate::api::limits::{Budget, Clients, MemoryKind};
 
     /// The part of the budget that is for responses.
     const BUDGET_BYTES: usize = 64 << 20;
@@ -188,11 +188,15 @@ mod tests {
         let budget = Budget::new(1 << 30);
         let held = [(1, own), (2, others), (3, others)].map(|(last, bytes)| {
             let connection = clients.connect(([10, 0, 0, last], 1).into(), drop);
-            budget.share(Held::Responses, &connection.client.memory).try_with_bytes(bytes).unwrap()
+            budget
+                .share(MemoryKind::Responses, &connection.client.memory)
+                .try_with_bytes(bytes)
+                .unwrap()
         });
         let (note, noted) = mpsc::sync_channel(16);
         let next = Box::new(move |bytes| Ok(note.send(bytes).ok().map(|()| Bytes::from("a"))));
-        let mut parts = read(Later { len: 1 << 30, longest: 0, next }, Some(held[0].another()));
+        let mut parts =
+            read(DeferredParts { len: 1 << 30, longest: 0, next }, Some(held[0].another()));
         for _ in 0..10 {
             parts.next().await.unwrap().unwrap();
         }

@@ -26,14 +26,14 @@ pub struct EncodedResponse {
     /// The parts after `body`. Most responses have none.
     pub rest: Vec<Bytes>,
     /// The end of a message that is too long to be kept in memory.
-    pub later: Option<Later>,
+    pub later: Option<DeferredParts>,
     /// The memory that is charged for this message to the budget for clients.
     pub memory: Option<Share>,
 }
 
 /// Parts that are read from the store while the client takes the message. Their length must be
 /// known in advance, because gRPC sends it first.
-pub struct Later {
+pub struct DeferredParts {
     pub len: usize,
     /// The length of the longest row.
     pub longest: usize,
@@ -44,9 +44,9 @@ pub struct Later {
 /// the disk.
 pub type ReadNextPart = Box<dyn FnMut(usize) -> Result<Option<Bytes>, Status> + Send>;
 
-impl fmt::Debug for Later {
+impl fmt::Debug for DeferredParts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Later").field("len", &self.len).finish_non_exhaustive()
+        f.debug_struct("DeferredParts").field("len", &self.len).finish_non_exhaustive()
     }
 }
 

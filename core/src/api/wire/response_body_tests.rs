@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::api::wire::later_parts::{READERS, READERS_MAX};
-use crate::api::wire::response::Later;
+use crate::api::wire::response::DeferredParts;
 
 /// Lengths of the frames, all their bytes, and the trailers.
 fn sent(body: impl Body<Data = Bytes, Error = Status>) -> (Vec<usize>, Vec<u8>, HeaderMap) {
@@ -45,7 +45,7 @@ fn response(text: &'static str) -> EncodedResponse {
 fn with_later(len: usize, parts: &[&'static str]) -> EncodedResponse {
     let mut parts = Vec::from(parts).into_iter();
     let next = Box::new(move |_bytes| Ok(parts.next().map(Bytes::from)));
-    EncodedResponse { later: Some(Later { len, longest: 0, next }), ..response("a") }
+    EncodedResponse { later: Some(DeferredParts { len, longest: 0, next }), ..response("a") }
 }
 
 #[test]

@@ -21,7 +21,7 @@ use super::state::Worker;
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::{Credentials, Remote};
 use crate::api::error::RequestError;
-use crate::api::limits::{Connection, Held, Share};
+use crate::api::limits::{Connection, MemoryKind, Share};
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
@@ -69,7 +69,7 @@ impl Call {
         // the connection against the memory budget for unauthenticated callers.
         let is_unauthenticated =
             tables.is_enabled() && !remote.recognize_user(credentials.caller.as_ref(), &tables);
-        let trace = context.telemetry.traces.ids(headers, rpc.rpc);
+        let trace = context.telemetry.traces.ids(headers, rpc.definition);
         let record = Arc::new(CallRecord::new(rpc, connection, deadline(headers), trace));
         let metadata = Box::new(metadata);
         let credentials = Mutex::new(credentials);
@@ -81,14 +81,14 @@ impl Call {
     }
 
     /// An empty share of the memory budget for this call's client.
-    pub fn memory(&self, kind: Held) -> Share {
+    pub fn memory(&self, kind: MemoryKind) -> Share {
         self.worker.context.admission.memory.share(kind, &self.record.connection.client.memory)
     }
 
     /// Checks the right that the table of RPCs requires for this RPC. If the right depends on the
     /// request, the handler must check it instead.
     pub async fn authorize_rpc(&self) -> Result<(), Status> {
-        let need = match self.record.rpc.rpc.right {
+        let need = match self.record.rpc.definition.right {
             // The last two depend on the keys, the user or the role that the request names.
             Right::Open | Right::Keys | Right::RootOrSelf => return Ok(()),
             Right::User => Need::User,
@@ -175,7 +175,7 @@ impl Call {
     }
 
     pub fn actor_named(&self, user: &str) -> Actor {
-        Actor::client(user, self.record.connection.address, self.record.rpc.rpc.method)
+        Actor::client(user, self.record.connection.address, self.record.rpc.definition.method)
     }
 
     /// Logs and counts a refusal.

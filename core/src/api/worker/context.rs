@@ -20,7 +20,7 @@ use super::readiness::Readiness;
 use super::reclaim::Reclaim;
 use crate::api::auth::Authenticator;
 use crate::api::auth::audit::Refusals;
-use crate::api::limits::{Budget, Busiest, Held, Permits, Rates, UnauthenticatedBudget};
+use crate::api::limits::{Budget, Busiest, MemoryKind, Permits, Rates, UnauthenticatedBudget};
 use crate::api::standby::Following;
 use crate::api::take_over_calls::TakeOverCalls;
 use crate::api::telemetry::abuse::Abuse;
@@ -160,7 +160,7 @@ impl Context {
         usage::quotas::apply(&settings.quotas, &replica.status);
         let status = Arc::clone(&replica.status);
         let memory_limit = usize::try_from(status.state().memory_limit).unwrap_or(0);
-        let unauthenticated_share = memory.common_share(Held::Unauthenticated);
+        let unauthenticated_share = memory.common_share(MemoryKind::Unauthenticated);
         let has_auth = move || status.auth().is_enabled();
         let admission = AdmissionControl {
             read_pools: Arc::default(),

@@ -66,7 +66,7 @@ impl Context {
             "the store cannot be read"
         } else if status.commit_index() > status.applied_index() {
             "committed entries are not applied yet"
-        } else if status.reads_are_linear() {
+        } else if status.has_all_acknowledged_writes() {
             // Reads need no ReadIndex request now, so only their own thread can delay them.
             "a serving thread is blocked"
         } else {

@@ -18,7 +18,7 @@ impl Worker {
     /// Waits until the store has every write that was acknowledged before this call.
     pub async fn linearize(&self) -> Result<(), RequestError> {
         let member_status = &self.context.replica.status;
-        if member_status.reads_are_linear() {
+        if member_status.has_all_acknowledged_writes() {
             return Ok(());
         }
         if let Some(why) = member_status.unfit() {

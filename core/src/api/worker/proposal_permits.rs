@@ -32,7 +32,7 @@ impl Worker {
         let bytes = usize::try_from(command.entry_bytes()).unwrap_or(usize::MAX);
         // The calls that are free of rate limits keep leases alive, free space, monitor the store,
         // or serve a standby's take-over.
-        let is_urgent = call.rpc.rpc.class == Class::Free;
+        let is_urgent = call.rpc.definition.class == Class::Free;
         if is_urgent {
             return self.urgent_permit(call, bytes).await;
         }

@@ -61,7 +61,7 @@ impl Worker {
         let wait_end = Instant::now() + WAIT_MAX;
         let mut pause = Duration::from_millis(1);
         // If reads need no ReadIndex request, the store contains every acknowledged write.
-        let mut is_caught_up = member_status.reads_are_linear();
+        let mut is_caught_up = member_status.has_all_acknowledged_writes();
         loop {
             if let Some(reservation) = Reservation::if_ample(&lists, command) {
                 return Ok(reservation);
@@ -99,7 +99,7 @@ impl Worker {
         read: impl FnOnce(&Reader, &Command) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Status> {
         let reader = &self.context.replica.reader;
-        if command.operations() <= OPERATIONS_MAX {
+        if command.operation_work() <= OPERATIONS_MAX {
             return read(reader, command).map_err(|fault| status::fault(&fault));
         }
         let reader = reader.clone();

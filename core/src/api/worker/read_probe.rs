@@ -23,7 +23,7 @@ impl Worker {
         self.context.until(|state| state.phase == Phase::Serving).await;
         let note_read = readiness.register();
         loop {
-            if !replica.status.reads_are_linear() {
+            if !replica.status.has_all_acknowledged_writes() {
                 let mut read_index = pin!(self.join_read_round());
                 while timeout(INTERVAL, &mut read_index).await.is_err() {
                     if detect_overload(&self.context) {

@@ -31,8 +31,8 @@ impl Context {
     /// Records a finished call in the log of slow calls, the metrics and the traces. Open-ended
     /// calls such as watches are not recorded here.
     pub(crate) fn record_call_end(&self, record: &Arc<CallRecord>, code: Code) {
-        let took = Duration::from_micros(record.took_us().into());
-        let rpc = record.rpc.rpc;
+        let took = Duration::from_micros(record.processing_us().into());
+        let rpc = record.rpc.definition;
         let is_slow =
             rpc.kind == Kind::Unary && took > self.settings().warnings.unary_request_duration;
         if is_slow {

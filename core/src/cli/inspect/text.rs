@@ -4,7 +4,7 @@
 use metastore_domain::usage::names::escaped;
 use metastore_messages::usage::KEYS_SHOWN;
 use metastore_messages::words::{bytes, count, counted};
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 
 use super::document::{Change, Document, History, Member, Standby};
 
@@ -42,9 +42,9 @@ fn summary(document: &Document) -> String {
         ("alarms", (!document.alarms.is_empty()).then(|| document.alarms.join(", "))),
     ];
 
-    // The facts come from an untrusted file. `harmless` prevents their control characters from
-    // reaching the terminal.
-    let line = |label: &str, fact: &str| format!("{label:<10}{}\n", harmless(fact));
+    // The facts come from an untrusted file. `escape_unprintable` prevents their control characters
+    // from reaching the terminal.
+    let line = |label: &str, fact: &str| format!("{label:<10}{}\n", escape_unprintable(fact));
     let mut text = String::new();
     for (label, fact) in facts {
         if let Some(fact) = fact {

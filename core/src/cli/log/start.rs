@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use metastore_settings::{Settings, harmless};
+use metastore_settings::{Settings, escape_unprintable};
 use parking_lot::{Mutex, ReentrantMutex};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
@@ -111,9 +111,9 @@ pub(crate) fn hold(settings: &Settings) {
 /// logs a line only if it has a `revision`, which the first line then lacked.
 pub(crate) fn announce(revision: Option<i64>) {
     let Some(member) = MEMBER.get() else { return };
-    let data_dir = harmless(&member.data_dir);
-    let name = harmless(&member.name);
-    let settings_file = member.settings_file.as_deref().map(harmless);
+    let data_dir = escape_unprintable(&member.data_dir);
+    let name = escape_unprintable(&member.name);
+    let settings_file = member.settings_file.as_deref().map(escape_unprintable);
     let mut is_first = IS_FIRST.lock();
     if *is_first {
         *is_first = false;

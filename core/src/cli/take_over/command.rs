@@ -17,7 +17,7 @@ use metastore_messages::admin::take_over_client::TakeOverClient;
 use metastore_messages::admin::take_over_state::Phase;
 use metastore_messages::admin::{self as pb, TakeOverState};
 use metastore_messages::words;
-use metastore_settings::{Settings, harmless};
+use metastore_settings::{Settings, escape_unprintable};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -204,7 +204,7 @@ fn print_findings(plan: &pb::TakeOverPlan) {
 }
 
 fn print_notes(state: &TakeOverState, notes_to_skip: usize) {
-    state.notes.iter().skip(notes_to_skip).for_each(|note| print_line(&harmless(note)));
+    state.notes.iter().skip(notes_to_skip).for_each(|note| print_line(&escape_unprintable(note)));
 }
 
 /// Checks that the operator has given the source's cluster id. Both notations are accepted, because

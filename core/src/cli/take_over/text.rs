@@ -3,7 +3,7 @@
 //! more writes.
 
 use metastore_messages::admin::{SourceMember, TakeOverPlan, TakeOverState};
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 
 const FORWARDING_ADVICE: &str =
     "To move the clients first, set METASTORE_FOLLOW_FORWARD=true at the standby.";
@@ -50,7 +50,9 @@ fn plan_for_etcd(plan: &TakeOverPlan) -> String {
     }
     let named = |member: &SourceMember| {
         let urls = member.client_urls.join(",");
-        harmless(&format!("{:?} ({:x}) {urls:.300}", member.name, member.id)).trim_end().to_owned()
+        escape_unprintable(&format!("{:?} ({:x}) {urls:.300}", member.name, member.id))
+            .trim_end()
+            .to_owned()
     };
     let (kept, removed): (Vec<_>, Vec<_>) =
         plan.members.iter().partition(|it| it.id == plan.kept_id);

@@ -6,7 +6,7 @@ use metastore_core::restore::Covered;
 use metastore_domain::undo::{Burst, Bursts, Moment};
 use metastore_domain::usage::names::shown;
 use metastore_messages::words::{count, counted, milliseconds};
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use serde::Serialize;
 
 const ABOUT_COMMANDS: &str = "Each command is a dry run, and also covers the keys that were deleted \
@@ -113,7 +113,10 @@ impl Listing {
             notes.push(format!("Skipped without --include-leased: {keys} with a lease."));
         }
         if let Some(command) = &self.backups_command {
-            notes.push(format!("For earlier deletes and exact times, run: {}", harmless(command)));
+            notes.push(format!(
+                "For earlier deletes and exact times, run: {}",
+                escape_unprintable(command)
+            ));
         }
         if !notes.is_empty() {
             paragraphs.push(notes.join("\n"));
@@ -169,7 +172,7 @@ impl ListedBurst {
         if more > 0 {
             lines.push(format!("  ({} more)", count(more)));
         }
-        lines.push(format!("  Undo: {}", harmless(&self.command)));
+        lines.push(format!("  Undo: {}", escape_unprintable(&self.command)));
         lines.join("\n")
     }
 }

@@ -2,11 +2,11 @@
 //! Reads of several rows use a snapshot (`at_one_moment`).
 //!
 //! A read never waits for writes. A linearizable read must first check
-//! [`MemberStatus::reads_are_linear`], or wait for its read index.
+//! [`MemberStatus::has_all_acknowledged_writes`], or wait for its read index.
 //!
 //! A compaction removes rows even from a snapshot. A read that needs old versions therefore holds a
-//! *guard* ([`Kept`]), which delays the removal. A guard *expires* if the compaction stops waiting
-//! for it (`store/kept.rs`).
+//! *guard* ([`HistoryGuard`]), which delays the removal. A guard *expires* if the compaction stops
+//! waiting for it (`store/kept.rs`).
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -29,7 +29,7 @@ use crate::replica::outputs::Hold;
 use crate::replica::status::MemberStatus;
 use crate::store::read::hash::{EtcdRows, KvHash};
 use crate::store::snapshot::{Checkpoint, has_unfinished_change};
-use crate::store::{Kept, Rows, Store};
+use crate::store::{HistoryGuard, Rows, Store};
 
 /// A revision is *recent* if it is less than this many revisions behind the newest. Counting the
 /// keys at an older revision reads all creations and deletions since then, which is quick only for
@@ -256,7 +256,7 @@ impl Reader {
 
     /// Returns a guard that delays the removal of all rows that are readable now, until the guard
     /// is dropped or expires.
-    pub fn keep(&self) -> Kept {
+    pub fn keep(&self) -> HistoryGuard {
         self.store.keep()
     }
 
@@ -271,7 +271,7 @@ impl Reader {
     /// Fails with `Compacted` if the guard has expired and that history is compacted by now.
     pub(crate) fn read_guarded<T>(
         &self,
-        kept: &Kept,
+        kept: &HistoryGuard,
         oldest: i64,
         read: impl FnOnce(&Rows<'_>) -> Result<T, Unreadable>,
     ) -> Result<T, Unreadable> {
@@ -284,7 +284,7 @@ impl Reader {
 
     /// Fails with `Compacted` if the guard `kept` has expired, and the revision `oldest` is
     /// compacted by now.
-    fn check_still_readable(&self, kept: &Kept, oldest: i64) -> Result<(), Rejection> {
+    fn check_still_readable(&self, kept: &HistoryGuard, oldest: i64) -> Result<(), Rejection> {
         // The guard is read first, so `compacted` includes the compaction that made it expire.
         let has_expired = kept.is_over();
         let compacted = self.status.compacted();

@@ -1,6 +1,6 @@
 //! Cursors that read the rows of a response in slices, because the rows may be too many to keep in
-//! memory. Each cursor holds a [`Kept`] guard, which protects its rows from compactions. The guard
-//! expires if a compaction stops waiting for it, and a read of compacted rows then fails.
+//! memory. Each cursor holds a [`HistoryGuard`], which protects its rows from compactions.
+//! The guard expires if a compaction stops waiting for it, and a read of compacted rows then fails.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use metastore_domain::{At, KeyRange, KeyValue, Order, Revision, RowRef};
 use parking_lot::Mutex;
 
 use super::reader::{Reader, Unreadable};
-use crate::store::{Kept, Rows};
+use crate::store::{HistoryGuard, Rows};
 
 /// A sort that needs more memory than this must hold `LONG_SORT`, so only one such sort runs at a
 /// time.
@@ -76,17 +76,17 @@ impl Reader {
     }
 
     /// The rows of a range of a transaction. `kept` was made before the transaction.
-    pub fn list_at(&self, range: RangeAt, kept: &Kept) -> Listing {
+    pub fn list_at(&self, range: RangeAt, kept: &HistoryGuard) -> Listing {
         Listing::new(self, range.query, Some(range.before), kept.clone())
     }
 
     /// The deleted versions, if the request asked for them. `kept` was made before the delete.
-    pub fn removed(&self, deleted: Deleted, kept: &Kept) -> Removed {
+    pub fn removed(&self, deleted: Deleted, kept: &HistoryGuard) -> Removed {
         Removed::new(self, deleted, kept.clone())
     }
 
     /// The version that the put at `revision` has replaced. `kept` was made before the put.
-    pub fn replaced(&self, previous: KeyValue, revision: i64, kept: &Kept) -> Replaced {
+    pub fn replaced(&self, previous: KeyValue, revision: i64, kept: &HistoryGuard) -> Replaced {
         Replaced { reader: self.clone(), previous: Some(previous), revision, kept: kept.clone() }
     }
 }
@@ -112,7 +112,7 @@ pub struct Listing {
     has_rows_after: bool,
     /// All rows, if they are sorted by something else than the key.
     sorted: Option<Sorted>,
-    kept: Kept,
+    kept: HistoryGuard,
 }
 
 #[derive(Debug, Clone)]
@@ -123,7 +123,7 @@ struct Sorted {
 
 impl Listing {
     /// `kept` must have been created before the write at position `before`.
-    fn new(reader: &Reader, query: Range, before: Option<Revision>, kept: Kept) -> Self {
+    fn new(reader: &Reader, query: Range, before: Option<Revision>, kept: HistoryGuard) -> Self {
         Self {
             reader: reader.clone(),
             before,
@@ -346,12 +346,12 @@ pub struct Removed {
     /// The position in the event log of the next deleted version.
     next: Revision,
     left: i64,
-    kept: Kept,
+    kept: HistoryGuard,
 }
 
 impl Removed {
     /// `kept` was made before the delete.
-    fn new(reader: &Reader, deleted: Deleted, kept: Kept) -> Self {
+    fn new(reader: &Reader, deleted: Deleted, kept: HistoryGuard) -> Self {
         let (next, left) = match deleted.previous {
             Some(first) => (first, deleted.count),
             None => (Revision::default(), 0),
@@ -391,7 +391,7 @@ pub struct Replaced {
     previous: Option<KeyValue>,
     /// The revision of the put.
     revision: i64,
-    kept: Kept,
+    kept: HistoryGuard,
 }
 
 impl Slices for Replaced {

@@ -200,7 +200,7 @@ impl MemberStatus {
         // writes that were acknowledged before its start, its store always contains all
         // acknowledged writes.
         let is_linear = raft_status.is_sole_voter && raft_status.leads_with_commit && is_caught_up;
-        self.revisions.reads_are_linear.store(is_linear, Ordering::Release);
+        self.revisions.has_all_acknowledged_writes.store(is_linear, Ordering::Release);
     }
 }
 

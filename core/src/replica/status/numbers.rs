@@ -107,7 +107,7 @@ pub(super) struct Revisions {
     /// that has never happened.
     pub(super) large_change_at: AtomicI64,
     /// Whether a read of the local store is linearizable without a ReadIndex request.
-    pub(super) reads_are_linear: AtomicBool,
+    pub(super) has_all_acknowledged_writes: AtomicBool,
 }
 
 #[derive(Debug, Default)]

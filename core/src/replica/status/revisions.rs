@@ -27,8 +27,8 @@ impl MemberStatus {
 
     /// Whether the store has everything that was ever acknowledged. Then a linearizable read
     /// needs no ReadIndex request.
-    pub fn reads_are_linear(&self) -> bool {
-        self.revisions.reads_are_linear.load(Ordering::Acquire)
+    pub fn has_all_acknowledged_writes(&self) -> bool {
+        self.revisions.has_all_acknowledged_writes.load(Ordering::Acquire)
     }
 
     /// When a *large change*, which is applied in parts, last made progress, in milliseconds of the

@@ -331,15 +331,15 @@ fn an_expiry_spares_a_lease_that_is_revoked_and_granted_again_ahead_of_it() {
 fn a_sole_voter_with_a_learner_reads_at_once_only_when_it_has_applied_all() {
     let (mut replica, recorder) = member();
     commit(&mut replica, [put("k")]);
-    assert!(recorder.status.reads_are_linear(), "alone");
+    assert!(recorder.status.has_all_acknowledged_writes(), "alone");
 
     let peer_urls = vec!["http://learner".to_owned()];
     let learner = Member { id: 2, is_learner: true, peer_urls, ..Member::default() };
     propose(&mut replica, [Command::ChangeMember(MemberChange::Add(learner))]);
     settle(&mut replica);
-    assert!(!replica.is_alone() && recorder.status.reads_are_linear());
+    assert!(!replica.is_alone() && recorder.status.has_all_acknowledged_writes());
     commit(&mut replica, [put("k")]);
-    assert!(!recorder.status.reads_are_linear());
+    assert!(!recorder.status.has_all_acknowledged_writes());
 
     settle(&mut replica);
     let outputs = &mut Outputs::default();
@@ -352,9 +352,12 @@ fn a_sole_voter_with_a_learner_reads_at_once_only_when_it_has_applied_all() {
     job.run().unwrap();
     replica.finish_job(job, outputs).unwrap();
     commit(&mut replica, []);
-    assert!(replica.is_alone() && !recorder.status.reads_are_linear(), "the learner has the put");
+    assert!(
+        replica.is_alone() && !recorder.status.has_all_acknowledged_writes(),
+        "the learner has the put"
+    );
     settle(&mut replica);
-    assert!(recorder.status.reads_are_linear());
+    assert!(recorder.status.has_all_acknowledged_writes());
 }
 
 #[test]

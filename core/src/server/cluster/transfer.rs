@@ -21,7 +21,7 @@ use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
-use crate::api::peer::FILES_KEPT;
+use crate::api::peer::TRANSFER_IDLE_TIMEOUT;
 use crate::api::transport::{call_with_timeout, dial, peer_errors};
 use crate::disk::faults::io_fault;
 use crate::store::directory::{Name, Record};
@@ -199,9 +199,9 @@ impl IncomingFiles<'_> {
         url: &mut String,
         parts: &mut Streaming<FilePart>,
     ) -> Result<(), FetchError> {
-        // The sender keeps its files for `FILES_KEPT`, so the transfer is given up after that long
-        // without progress.
-        let mut give_up_at = Instant::now() + FILES_KEPT;
+        // The sender keeps its files for `TRANSFER_IDLE_TIMEOUT`, so the transfer is given up after
+        // that long without progress.
+        let mut give_up_at = Instant::now() + TRANSFER_IDLE_TIMEOUT;
         let mut received_before = Received::default();
         loop {
             let failed = |why: &dyn Display| FetchError::transfer(format!("{url}: {why}"));
@@ -212,7 +212,7 @@ impl IncomingFiles<'_> {
             let has_progressed = self.received != received_before;
             if has_progressed {
                 received_before = self.received.clone();
-                give_up_at = Instant::now() + FILES_KEPT;
+                give_up_at = Instant::now() + TRANSFER_IDLE_TIMEOUT;
             } else if Instant::now() > give_up_at {
                 return Err(failed(&"each connection ends before any data has come"));
             } else {

@@ -15,7 +15,7 @@ use futures_util::task::AtomicWaker;
 use http_body::{Body, Frame, SizeHint};
 use tonic::Status;
 
-use crate::api::limits::{Held, Share, Supply, guarded};
+use crate::api::limits::{MemoryKind, Share, Supply, guarded};
 use crate::api::router::CountedBody;
 
 /// A frame below this length is *short*. It may be a copy of the response's data, which nothing
@@ -71,7 +71,7 @@ impl Backpressure {
     fn may_run_ahead(&self) -> bool {
         let is_scarce = |kind| self.memory.supply_of(kind) <= Supply::Scarce;
         let has_ample_buffers = self.memory.is_ample();
-        has_ample_buffers && !is_scarce(Held::Responses) && !is_scarce(Held::Events)
+        has_ample_buffers && !is_scarce(MemoryKind::Responses) && !is_scarce(MemoryKind::Events)
     }
 
     /// Attaches a guard to a long frame, or to the short frame with which a charge becomes due.

@@ -21,7 +21,7 @@ use super::handshake::Stage;
 use super::slots::ConnectionSlot;
 use crate::api::Context;
 use crate::api::facts::resident_bytes;
-use crate::api::limits::{ConnectionMemory, Held, Overcommit, Share, connection_bytes};
+use crate::api::limits::{ConnectionMemory, MemoryKind, Overcommit, Share, connection_bytes};
 
 /// The bounds of `probes_max`. Up to `probes_max` probes may wait for their request, and the same
 /// number may be served. The client URLs and the metrics URLs are counted separately.
@@ -165,7 +165,7 @@ impl ConnectionLimit {
 
     /// Charges a new connection to the memory budget. Returns `None` if there is no memory for it.
     fn charge(&self, has_tls: bool, connection: &Arc<ConnectionMemory>) -> Option<Share> {
-        let share = self.context.admission.memory.common_share(Held::Connections);
+        let share = self.context.admission.memory.common_share(MemoryKind::Connections);
         let share = share.try_with_bytes(connection_bytes(has_tls))?;
         match self.overcommit() {
             Overcommit::None => {}

@@ -25,7 +25,7 @@ use super::linger::Linger;
 use super::receive_buffer::ReceiveBuffer;
 use super::traffic::BLOCKED_BYTES;
 use super::unsent::BoundedWrites;
-use crate::api::limits::{Held, RECEIVE_BUFFER_BYTES};
+use crate::api::limits::{MemoryKind, RECEIVE_BUFFER_BYTES};
 
 /// The most that hyper buffers in each direction, and therefore the longest head of a request.
 pub(super) const HYPER_BUFFER_BYTES: usize = 64 << 10;
@@ -129,7 +129,7 @@ impl Socket {
         if !may_send_more {
             return None;
         }
-        let mut memory = http_worker.context.admission.memory.common_share(Held::Calls);
+        let mut memory = http_worker.context.admission.memory.common_share(MemoryKind::Calls);
         // The charge is for a full receive buffer, although a slow client leaves it nearly empty.
         // It is therefore made only while memory is ample, so that it keeps no new client out.
         if has_unread_body && !remote.memory.is_limited() && memory.is_ample() {

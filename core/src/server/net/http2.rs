@@ -28,7 +28,7 @@ use super::http2_response::respond;
 use super::traffic::{Metered, Traffic};
 use super::unsent::write_bytes_max;
 use crate::api::grpc::window::{CONNECTION_WINDOW, Http2Body, Windows};
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::router::CountedBody;
 
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
@@ -63,7 +63,7 @@ where
     let traffic = Arc::<Traffic>::default();
     let stream = Metered::new(stream, Arc::clone(&traffic), Arc::clone(&accounting.buffers));
     let mut buffer_charge = accounting.buffers.another();
-    let windows = Windows::new(accounting.budget.common_share(Held::Incoming));
+    let windows = Windows::new(accounting.budget.common_share(MemoryKind::Incoming));
     let mut announced_window = windows.size();
     let stream = Coalescing::new(AnyAuthority::new(stream, HEADER_BYTES_MAX));
     // The clone shares the buffer, which this task flushes when h2 has no more work.
@@ -231,7 +231,7 @@ mod tests {
     fn accounting() -> Arc<Accounting> {
         let budget = Budget::new(1 << 30);
         Arc::new(Accounting {
-            buffers: Arc::new(budget.common_share(Held::Buffers)),
+            buffers: Arc::new(budget.common_share(MemoryKind::Buffers)),
             budget,
             note_buffers: Box::new(drop),
             confirm_reset: Box::new(|_| true),

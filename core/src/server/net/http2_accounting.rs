@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::api::Context;
 use crate::api::auth::Remote;
-use crate::api::limits::{Budget, Held, STALL_TIMEOUT, Share};
+use crate::api::limits::{Budget, MemoryKind, STALL_TIMEOUT, Share};
 
 /// How long a stream may be unable to send while the client reads other streams of the connection.
 const BUSY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ impl Accounting {
     /// Creates the accounting for the connection of the client `remote`.
     pub(super) fn new(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Self> {
         let budget = Arc::clone(&context.admission.memory);
-        let buffers = Arc::new(budget.share(Held::Buffers, &remote.connection.client.memory));
+        let buffers = Arc::new(budget.share(MemoryKind::Buffers, &remote.connection.client.memory));
         let connection_memory = Arc::clone(&remote.memory);
         let note_buffers = Box::new(move |bytes| connection_memory.note_buffers(bytes));
         let confirm_reset = Box::new(move |stalled| {

@@ -178,7 +178,7 @@ mod tests {
     use socket2::{Domain, Socket, Type};
 
     use super::*;
-    use crate::api::limits::{Budget, Held};
+    use crate::api::limits::{Budget, MemoryKind};
 
     #[test]
     fn a_small_buffer_does_not_clamp_the_windows_of_a_listener() {
@@ -202,7 +202,7 @@ mod tests {
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _address) = listener.accept().unwrap();
         let socket = SockRef::from(&stream);
-        let mut others = Budget::new(1 << 30).common_share(Held::Sockets);
+        let mut others = Budget::new(1 << 30).common_share(MemoryKind::Sockets);
         let mut buffer = ReceiveBuffer::new(&socket, others.another()).unwrap();
         let mut receive = |len: usize| {
             std::thread::scope(|threads| {

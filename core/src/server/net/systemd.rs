@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use sd_notify::NotifyState;
 
 use crate::replica::{MemberStatus, Phase, Unfit};
@@ -46,7 +46,7 @@ pub(crate) async fn follow_start(status: Arc<MemberStatus>) {
         };
         let text = match status.state().waiting.reason.clone() {
             reason if reason.is_empty() => step.to_owned(),
-            reason => format!("waiting: {}", harmless(&reason)),
+            reason => format!("waiting: {}", escape_unprintable(&reason)),
         };
         if text != last_text {
             notify(&[NotifyState::Status(&text)]);

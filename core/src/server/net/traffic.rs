@@ -384,10 +384,10 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::api::limits::{Budget, Held};
+    use crate::api::limits::{Budget, MemoryKind};
 
     fn memory() -> Arc<Share> {
-        Arc::new(Budget::new(1 << 30).common_share(Held::Buffers))
+        Arc::new(Budget::new(1 << 30).common_share(MemoryKind::Buffers))
     }
 
     /// The KiB that a connection reads in one turn, if its frames have this length.

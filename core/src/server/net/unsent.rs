@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::coalescing::BUFFER_BYTES;
 use crate::api;
 use crate::api::auth::Remote;
-use crate::api::limits::{Held, STALL_TIMEOUT, Share, StallTimer};
+use crate::api::limits::{MemoryKind, STALL_TIMEOUT, Share, StallTimer};
 use crate::tls::{Connection, Socket};
 
 /// The longest write while memory is scarce: one frame of HTTP/2, and some short ones.
@@ -45,7 +45,7 @@ impl BoundedWrites {
             stream,
             context: Arc::clone(context),
             remote: Arc::clone(remote),
-            memory: context.admission.memory.common_share(Held::Buffers),
+            memory: context.admission.memory.common_share(MemoryKind::Buffers),
             stall: StallTimer::default(),
         }
     }

@@ -2,9 +2,9 @@
 //! start warns or refuses to continue.
 
 use metastore_domain::Fault;
-use metastore_domain::cluster::start::{self, Data, Facts, Known, Refusal, StartStep};
-use metastore_messages::data_dir::{foreign, unconverted};
-use metastore_settings::{Finding, Settings, harmless, omitted_peers};
+use metastore_domain::cluster::start::{self, Data, Facts, Refusal, StartProgress, StartStep};
+use metastore_messages::data_dir::{unconverted_etcd_data, why_foreign};
+use metastore_settings::{Finding, Settings, escape_unprintable, omitted_peers};
 
 use super::facts;
 use crate::server::cluster::{force, leaving};
@@ -22,15 +22,14 @@ pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no 
 pub fn explain_start(settings: &Settings) -> Vec<String> {
     let member = &settings.member;
     let disk = facts::read_disk(settings);
-    if let Ok(Some(foreign_data)) = foreign(&member.data_dir) {
+    if let Ok(Some(foreign_data)) = why_foreign(&member.data_dir) {
         return vec![describe_exit(settings, &Fault::corrupt(foreign_data.to_string()))];
     }
     // A member without data asks DNS for the first members. Assume that DNS lists others.
     let asks_dns = member.discovery.is_some() && matches!(disk.data, Data::None | Data::Unfinished);
     let lists_other_members = member.cluster.len() > 1 || asks_dns;
-    // The wishes are what the settings ask of a start.
-    let wishes = facts::wishes(settings, lists_other_members);
-    let mut facts = Facts { disk, wishes, known: Known::default() };
+    let options = facts::start_options(settings, lists_other_members);
+    let mut facts = Facts { disk, options, progress: StartProgress::default() };
     let mut lines = Vec::new();
     loop {
         let step = start::next(&facts);
@@ -56,8 +55,8 @@ fn describe_step(settings: &Settings, step: &StartStep) -> String {
 }
 
 fn describe_exit(settings: &Settings, fault: &Fault) -> String {
-    let why = settings.reworded(&fault.to_string());
-    format!("exit with code {}: {}", fault.kind.exit_code(), harmless(&why))
+    let why = settings.respell_variables(&fault.to_string());
+    format!("exit with code {}: {}", fault.kind.exit_code(), escape_unprintable(&why))
 }
 
 /// For a forced recovery, compares this member's data with the backups. Returns text to append to
@@ -138,5 +137,7 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
 /// The message for a data directory that contains etcd's unconverted data. It is empty if that data
 /// is no longer there.
 pub(super) fn beside_etcd(settings: &Settings) -> String {
-    unconverted(&settings.member.data_dir).map(|found| found.to_string()).unwrap_or_default()
+    unconverted_etcd_data(&settings.member.data_dir)
+        .map(|found| found.to_string())
+        .unwrap_or_default()
 }

@@ -1,10 +1,10 @@
 //! Collects the facts from which `domain/src/cluster/start/` chooses the next step of a start: the
-//! state of the data directory (`Disk`), and what the settings ask for (`Wishes`). Nothing here
-//! writes, or needs the lock of the directory.
+//! state of the data directory (`Disk`), and what the settings ask for (`StartOptions`). Nothing
+//! here writes, or needs the lock of the directory.
 
 use metastore_domain::Fault;
-use metastore_domain::cluster::start::{Data, Disk, Pod, Rejoin, ToPromote, Wishes};
-use metastore_messages::data_dir::unconverted;
+use metastore_domain::cluster::start::{Data, Disk, Pod, Rejoin, StartOptions, ToPromote};
+use metastore_messages::data_dir::unconverted_etcd_data;
 use metastore_settings::{ClusterState, Settings, force_requires_data, omitted_peers};
 
 use crate::format1;
@@ -33,7 +33,7 @@ pub(super) fn read_disk(settings: &Settings) -> Disk {
         omits_peers: omitted_peers(settings).is_some(),
         // The guard is a file named `member`, which keeps etcd from starting on this directory.
         has_guard: has(Name::EtcdMember),
-        has_etcd_data: data == Data::None && unconverted(path).is_some(),
+        has_etcd_data: data == Data::None && unconverted_etcd_data(path).is_some(),
         is_duplicate: has(Name::Duplicate),
         // These two describe forced recoveries: the last one that was used, and a requested one.
         forced: force::highest_used_number(settings),
@@ -88,10 +88,10 @@ pub(super) fn classify_data(settings: &Settings) -> Result<(Data, Incarnation), 
 }
 
 /// `lists_others` says whether the list of initial members contains other members than this one.
-pub(super) fn wishes(settings: &Settings, lists_others: bool) -> Wishes {
+pub(super) fn start_options(settings: &Settings, lists_others: bool) -> StartOptions {
     let pod = settings.pod.as_ref();
     let promotes = settings.follow.promote.is_some();
-    Wishes {
+    StartOptions {
         force: settings.member.force_new_cluster,
         force_needs_data: force_requires_data(settings),
         only_joins: settings.member.initial_cluster_state == ClusterState::Existing || promotes,

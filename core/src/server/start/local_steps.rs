@@ -52,7 +52,7 @@ pub(super) fn perform(opening: &Opening, step: &StartStep, facts: &Facts) -> Res
         StartStep::MarkJoining => directory.record(Name::Joining).mark(),
         StartStep::NameMembers => name_restored_members(opening, facts),
         StartStep::Prepare => {
-            if !facts.known.has_tried_guard {
+            if !facts.progress.has_tried_guard {
                 directory.guard();
             }
             prepare(opening, facts.disk.is_damaged)
@@ -79,20 +79,20 @@ pub(super) fn perform(opening: &Opening, step: &StartStep, facts: &Facts) -> Res
 fn record_force_as_used(opening: &Opening, facts: &Facts) -> Result<(), Fault> {
     // The setting either causes a recovery, or lets restored data of etcd start although the
     // settings omit some of its former peers.
-    let had_effect = facts.known.has_forced || facts.disk.omits_peers;
+    let had_effect = facts.progress.has_forced || facts.disk.omits_peers;
     if !had_effect {
-        let name = opening.settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
+        let name = opening.settings.respell_variables("METASTORE_FORCE_NEW_CLUSTER");
         tracing::warn!(
             "{name} has no effect on an empty or a restored data directory, or at later starts: remove it"
         );
     }
-    opening.directory.record(Name::Forced).write_number(facts.wishes.force)
+    opening.directory.record(Name::Forced).write_number(facts.options.force)
 }
 
 /// Turns restored data into a new cluster.
 fn name_restored_members(opening: &Opening, facts: &Facts) -> Result<(), Fault> {
     if facts.disk.omits_peers {
-        let name = opening.settings.reworded("METASTORE_FORCE_NEW_CLUSTER");
+        let name = opening.settings.respell_variables("METASTORE_FORCE_NEW_CLUSTER");
         tracing::warn!(
             "{name} lets the restored data start without etcd's other members: remove it after this start"
         );

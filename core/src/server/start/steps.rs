@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::cluster::siblings::Replicas;
-use metastore_domain::cluster::start::{self, Data, Disk, Facts, Known, StartStep};
+use metastore_domain::cluster::start::{self, Data, Disk, Facts, StartProgress, StartStep};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::peer::Introduction;
 use tokio::time::{Instant, sleep};
@@ -38,7 +38,7 @@ pub(crate) struct Start {
     /// The settings, the data directory and the status, which all steps share.
     pub opening: Opening,
     /// What the earlier steps have done, and learned from other members.
-    known: Known,
+    progress: StartProgress,
     first_members: FirstMembers,
     /// The thread of the peer port, once the step `Listen` has started it.
     peers: Option<PeerThread>,
@@ -57,7 +57,7 @@ impl Start {
         Self {
             first_members: FirstMembers::of(&opening.settings),
             opening,
-            known: Known::default(),
+            progress: StartProgress::default(),
             peers: None,
             responses: Responses::default(),
             restore_attempts: Attempts::default(),
@@ -91,7 +91,7 @@ impl Start {
                 }
                 _ => self.perform(&step, &facts).await?,
             }
-            self.known.note(&step);
+            self.progress.note(&step);
             previous_facts = Some(facts);
         };
         let peers = self.peers.take().ok_or_else(|| Fault::system("the peer port is not open"))?;
@@ -99,12 +99,12 @@ impl Start {
     }
 
     /// Collects what decides the next step: the contents of the data directory, what the settings
-    /// ask for (the *wishes*), and what the earlier steps have learned.
+    /// ask for, and what the earlier steps have learned.
     async fn gather_facts(&self) -> Result<Facts, Fault> {
         let disk = self.opening.blocking(|it| Ok(facts::read_disk(&it.settings))).await?;
         let lists_others = self.first_members.members.len() > 1;
-        let wishes = facts::wishes(&self.opening.settings, lists_others);
-        Ok(Facts { disk, wishes, known: self.known.clone() })
+        let options = facts::start_options(&self.opening.settings, lists_others);
+        Ok(Facts { disk, options, progress: self.progress.clone() })
     }
 
     /// Performs one step. [`StartStep`] documents each of them.
@@ -120,7 +120,7 @@ impl Start {
             StartStep::Listen => self.listen(&facts.disk).await?,
             StartStep::AskForQuorum => {
                 let others_have_quorum = rejoin::others_have_quorum(opening).await;
-                self.known.others_have_quorum = Some(others_have_quorum);
+                self.progress.others_have_quorum = Some(others_have_quorum);
                 // Damaged data is set aside only if the other pods have a quorum.
                 self.must_keep_damaged_data = !others_have_quorum;
             }
@@ -129,7 +129,7 @@ impl Start {
                 let (incarnation, me) = self.introduce()?;
                 let (listed, responses) =
                     bootstrap::ask_listed(&self.first_members, &incarnation, &me).await;
-                self.known.listed = Some(listed);
+                self.progress.listed = Some(listed);
                 self.responses = responses;
             }
             StartStep::Agree(list) => self.responses.store_agreement(directory, list)?,
@@ -211,7 +211,7 @@ impl Start {
         let Some(pod) = &settings.pod else {
             let answers = restored::ask_others(&settings).await;
             // A host has no StatefulSet, so the number of replicas is only a placeholder.
-            self.known.siblings = Some((Replicas::Configured(0), answers));
+            self.progress.siblings = Some((Replicas::Configured(0), answers));
             return Ok(());
         };
         let replicas = discovery::replicas(pod, &self.opening.status);
@@ -220,7 +220,7 @@ impl Start {
             // This is called only so that the peer port reports that this pod has no data.
             self.introduce()?;
         }
-        self.known.siblings = Some((replicas, discovery::ask_siblings(pod).await));
+        self.progress.siblings = Some((replicas, discovery::ask_siblings(pod).await));
         Ok(())
     }
 
@@ -239,7 +239,7 @@ impl Start {
         };
         let mut why = format!("this member cannot join the cluster: {error}");
         if let Some(pod) = through_siblings
-            && let Some((replicas, _)) = &self.known.siblings
+            && let Some((replicas, _)) = &self.progress.siblings
         {
             why = discovery::prefix_replicas_cause(why, pod, replicas);
         }
@@ -271,7 +271,7 @@ impl Start {
     pub(crate) fn after_fault(&self, fault: Fault) -> Result<(), Fault> {
         let rejoin =
             |fault| rejoin::request_after_fault(fault, &self.opening, self.must_keep_damaged_data);
-        if !self.known.is_listening {
+        if !self.progress.is_listening {
             // This early in the start, the data may still be in an earlier release's format, so no
             // repair is attempted.
             return rejoin(fault);

@@ -28,7 +28,8 @@ pub(super) fn describe(
 ) -> Waiting {
     // The siblings are the other pods, or on a host the other listed members.
     let not_asked_yet = Siblings::new();
-    let siblings = facts.known.siblings.as_ref().map_or(&not_asked_yet, |(_, siblings)| siblings);
+    let siblings =
+        facts.progress.siblings.as_ref().map_or(&not_asked_yet, |(_, siblings)| siblings);
     match (wait, &settings.pod) {
         // These waits occur both on a host and in a pod.
         (Wait::Bootstrap(reason), pod) => responses.explain(reason, pod.is_some()).into(),
@@ -102,7 +103,7 @@ fn replicas_are_unknown(facts: &Facts, cause: &str) -> Waiting {
 fn no_cluster_yet(facts: &Facts, pod: &PodSettings) -> Waiting {
     let mut waiting = Waiting::this_pod_has_no_data("no other pod has a cluster yet");
     // The StatefulSet's number of replicas may be the cause, which the sentence then names first.
-    if let Some((replicas, _)) = &facts.known.siblings {
+    if let Some((replicas, _)) = &facts.progress.siblings {
         waiting.reason = prefix_replicas_cause(waiting.reason, pod, replicas);
     }
     waiting
@@ -132,7 +133,7 @@ fn first_member(settings: &Settings, facts: &Facts) -> String {
     if let Some(pod) = &settings.pod {
         return pod.name_of(0);
     }
-    let first = facts.known.listed.as_ref().and_then(|listed| listed.members.first());
+    let first = facts.progress.listed.as_ref().and_then(|listed| listed.members.first());
     first.map(|(name, _)| name.clone()).unwrap_or_default()
 }
 
@@ -142,7 +143,7 @@ fn pod_names(pod: &PodSettings, ordinals: &[u32]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use metastore_domain::cluster::start::Known;
+    use metastore_domain::cluster::start::StartProgress;
 
     use super::*;
     use crate::server::start::facts;
@@ -160,7 +161,11 @@ mod tests {
             metastore_settings::review(variables, metastore_settings::read_file).settings;
         let mut disk = facts::read_disk(&settings);
         disk.is_restored = is_restored;
-        let facts = Facts { disk, wishes: facts::wishes(&settings, true), known: Known::default() };
+        let facts = Facts {
+            disk,
+            options: facts::start_options(&settings, true),
+            progress: StartProgress::default(),
+        };
         describe(&settings, &facts, &Responses::default(), why)
     }
 

@@ -108,7 +108,7 @@ fn read_reason(record: &Record) -> Option<Rejoin> {
 
 #[cfg(test)]
 mod tests {
-    use metastore_messages::data_dir::foreign;
+    use metastore_messages::data_dir::why_foreign;
 
     use super::*;
     use crate::store::directory::Directory;
@@ -126,7 +126,7 @@ mod tests {
                 let parent = if at < moved { part.clone() } else { dir.path().to_owned() };
                 fs::write(parent.join(name), name).unwrap();
             }
-            assert_eq!(foreign(dir.path()).unwrap(), None);
+            assert_eq!(why_foreign(dir.path()).unwrap(), None);
             aside.set_aside().unwrap();
             assert!(present.iter().all(|name| aside.path().join(name).exists()), "{moved}");
             assert_eq!(aside.kept().unwrap().reason, Some(Rejoin::Damaged));

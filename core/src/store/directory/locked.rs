@@ -32,7 +32,9 @@ impl Directory {
     /// files, this fails without writing anything.
     pub fn take(path: &Path) -> Result<Self, Fault> {
         create_durably(path).map_err(|error| directory_fault(path, &error))?;
-        if let Some(foreign) = data_dir::foreign(path).map_err(|it| io_fault(path, "read", &it))? {
+        if let Some(foreign) =
+            data_dir::why_foreign(path).map_err(|it| io_fault(path, "read", &it))?
+        {
             return Err(Fault::corrupt(format!("{}: {foreign}", path.display())));
         }
         let lock_path = path.join(Name::Lock);

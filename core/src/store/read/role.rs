@@ -12,7 +12,7 @@ use crate::store::engine::Reads;
 use crate::store::{codec, role};
 
 /// Returns `None` if the cluster is not a standby.
-pub(in crate::store) fn role(reads: &dyn Reads) -> Result<Option<Standby>, Fault> {
+pub(in crate::store) fn standby(reads: &dyn Reads) -> Result<Option<Standby>, Fault> {
     read_row(reads, META_STANDBY, role::decode_standby)
 }
 
@@ -27,7 +27,7 @@ pub(in crate::store) fn hand_over(reads: &dyn Reads) -> Result<Option<HandOver>,
 /// Returns the revision to which a restore by `etcdutl` has raised the source, if any
 /// ([`Standby::source_bump`]). After a take-over, the value comes from the take-over's record.
 pub(in crate::store) fn source_bump(reads: &dyn Reads) -> Result<Option<i64>, Fault> {
-    match role(reads)? {
+    match standby(reads)? {
         Some(standby) => Ok(standby.source_bump),
         None => Ok(take_over(reads)?.and_then(|it| it.source_bump)),
     }

@@ -89,13 +89,15 @@ impl<'r> Rows<'r> {
             return Ok(Some(live));
         }
         match self.first_ended(key, before)? {
-            Some(Lifetime { made_at, ended_at }) if made_at < before => self.ended_by(ended_at),
+            Some(Lifetime { made_at, ended_at }) if made_at < before => {
+                self.version_ended_by(ended_at)
+            }
             _ => Ok(None),
         }
     }
 
     /// The version that the change at `at` ended.
-    pub fn ended_by(&self, at: Revision) -> Result<Option<Version>, Fault> {
+    pub fn version_ended_by(&self, at: Revision) -> Result<Option<Version>, Fault> {
         let key = encode_position(at);
         let Some(row) = self.reads.get(Column::Events, &key)? else {
             return Ok(None);
@@ -112,7 +114,9 @@ impl<'r> Rows<'r> {
         // The change at `at` itself has ended the previous version, so the search begins after it.
         let next_position = Revision::new(at.main, at.sub + 1);
         match self.first_ended(key, next_position)? {
-            Some(Lifetime { made_at, ended_at }) if made_at == at => self.ended_by(ended_at),
+            Some(Lifetime { made_at, ended_at }) if made_at == at => {
+                self.version_ended_by(ended_at)
+            }
             _ => Ok(None),
         }
     }

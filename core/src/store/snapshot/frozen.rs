@@ -17,7 +17,7 @@ use crate::store::engine::rocks_errors::fault;
 use crate::store::engine::rocks_options::for_reading;
 use crate::store::engine::{Reads, manifest};
 use crate::store::read::hash::{KvHash, hash_kv};
-use crate::store::read::role::role;
+use crate::store::read::role::standby;
 use crate::store::read::rows::Rows;
 use crate::store::read::users;
 use crate::store::state::StateRow;
@@ -56,7 +56,7 @@ pub fn flushed_revision(state_dir: &Path) -> Result<i64, Fault> {
 /// Whether the files in the directory `state_dir` belong to a standby, a live copy of another
 /// cluster. Log entries that the files do not include yet may have changed that role.
 pub fn was_standby(state_dir: &Path) -> Result<bool, Fault> {
-    Ok(role(&open_for_reading(state_dir)?)?.is_some())
+    Ok(standby(&open_for_reading(state_dir)?)?.is_some())
 }
 
 impl Frozen {

@@ -1,6 +1,6 @@
 //! Why a chain of certificates is refused.
 
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use rustls::CertificateError;
 
 /// The most characters of a name that a message shows. The limit is necessary because a stranger
@@ -30,5 +30,5 @@ impl Refusal {
 /// Quotes a name from a certificate, and shortens and sanitizes it so that it is safe to log.
 pub(super) fn quoted(name: &str) -> String {
     let shown: String = name.chars().take(SHOWN_MAX).collect();
-    format!("'{}{}'", harmless(&shown), if shown.len() < name.len() { "..." } else { "" })
+    format!("'{}{}'", escape_unprintable(&shown), if shown.len() < name.len() { "..." } else { "" })
 }

@@ -31,7 +31,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn whole(segment: SegmentName) -> Self {
+    pub(crate) fn of_whole_segment(segment: SegmentName) -> Self {
         Self { segment, last: segment.last, written_ms: 0 }
     }
 
@@ -368,7 +368,7 @@ mod tests {
             let mut sorter = Sorter::default();
             for number in (0..SEGMENTS).map(|place| place * step % SEGMENTS) {
                 let first_ms = 1_800_000_000_000 + i64::from(number) * 10_000;
-                sorter.add(Link::whole(SegmentName {
+                sorter.add(Link::of_whole_segment(SegmentName {
                     timeline: Id(1 << 32),
                     first: u64::from(number) * 5000 + 1,
                     last: u64::from(number + 1) * 5000,

@@ -52,7 +52,7 @@ fn segment(timeline: u64, first: u64, last: u64) -> SegmentName {
 
 fn listing(backups: Vec<BackupName>, segments: Vec<SegmentName>) -> Catalog {
     let mut sorter = Sorter::default();
-    segments.into_iter().for_each(|segment| sorter.add(Link::whole(segment)));
+    segments.into_iter().for_each(|segment| sorter.add(Link::of_whole_segment(segment)));
     Catalog::new(backups, sorter.finish())
 }
 

@@ -334,6 +334,6 @@ impl Archive {
 /// is recorded only if the times in the segment's name are uncertain.
 fn link_of(segment: SegmentName, modified_ms: i64) -> Link {
     let has_uncertain_times = segment.first_ms == 0;
-    let link = Link::whole(segment);
+    let link = Link::of_whole_segment(segment);
     if has_uncertain_times { Link { written_ms: modified_ms, ..link } } else { link }
 }

@@ -47,7 +47,7 @@ impl fmt::Display for Foreign {
 
 /// Returns the reason why core must not use `directory`, or `None` if core may use it. Fails if the
 /// directory does not exist, or if this user may not read it.
-pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
+pub fn why_foreign(directory: &Path) -> io::Result<Option<Foreign>> {
     // If core has initialised the directory, or has begun to, only the guard file is checked: a
     // `Change` means that a script has removed or replaced it.
     for own in [Name::Creating, Name::Identity] {
@@ -74,8 +74,8 @@ pub fn foreign(directory: &Path) -> io::Result<Option<Foreign>> {
 }
 
 /// Looks for the data of a member in a subdirectory, and for entries of other programs. Unlike
-/// [`foreign`], this does not object to etcd's data in `member`, or in a renamed `member` that is
-/// about to be converted.
+/// [`why_foreign`], this does not object to etcd's data in `member`, or in a renamed `member` that
+/// is about to be converted.
 pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
     let mut names = Vec::new();
     for entry in directory.read_dir()? {
@@ -104,7 +104,7 @@ pub fn foreign_entries(directory: &Path) -> io::Result<Option<Foreign>> {
 fn has_member_data(directory: &Path) -> bool {
     directory.join(Name::Identity).exists()
         || directory.join("member/snap").exists()
-        || unconverted(directory).is_some()
+        || unconverted_etcd_data(directory).is_some()
 }
 
 /// Finds an entry that has one of core's names, such as `checkpoint`, but belongs to another
@@ -168,7 +168,7 @@ pub fn renamed_member(directory: &Path) -> Option<PathBuf> {
 /// Returns the reason why a new cluster must not be bootstrapped here, if the directory contains a
 /// [`renamed_member`]: the restore of etcd's data has failed or was skipped, so the cluster would
 /// be empty. Joining an existing cluster is still allowed.
-pub fn unconverted(directory: &Path) -> Option<Foreign> {
+pub fn unconverted_etcd_data(directory: &Path) -> Option<Foreign> {
     let found = renamed_member(directory)?;
     let found = found.display();
     let directory = directory.display();

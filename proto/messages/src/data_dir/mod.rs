@@ -11,6 +11,6 @@ mod guard_advice;
 mod names;
 mod restored;
 
-pub use foreign::{Foreign, foreign, foreign_entries, renamed_member, unconverted};
+pub use foreign::{Foreign, foreign_entries, renamed_member, unconverted_etcd_data, why_foreign};
 pub use names::{Name, Scope};
 pub use restored::etcd_members;

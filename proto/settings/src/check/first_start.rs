@@ -219,7 +219,7 @@ fn empty_directory_error(settings: &Settings) -> Option<ConfigError> {
         let reason =
             "it makes a member with data leave its cluster, and the data directory is empty";
         Some(settings.finding(FORCE, reason, "mount the volume, or remove the setting"))
-    } else if is_alone && let Some(found) = data_dir::unconverted(&member.data_dir) {
+    } else if is_alone && let Some(found) = data_dir::unconverted_etcd_data(&member.data_dir) {
         Some(settings.finding(DATA_DIR, found.reason, found.remedy))
     } else if is_alone && member.initial_cluster_state == ClusterState::Existing {
         let reason = "the data directory is empty, and there is no other member to join";

@@ -2,7 +2,7 @@
 
 use super::list::each;
 use crate::finding::ConfigError;
-use crate::shown::harmless;
+use crate::shown::escape_unprintable;
 use crate::table::{Field, Fields};
 use crate::value::key::unescaped_key;
 use crate::value::parse::{self, Parsed, refusal};
@@ -107,7 +107,7 @@ fn check_prefix(name: &str) -> Parsed<()> {
         );
         return Err(refusal(format!("its prefix contains {letter:?}"), remedy));
     }
-    let has_invisible_character = harmless(name) != name;
+    let has_invisible_character = escape_unprintable(name) != name;
     if has_invisible_character {
         return Err(refusal("its prefix has an invisible character", r"write it as \xNN"));
     }

@@ -18,14 +18,14 @@ impl Settings {
         let variable_label = self.effective_of(&finding.variable).and_then(label);
         Finding {
             written_as: finding.written_as.or(variable_label),
-            reason: self.reworded(&finding.reason),
-            remedy: self.reworded(&finding.remedy),
+            reason: self.respell_variables(&finding.reason),
+            remedy: self.respell_variables(&finding.remedy),
             ..finding
         }
     }
 
     /// The text, with each variable of the table named as the operator wrote it or would write it.
-    pub fn reworded(&self, text: &str) -> String {
+    pub fn respell_variables(&self, text: &str) -> String {
         let mut reworded = String::new();
         let mut rest = text;
         while let Some(start) = rest.find(PREFIX) {

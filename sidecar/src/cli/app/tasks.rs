@@ -25,7 +25,7 @@ use crate::health::{Observation, Observer};
 use crate::kubernetes::pod::{PodState, PodWatch};
 use crate::kubernetes::scaling::{Reconciler, ScalingMetrics};
 use crate::metrics::{CoreMetrics, Metrics, ProcessMetrics};
-use crate::reload::core_settings::{CoreSettings, CoreSettingsMetrics, ForCore};
+use crate::reload::core_settings::{CoreSettings, CoreSettingsMetrics, CoreVariables};
 use crate::reload::{ReadEnvironment, ReloadMetrics, Reloader, Warnings};
 use crate::report::{LastHour, Sampler};
 use crate::server::guard::Guard;
@@ -239,7 +239,7 @@ impl Spawner {
 
     fn spawn_core_settings(
         &mut self,
-        wanted: &watch::Receiver<Option<ForCore>>,
+        wanted: &watch::Receiver<Option<CoreVariables>>,
     ) -> watch::Receiver<Findings> {
         let (publish, findings) = watch::channel(Arc::from([]));
         let socket = self.socket.clone();

@@ -22,7 +22,7 @@ use super::objects::{self, StatefulSet};
 use super::policy::{self, Pod, Report, RolloutStep, StatefulSetState, Wait};
 use super::reports;
 use crate::kubernetes::api::{APPS_GROUP, Api, ApiError, CORE_GROUP};
-use crate::kubernetes::stateful_set::{self, Knowledge};
+use crate::kubernetes::stateful_set::{self, ObservedStatefulSet};
 
 /// The pause between two rounds during a rollout.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -104,7 +104,7 @@ impl<T: PartialEq> Since<T> {
 impl Controller {
     /// Runs until dropped.
     pub(crate) async fn run(self) {
-        let stateful_set_updates = watch::Sender::<Knowledge>::default();
+        let stateful_set_updates = watch::Sender::<ObservedStatefulSet>::default();
         // The controller never forces a new watch.
         let never_notified = Notify::new();
         let following = stateful_set::follow(
@@ -116,7 +116,7 @@ impl Controller {
         tokio::join!(following, self.reconcile(stateful_set_updates.subscribe()));
     }
 
-    async fn reconcile(&self, mut stateful_set_updates: watch::Receiver<Knowledge>) {
+    async fn reconcile(&self, mut stateful_set_updates: watch::Receiver<ObservedStatefulSet>) {
         let mut history = History::default();
         let mut warn_at = None;
         loop {

@@ -13,11 +13,11 @@
 use metastore_messages::admin::{PodMember, ScaleResponse};
 use tokio::time::Instant;
 
-use crate::kubernetes::stateful_set::Knowledge;
+use crate::kubernetes::stateful_set::ObservedStatefulSet;
 
 /// Returns the member that this sidecar should remove now. The leader refuses the removal if it
 /// would cost the quorum.
-pub(super) fn removal(known: &Knowledge, core: &ScaleResponse) -> Option<PodMember> {
+pub(super) fn removal(known: &ObservedStatefulSet, core: &ScaleResponse) -> Option<PodMember> {
     // A pod that may leave acts on the last known number of replicas, even if the Kubernetes API no
     // longer answers. Any other pod requires a current number.
     let reading = if core.may_leave { known.last } else { known.current() };
@@ -38,7 +38,7 @@ pub(super) fn removal(known: &Knowledge, core: &ScaleResponse) -> Option<PodMemb
 /// may be the result of a scale-down that the sidecar has not seen yet. The pod also waits for
 /// connected pods that are scaled away, because their removal may need its vote.
 pub(super) fn may_stop(
-    known: &Knowledge,
+    known: &ObservedStatefulSet,
     ordinal: u32,
     members: &[PodMember],
     stopping_since: Option<Instant>,
@@ -62,7 +62,7 @@ pub(super) fn may_stop(
 /// Equal hashes count only if the StatefulSet was read after `stopping_since`, because its
 /// controller deletes a pod before it records the new hash.
 pub(super) fn is_outdated(
-    known: &Knowledge,
+    known: &ObservedStatefulSet,
     own_template_hash: Option<&String>,
     stopping_since: Option<Instant>,
 ) -> Option<bool> {
@@ -77,7 +77,7 @@ pub(super) fn is_outdated(
 }
 
 /// Advice if the cluster has no leader because too many of its pods are scaled away.
-pub(super) fn lost_by_scaling(known: &Knowledge, core: &ScaleResponse) -> Option<String> {
+pub(super) fn lost_by_scaling(known: &ObservedStatefulSet, core: &ScaleResponse) -> Option<String> {
     let replicas = known.current()?.replicas;
     let remaining = core.members.iter().filter(|member| member.ordinal < replicas).count();
     let former_replicas = core.members.iter().map(|member| member.ordinal + 1).max()?;
@@ -99,13 +99,13 @@ mod tests {
     use crate::kubernetes::api::timed_out;
     use crate::kubernetes::stateful_set::Reading;
 
-    fn known(replicas: u32) -> Knowledge {
+    fn known(replicas: u32) -> ObservedStatefulSet {
         let reading = Reading { replicas, read_began_at: Instant::now() };
-        Knowledge { last: Some(reading), revision: Some("new".to_owned()), error: None }
+        ObservedStatefulSet { last: Some(reading), revision: Some("new".to_owned()), error: None }
     }
 
-    fn outdated(replicas: u32) -> Knowledge {
-        Knowledge { error: Some(timed_out()), ..known(replicas) }
+    fn outdated(replicas: u32) -> ObservedStatefulSet {
+        ObservedStatefulSet { error: Some(timed_out()), ..known(replicas) }
     }
 
     /// Five members as the pod `own` sees them.
@@ -134,7 +134,7 @@ mod tests {
             ("a pod leaves", known(3), leaving(3, &[]), Some(3)),
             ("a pod leaves while the API is away", outdated(3), leaving(3, &[]), Some(3)),
             ("a dead one goes before it", known(1), leaving(3, &[2]), Some(2)),
-            ("nothing is known", Knowledge::default(), leaving(4, &[]), None),
+            ("nothing is known", ObservedStatefulSet::default(), leaving(4, &[]), None),
         ] {
             assert_eq!(removal(&known, &core).map(|it| it.ordinal), expected, "{case}");
         }

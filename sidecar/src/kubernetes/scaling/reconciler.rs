@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::policy;
 use crate::admin::client::{CoreError, SocketCore};
 use crate::kubernetes::api::Api;
-use crate::kubernetes::stateful_set::{self, Knowledge, Reading};
+use crate::kubernetes::stateful_set::{self, ObservedStatefulSet, Reading};
 use crate::metrics::families::gauge;
 
 /// The longest pause between two calls to core. It is short, because a stopping core waits for the
@@ -36,7 +36,7 @@ pub struct Reconciler {
 #[derive(Default)]
 struct Shared {
     /// What is known of the StatefulSet.
-    known: watch::Sender<Knowledge>,
+    known: watch::Sender<ObservedStatefulSet>,
     /// Requests a fresh read of the StatefulSet.
     refresh: Notify,
     /// Core's newest response; `None` while it does not answer.
@@ -66,7 +66,10 @@ impl Reconciler {
         );
         loop {
             let reading = Reading { replicas, read_began_at: Instant::now() };
-            shared.known.send_replace(Knowledge { last: Some(reading), ..Knowledge::default() });
+            shared.known.send_replace(ObservedStatefulSet {
+                last: Some(reading),
+                ..ObservedStatefulSet::default()
+            });
             shared.refresh.notified().await;
         }
     }
@@ -75,7 +78,7 @@ impl Reconciler {
     async fn exchange_with_core(&self, shared: &Shared) {
         let mut changes = shared.known.subscribe();
         let mut stopping_since = None;
-        let mut logged = Knowledge::default();
+        let mut logged = ObservedStatefulSet::default();
         let pod_template_revision = stateful_set::own_revision();
         loop {
             let known = changes.borrow_and_update().clone();
@@ -112,7 +115,7 @@ impl Reconciler {
         }
     }
 
-    fn publish_status(&self, known: &Knowledge, response: Option<&ScaleResponse>) {
+    fn publish_status(&self, known: &ObservedStatefulSet, response: Option<&ScaleResponse>) {
         self.metrics.set(known);
         let api_warning = known
             .error
@@ -156,15 +159,15 @@ impl Reconciler {
 
 /// Returns `ScaleRequest::unknown_because`. It is always sent, but has a meaning only if the
 /// request contains no number of replicas.
-fn why_replicas_are_unknown(known: &Knowledge) -> String {
+fn why_replicas_are_unknown(known: &ObservedStatefulSet) -> String {
     match &known.error {
         Some(error) => error.to_string(),
         None => "the sidecar has not read the StatefulSet yet".to_owned(),
     }
 }
 
-fn log_change(before: &Knowledge, now: &Knowledge) {
-    let replicas = |known: &Knowledge| known.current().map(|reading| reading.replicas);
+fn log_change(before: &ObservedStatefulSet, now: &ObservedStatefulSet) {
+    let replicas = |known: &ObservedStatefulSet| known.current().map(|reading| reading.replicas);
     match (&now.error, replicas(now)) {
         (Some(error), _) if before.error.is_none() => warn!("{error}"),
         (None, Some(count)) if replicas(before) != Some(count) => {
@@ -197,7 +200,7 @@ impl ScalingMetrics {
         [Box::new(self.replicas.clone()), Box::new(self.is_up.clone())]
     }
 
-    fn set(&self, known: &Knowledge) {
+    fn set(&self, known: &ObservedStatefulSet) {
         self.replicas.set(known.current().map_or(0, |it| it.replicas).into());
         self.is_up.set(u8::from(known.current().is_some()).into());
     }

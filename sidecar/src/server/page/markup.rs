@@ -1,7 +1,7 @@
 //! Builds HTML safely. Only `&'static str` values are written as markup, and all other text is
 //! escaped.
 
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 
 #[derive(Default)]
 pub(super) struct Markup(String);
@@ -16,7 +16,7 @@ impl Markup {
     /// Appends escaped text. Invisible characters, such as those that change the direction of
     /// writing, become escape sequences like `\u{202e}`.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
-        for letter in harmless(text).chars() {
+        for letter in escape_unprintable(text).chars() {
             match letter {
                 '&' => self.0.push_str("&amp;"),
                 '<' => self.0.push_str("&lt;"),

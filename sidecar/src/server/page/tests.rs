@@ -4,7 +4,7 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http_body_util::BodyExt;
-use metastore_settings::harmless_json;
+use metastore_settings::escape_unprintable_in_json;
 use sha2::{Digest, Sha256};
 use tower::ServiceExt;
 
@@ -146,7 +146,7 @@ async fn a_report_as_json_has_the_true_values_and_steers_no_terminal() {
     let response = router(hostile().state(), &Guard::default()).oneshot(request).await.unwrap();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     let body = std::str::from_utf8(&body).unwrap();
-    assert_eq!(harmless_json(body), body);
+    assert_eq!(escape_unprintable_in_json(body), body);
     assert!(body.contains("\\u001b[31m\\n\\u007f\\u009b2J\\u202e"), "{body}");
     assert_eq!(serde_json::from_str::<Report>(body).unwrap().member.unwrap().name, name);
 }

@@ -14,7 +14,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, VARY};
 use axum::response::{IntoResponse, Response};
 use http_body::{Frame, SizeHint};
 use metastore_messages::web;
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use serde::Serialize;
 
 use super::parameters::Parameters;
@@ -68,7 +68,9 @@ fn list(checks: &[&Check]) -> String {
     for Check { name, status, .. } in checks {
         match status {
             Status::Ok => writeln!(list, "[+]{name} ok"),
-            Status::Failed(reason) => writeln!(list, "[-]{name} failed: {}", harmless(reason)),
+            Status::Failed(reason) => {
+                writeln!(list, "[-]{name} failed: {}", escape_unprintable(reason))
+            }
             Status::Unknown => writeln!(list, "[?]{name} unknown"),
         }
         .expect("writing to a string cannot fail");

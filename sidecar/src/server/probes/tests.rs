@@ -5,7 +5,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
 use metastore_messages::admin::{AlarmKind, Memory, ObserveResponse, Phase, RaisedAlarm};
-use metastore_settings::harmless_json;
+use metastore_settings::escape_unprintable_in_json;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -185,7 +185,7 @@ async fn no_text_of_core_steers_a_terminal_or_forges_a_check() {
     assert!(!body.contains(|letter: char| letter.is_control() && letter != '\n'), "{body:?}");
     for path in ["/readyz?format=json", "/health", "/version"] {
         let (_, body) = get(state(Some(response.clone())), path).await;
-        assert_eq!(harmless_json(&body), body, "{path}");
+        assert_eq!(escape_unprintable_in_json(&body), body, "{path}");
     }
     let (_, body) = json(state(Some(response)), "/readyz?format=json").await;
     let reason = "stopped by a fault: disk\n[+]serving ok\u{1b}[2J\u{9b}\u{202e}";

@@ -151,7 +151,7 @@ impl Cluster {
     /// Where reads may be answered at once, they show everything that was acknowledged.
     fn read(&mut self, slot: usize) -> Verdict {
         let Some(member) = &self.nodes[slot].member else { return Ok(()) };
-        if member.status.reads_are_linear() {
+        if member.status.has_all_acknowledged_writes() {
             reads::check_fresh(member.status.visible_revision(), self.newest)?;
         }
         Ok(())

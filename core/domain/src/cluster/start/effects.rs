@@ -1,17 +1,17 @@
 //! How each step of a member's start changes the facts from which the next step is chosen.
 //!
 //! The [`Facts`] include the contents of the data directory ([`Disk`]), and what this process has
-//! done and learned ([`Known`]). Most flags of [`Disk`] stand for a marker file. `facts.rs`
+//! done and learned ([`StartProgress`]). Most flags of [`Disk`] stand for a marker file. `facts.rs`
 //! describes each fact, and `step.rs` each step.
 //!
-//! A real start reads the disk again after each step, so it needs only [`Known::note`]. The test
-//! that visits all states and `validate --explain` perform no steps, so they use [`Facts::assume`],
-//! which also predicts the changes on the disk.
+//! A real start reads the disk again after each step, so it needs only [`StartProgress::note`]. The
+//! test that visits all states and `validate --explain` perform no steps, so they use
+//! [`Facts::assume`], which also predicts the changes on the disk.
 
-use super::facts::{Data, Disk, Facts, Known, RecoveryRequest, Rejoin, ToPromote};
+use super::facts::{Data, Disk, Facts, RecoveryRequest, Rejoin, StartProgress, ToPromote};
 use super::step::StartStep;
 
-impl Known {
+impl StartProgress {
     /// Records that `step` was performed. For a step that asks other members, the caller stores the
     /// responses.
     pub fn note(&mut self, step: &StartStep) {
@@ -54,7 +54,7 @@ impl Known {
 impl Facts {
     /// Changes the facts as the step does if it succeeds.
     pub fn assume(&mut self, step: &StartStep) {
-        self.known.note(step);
+        self.progress.note(step);
         let disk = &mut self.disk;
         match step {
             // Steps that give up the data, or decide to keep it. `rejoin` is the request to move
@@ -72,7 +72,7 @@ impl Facts {
             StartStep::DiscardRestore => disk.is_restoring = false,
 
             // Steps that use up a request for a forced recovery, so that it works only once.
-            StartStep::RecordForce => disk.forced = self.wishes.force,
+            StartStep::RecordForce => disk.forced = self.options.force,
             StartStep::RecordRecovery | StartStep::DropRequest => {
                 disk.request = RecoveryRequest::None;
             }
@@ -109,7 +109,7 @@ impl Facts {
             StartStep::Migrate => disk.data = Data::Member,
             StartStep::Guard => disk.has_guard = true,
             // A pod that has its data no longer needs the marker `JOINING`.
-            StartStep::Prepare if self.wishes.pod.is_some() => disk.is_joining = false,
+            StartStep::Prepare if self.options.pod.is_some() => disk.is_joining = false,
 
             // The other steps change none of the facts about the disk.
             _ => {}

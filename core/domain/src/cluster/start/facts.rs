@@ -13,17 +13,17 @@ pub struct Facts {
     /// The contents of the data directory.
     pub disk: Disk,
     /// What the settings ask of this start.
-    pub wishes: Wishes,
+    pub options: StartOptions,
     /// What this process has done and learned so far.
-    pub known: Known,
+    pub progress: StartProgress,
 }
 
 impl Facts {
     /// Whether this start must perform a forced recovery. That requires data that has served, and
     /// either an unused request in the settings or a fresh request in `RECOVER`.
     pub fn is_forcing(&self) -> bool {
-        let Self { disk, wishes, .. } = self;
-        let is_requested_by_settings = wishes.has_unused_force_number(disk);
+        let Self { disk, options, .. } = self;
+        let is_requested_by_settings = options.has_unused_force_number(disk);
         let is_requested_by_pod = disk.request == RecoveryRequest::Fresh;
         disk.has_served() && (is_requested_by_settings || is_requested_by_pod)
     }
@@ -145,7 +145,7 @@ impl Rejoin {
 
 /// What the settings ask of a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Wishes {
+pub struct StartOptions {
     /// The number of the requested forced recovery, or 0 if none is requested. It takes effect only
     /// if it is higher than [`Disk::forced`], so each number works once.
     pub force: u32,
@@ -162,7 +162,7 @@ pub struct Wishes {
     pub pod: Option<Pod>,
 }
 
-impl Wishes {
+impl StartOptions {
     /// Whether the settings request a forced recovery with a number that `disk` has not recorded as
     /// used.
     pub(super) fn has_unused_force_number(&self, disk: &Disk) -> bool {
@@ -182,7 +182,7 @@ pub struct Pod {
 
 /// What this process has done, and what it has learned from other members. It is lost in a crash.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Known {
+pub struct StartProgress {
     /// It has tried to create the guard file ([`Disk::has_guard`]).
     pub has_tried_guard: bool,
     /// It has opened the peer port, if it needs one.

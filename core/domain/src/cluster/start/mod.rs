@@ -15,7 +15,7 @@ mod step;
 mod walk_tests;
 
 pub use facts::{
-    Data, Disk, Facts, Known, Listed, Pod, RecoveryRequest, Rejoin, ToPromote, Wishes,
+    Data, Disk, Facts, Listed, Pod, RecoveryRequest, Rejoin, StartOptions, StartProgress, ToPromote,
 };
 pub use rules::next;
 pub use step::{Refusal, StartStep, Wait};

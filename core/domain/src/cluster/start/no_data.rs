@@ -16,12 +16,12 @@ const JOIN_LISTED: StartStep = StartStep::Join(Vec::new());
 
 /// The next step of a member that has no data.
 pub(super) fn without_data(facts: &Facts) -> StartStep {
-    let step = match facts.wishes.pod {
+    let step = match facts.options.pod {
         // An earlier step has moved a standby's data aside, in order to promote it.
         Some(_) if data_to_promote(facts) == ToPromote::Aside => StartStep::Promote,
         Some(pod) => as_pod(facts, pod),
         // An agreement from an earlier start names other members, even if the settings do not.
-        None if facts.wishes.lists_others || facts.disk.has_agreed_names => with_listed(facts),
+        None if facts.options.lists_others || facts.disk.has_agreed_names => with_listed(facts),
         None => alone(facts),
     };
     match step {
@@ -34,12 +34,12 @@ pub(super) fn without_data(facts: &Facts) -> StartStep {
 }
 
 /// The next step of a member that has no data and no other members to ask.
-fn alone(Facts { disk, wishes, .. }: &Facts) -> StartStep {
+fn alone(Facts { disk, options, .. }: &Facts) -> StartStep {
     if disk.has_etcd_data {
         StartStep::Refuse(Refusal::BesideEtcd)
-    } else if wishes.only_joins {
+    } else if options.only_joins {
         StartStep::Refuse(Refusal::OnlyJoins)
-    } else if wishes.follows {
+    } else if options.follows {
         StartStep::Copy
     } else {
         CREATE_ALONE
@@ -47,8 +47,8 @@ fn alone(Facts { disk, wishes, .. }: &Facts) -> StartStep {
 }
 
 /// The next step of a member without data that joins, or bootstraps with, the listed members.
-fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
-    let Some(Listed { own, members }) = &known.listed else { return StartStep::AskListed };
+fn with_listed(Facts { disk, options, progress }: &Facts) -> StartStep {
+    let Some(Listed { own, members }) = &progress.listed else { return StartStep::AskListed };
     let step = match bootstrap::next(*own, members) {
         BootstrapStep::Wait(reason) => return StartStep::Wait(Wait::Bootstrap(reason)),
         BootstrapStep::Join => return JOIN_LISTED,
@@ -65,12 +65,12 @@ fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
     // The step would lead to a new, empty cluster, which the directory or the settings may forbid.
     if disk.has_etcd_data {
         StartStep::Wait(Wait::BesideEtcd)
-    } else if wishes.only_joins {
+    } else if options.only_joins {
         StartStep::Wait(Wait::OnlyJoins)
-    } else if wishes.follows {
+    } else if options.follows {
         // A new standby is not bootstrapped: its first member copies the source, and the others
         // wait to join that member.
-        let is_first_host = *own == 0 && wishes.pod.is_none();
+        let is_first_host = *own == 0 && options.pod.is_none();
         if is_first_host { StartStep::Copy } else { StartStep::Wait(Wait::Copy) }
     } else {
         step
@@ -79,10 +79,10 @@ fn with_listed(Facts { disk, wishes, known }: &Facts) -> StartStep {
 
 /// The next step of a pod that has no data.
 fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
-    let Facts { disk, wishes, known } = facts;
-    let Some((replicas, others)) = &known.siblings else { return StartStep::AskSiblings };
+    let Facts { disk, options, progress } = facts;
+    let Some((replicas, others)) = &progress.siblings else { return StartStep::AskSiblings };
     // A standby's first copy of its source is a restore too.
-    let begins_with_restore = pod.restores || wishes.follows;
+    let begins_with_restore = pod.restores || options.follows;
     let discovery = if begins_with_restore {
         siblings::next_to_restore(pod.ordinal, &disk.agreed, replicas, others)
     } else {
@@ -107,7 +107,7 @@ fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
         DiscoveryStep::WaitForRestore if pod.restores => StartStep::Wait(Wait::Restore),
         // Without `pod.restores`, the data to restore is a standby's first copy of its source. Pod
         // 0 makes that copy, as a single member would.
-        DiscoveryStep::Restore | DiscoveryStep::WaitForRestore if wishes.only_joins => {
+        DiscoveryStep::Restore | DiscoveryStep::WaitForRestore if options.only_joins => {
             StartStep::Wait(Wait::OnlyJoins)
         }
         DiscoveryStep::Restore => alone(facts),
@@ -120,7 +120,7 @@ fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
 }
 
 /// Where the data to promote is. Only pod 0 promotes, and only if its settings ask for that.
-pub(super) fn data_to_promote(Facts { disk, wishes, .. }: &Facts) -> ToPromote {
-    let promotes = matches!(wishes.pod, Some(Pod { ordinal: 0, promotes: true, .. }));
+pub(super) fn data_to_promote(Facts { disk, options, .. }: &Facts) -> ToPromote {
+    let promotes = matches!(options.pod, Some(Pod { ordinal: 0, promotes: true, .. }));
     if promotes { disk.to_promote } else { ToPromote::Nowhere }
 }

@@ -1,16 +1,16 @@
 //! The rules that choose the next step of a starting member. The first rule that applies gives the
 //! step. The caller performs it, reads the facts again, and asks for the next one.
 //!
-//! The facts have three parts: `disk` is the contents of the data directory, `wishes` is what the
-//! settings ask for, and `known` is what this process has done or learned. A member runs either as
-//! a *pod* of a StatefulSet or on a *host*. Its *siblings* are the other pods, or the other members
-//! that its settings list. Names in capitals are marker files in the data directory.
+//! The facts have three parts: `disk` is the contents of the data directory, `options` is what the
+//! settings ask for, and `progress` is what this process has done or learned. A member runs either
+//! as a *pod* of a StatefulSet or on a *host*. Its *siblings* are the other pods, or the other
+//! members that its settings list. Names in capitals are marker files in the data directory.
 //!
 //! A *forced recovery* makes this member the only member of its cluster. It is requested in one of
 //! two ways. The settings request it with a number, which is recorded so that it takes effect only
 //! once. A pod requests it with the file `RECOVER` (`disk.request`), and then restarts itself.
 //!
-//! A *standby* is a live copy of another cluster (`wishes.follows`), and *promoting* it restores
+//! A *standby* is a live copy of another cluster (`options.follows`), and *promoting* it restores
 //! its data as a new cluster.
 //!
 //! `no_data.rs` decides how a member without data obtains some.
@@ -57,8 +57,8 @@ pub(super) fn next_by(rules: &[(&str, Rule)], facts: &Facts) -> StartStep {
 
 /// Moves a pod's data into a subdirectory if `REJOIN` requests that, so that the pod can join
 /// again. Damaged data is kept if the other pods have no quorum without it.
-fn set_aside(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
-    let is_pod = wishes.pod.is_some();
+fn set_aside(Facts { disk, options, progress }: &Facts) -> Option<StartStep> {
+    let is_pod = options.pod.is_some();
     if !is_pod {
         return None;
     }
@@ -67,7 +67,7 @@ fn set_aside(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
         return Some(StartStep::SetAside(disk.rejoin));
     }
     let reason = disk.rejoin?;
-    Some(match (reason, known.others_have_quorum) {
+    Some(match (reason, progress.others_have_quorum) {
         (Rejoin::Damaged, None) => StartStep::AskForQuorum,
         (Rejoin::Damaged, Some(false)) => StartStep::KeepDamaged,
         _ => StartStep::SetAside(Some(reason)),
@@ -90,21 +90,21 @@ fn make_readable(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 /// Creates the file that keeps etcd from starting on this directory. The file is created only once
 /// there is data, so that a downgrade stays possible: release 0.1.0 build 2 refuses a directory
 /// that contains an unknown file and no data.
-fn guard_against_etcd(Facts { disk, known, .. }: &Facts) -> Option<StartStep> {
+fn guard_against_etcd(Facts { disk, progress, .. }: &Facts) -> Option<StartStep> {
     let is_due = disk.data == Data::Member && !disk.has_guard;
-    (is_due && !known.has_tried_guard).then_some(StartStep::Guard)
+    (is_due && !progress.has_tried_guard).then_some(StartStep::Guard)
 }
 
-fn open_peer_port(Facts { known, .. }: &Facts) -> Option<StartStep> {
-    (!known.is_listening).then_some(StartStep::Listen)
+fn open_peer_port(Facts { progress, .. }: &Facts) -> Option<StartStep> {
+    (!progress.is_listening).then_some(StartStep::Listen)
 }
 
 /// Discards an interrupted restore if the settings will repeat it, and otherwise refuses to start.
-fn settle_unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
+fn settle_unfinished_restore(Facts { disk, options, .. }: &Facts) -> Option<StartStep> {
     if !disk.is_restoring || disk.data == Data::Member {
         return None;
     }
-    let will_repeat = wishes.follows || wishes.pod.is_some_and(|it| it.restores || it.promotes);
+    let will_repeat = options.follows || options.pod.is_some_and(|it| it.restores || it.promotes);
     if will_repeat {
         Some(StartStep::DiscardRestore)
     } else {
@@ -115,13 +115,13 @@ fn settle_unfinished_restore(Facts { disk, wishes, .. }: &Facts) -> Option<Start
 /// Refuses or uses up a request for a forced recovery if there is no data to recover. A request is
 /// meant for the data that a start finds. It must not apply to the cluster that this start creates
 /// or joins, neither now nor at a later start.
-fn reject_force_without_data(Facts { disk, wishes, .. }: &Facts) -> Option<StartStep> {
+fn reject_force_without_data(Facts { disk, options, .. }: &Facts) -> Option<StartStep> {
     if disk.has_served() {
         None
-    } else if wishes.force_needs_data && disk.data != Data::Member {
+    } else if options.force_needs_data && disk.data != Data::Member {
         // These settings ask for a refusal, instead of ignoring the request.
         Some(StartStep::Refuse(Refusal::ForceWithoutData))
-    } else if wishes.has_unused_force_number(disk) {
+    } else if options.has_unused_force_number(disk) {
         Some(StartStep::RecordForce)
     } else {
         (disk.request != RecoveryRequest::None).then_some(StartStep::DropRequest)
@@ -131,7 +131,7 @@ fn reject_force_without_data(Facts { disk, wishes, .. }: &Facts) -> Option<Start
 /// Turns restored data into a new cluster by naming its members, but only once no other member can
 /// have data. Otherwise several restored directories would become several clusters behind one list
 /// of endpoints.
-fn complete_restore(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
+fn complete_restore(Facts { disk, options, progress }: &Facts) -> Option<StartStep> {
     if disk.data != Data::Member || !disk.is_restored {
         return None;
     }
@@ -139,16 +139,16 @@ fn complete_restore(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> 
     // member's peers. Any request for a forced recovery overrides this refusal. The request is not
     // compared with `disk.forced`, because `reject_force_without_data` has already recorded it
     // there.
-    let requests_force = wishes.force != 0;
+    let requests_force = options.force != 0;
     if disk.omits_peers && !requests_force {
         return Some(StartStep::Refuse(Refusal::OmitsPeers));
     }
-    let is_alone = wishes.pod.is_none() && !wishes.lists_others;
+    let is_alone = options.pod.is_none() && !options.lists_others;
     if is_alone {
         return Some(StartStep::NameMembers);
     }
-    let Some((replicas, others)) = &known.siblings else { return Some(StartStep::AskSiblings) };
-    Some(match wishes.pod {
+    let Some((replicas, others)) = &progress.siblings else { return Some(StartStep::AskSiblings) };
+    Some(match options.pod {
         Some(pod) => restored_as_pod(pod, replicas, others),
         None => restored_on_host(others),
     })
@@ -180,7 +180,7 @@ fn restored_as_pod(pod: Pod, replicas: &Replicas, others: &Siblings) -> StartSte
 /// Refuses to start if another process has run with this member's id. A forced recovery is allowed,
 /// because it makes this directory the only member.
 fn refuse_duplicate(facts: &Facts) -> Option<StartStep> {
-    let is_allowed = facts.is_forcing() || facts.known.has_forced;
+    let is_allowed = facts.is_forcing() || facts.progress.has_forced;
     (facts.disk.is_duplicate && !is_allowed).then_some(StartStep::Refuse(Refusal::Duplicate))
 }
 
@@ -189,7 +189,7 @@ fn refuse_duplicate(facts: &Facts) -> Option<StartStep> {
 /// until no rule applies.
 fn find_cluster(facts: &Facts) -> Option<StartStep> {
     if facts.disk.data == Data::Member {
-        let is_due = facts.wishes.pod.is_some() && !facts.known.has_checked_cluster;
+        let is_due = facts.options.pod.is_some() && !facts.progress.has_checked_cluster;
         return is_due.then_some(StartStep::CheckCluster);
     }
     match without_data(facts) {
@@ -200,21 +200,21 @@ fn find_cluster(facts: &Facts) -> Option<StartStep> {
 
 /// Fetches a snapshot from another member if the data differs from the majority's or is damaged.
 fn fetch_snapshot(facts: &Facts) -> Option<StartStep> {
-    let Facts { disk, known, .. } = facts;
+    let Facts { disk, progress, .. } = facts;
     // In a forced recovery, there is no other member to fetch a snapshot from.
-    if disk.data != Data::Member || disk.has_snapshot || facts.is_forcing() || known.has_forced {
+    if disk.data != Data::Member || disk.has_snapshot || facts.is_forcing() || progress.has_forced {
         None
     } else if disk.differs {
         Some(StartStep::Replace)
     } else {
-        (disk.is_damaged && !known.has_tried_repair).then_some(StartStep::Repair)
+        (disk.is_damaged && !progress.has_tried_repair).then_some(StartStep::Repair)
     }
 }
 
 /// Measures the disk and deletes temporary files. This runs once, and again after a promotion has
 /// begun.
-fn prepare_disk(Facts { known, .. }: &Facts) -> Option<StartStep> {
-    (!known.is_prepared).then_some(StartStep::Prepare)
+fn prepare_disk(Facts { progress, .. }: &Facts) -> Option<StartStep> {
+    (!progress.is_prepared).then_some(StartStep::Prepare)
 }
 
 /// Installs a received snapshot. This precedes a forced recovery, because the snapshot would bring
@@ -225,7 +225,7 @@ fn install_snapshot(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 
 /// Performs a requested forced recovery, once in each start.
 fn force_recovery(facts: &Facts) -> Option<StartStep> {
-    (facts.is_forcing() && !facts.known.has_forced).then_some(StartStep::Force)
+    (facts.is_forcing() && !facts.progress.has_forced).then_some(StartStep::Force)
 }
 
 /// Deletes the markers of different, damaged or duplicate data. This follows a forced recovery,
@@ -237,12 +237,12 @@ fn clear_markers(Facts { disk, .. }: &Facts) -> Option<StartStep> {
 /// Records a request for a forced recovery as used, or drops a request that was not acted on. This
 /// follows the recovery, so that a crash repeats the recovery. It precedes serving, so that no
 /// later start repeats it.
-fn settle_force_request(Facts { disk, wishes, known }: &Facts) -> Option<StartStep> {
-    if wishes.has_unused_force_number(disk) {
+fn settle_force_request(Facts { disk, options, progress }: &Facts) -> Option<StartStep> {
+    if options.has_unused_force_number(disk) {
         Some(StartStep::RecordForce)
     } else if disk.request == RecoveryRequest::None {
         None
-    } else if known.has_forced {
+    } else if progress.has_forced {
         // The pod's request in `RECOVER` has been carried out.
         Some(StartStep::RecordRecovery)
     } else {

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::io::{Write, stderr};
 
 use super::facts::{
-    Data, Disk, Facts, Known, Listed, Pod, RecoveryRequest, Rejoin, ToPromote, Wishes,
+    Data, Disk, Facts, Listed, Pod, RecoveryRequest, Rejoin, StartOptions, StartProgress, ToPromote,
 };
 use super::rules::{RULES, Rule, next_by};
 use super::step::StartStep;
@@ -38,8 +38,8 @@ struct World {
 #[derive(Clone)]
 struct Run {
     world: World,
-    wishes: Wishes,
-    known: Known,
+    options: StartOptions,
+    progress: StartProgress,
     /// Whether the other member has data, if it has answered that.
     other_has_data: Option<bool>,
     /// The data was there, and the number was new, when the process began.
@@ -54,17 +54,17 @@ fn is_empty(data: Data) -> bool {
 
 /// The rule that the step breaks.
 fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
-    let Run { world, wishes, .. } = run;
+    let Run { world, options, .. } = run;
     let disk = &run.world.disk;
     let require = |holds: bool, rule| if holds { Ok(()) } else { Err(rule) };
-    let has_others = wishes.lists_others || wishes.pod.is_some();
+    let has_others = options.lists_others || options.pod.is_some();
     let is_partner = run.other_has_data.is_some() && !disk.agreed.is_empty();
     require(run.steps < STEPS_MAX, "the start does not end")?;
     match step {
-        StartStep::Create(_) if wishes.follows && run.other_has_data != Some(true) => {
+        StartStep::Create(_) if options.follows && run.other_has_data != Some(true) => {
             Err("a standby begins empty")
         }
-        StartStep::Copy if !wishes.follows => Err("there is no source"),
+        StartStep::Copy if !options.follows => Err("there is no source"),
         StartStep::BeginPromotion => require(
             !world.is_wrong && !world.is_copy && !disk.has_snapshot,
             "wrong data is promoted",
@@ -75,21 +75,21 @@ fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
                 || disk.is_restoring
                 || disk.is_setting_aside
                 || has_others && run.other_has_data != Some(false) && !is_partner
-                || wishes.pod.is_some() && disk.is_joining;
+                || options.pod.is_some() && disk.is_joining;
             let hides =
-                (disk.has_etcd_data || wishes.only_joins) && run.other_has_data != Some(true);
+                (disk.has_etcd_data || options.only_joins) && run.other_has_data != Some(true);
             let is_hiding = *step != StartStep::Restore && (hides || disk.has_snapshot);
             require(!is_beside && !is_hiding, "a new cluster beside data")
         }
         StartStep::NameMembers => {
-            require(!disk.omits_peers || wishes.force > 0, "a new cluster beside etcd")?;
+            require(!disk.omits_peers || options.force > 0, "a new cluster beside etcd")?;
             require(!has_others || run.other_has_data == Some(false), "a new cluster beside data")
         }
         StartStep::DiscardUnfinished | StartStep::Join(_) => {
             require(!world.is_precious, "data is deleted")
         }
         StartStep::SetAside(Some(Rejoin::Damaged)) if !disk.is_setting_aside => {
-            require(run.known.others_have_quorum == Some(true), "the only copy is set aside")
+            require(run.progress.others_have_quorum == Some(true), "the only copy is set aside")
         }
         StartStep::Refuse(_) => {
             require(disk.rejoin.is_none() && !disk.is_setting_aside, "a pod does not rejoin")
@@ -104,9 +104,9 @@ fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
             require(!disk.is_restored && !disk.has_snapshot, "unfinished data is served")?;
             require(!disk.is_creating && !disk.is_setting_aside, "unfinished data is served")?;
             require(disk.has_guard, "etcd could start")?;
-            let promotes = wishes.pod.is_some_and(|it| it.promotes);
+            let promotes = options.pod.is_some_and(|it| it.promotes);
             require(!promotes || disk.to_promote != ToPromote::InUse, "a standby is not promoted")?;
-            let is_due = run.owes_recovery || run.known.has_forced;
+            let is_due = run.owes_recovery || run.progress.has_forced;
             require(!is_due || run.is_alone, "the recovery has no effect")
         }
         _ => Ok(()),
@@ -117,7 +117,7 @@ fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
 fn after(run: &Run, step: &StartStep) -> Run {
     let mut facts = facts_of(run);
     facts.assume(step);
-    let mut next = Run { known: facts.known, steps: run.steps + 1, ..run.clone() };
+    let mut next = Run { progress: facts.progress, steps: run.steps + 1, ..run.clone() };
     let world = &mut next.world;
     world.disk = facts.disk;
     match step {
@@ -133,12 +133,12 @@ fn after(run: &Run, step: &StartStep) -> Run {
         | StartStep::NameMembers => {
             world.is_precious = true;
             world.is_request_spent = true;
-            world.served_with = if step.restores() { 0 } else { run.wishes.force };
+            world.served_with = if step.restores() { 0 } else { run.options.force };
         }
         StartStep::Install => (world.is_wrong, next.is_alone) = (false, false),
         StartStep::Force => (world.is_wrong, world.is_copy, next.is_alone) = (false, false, true),
         StartStep::Open => {
-            world.served_with = world.served_with.max(run.wishes.force);
+            world.served_with = world.served_with.max(run.options.force);
             world.is_request_spent = true;
         }
         _ => {}
@@ -148,7 +148,7 @@ fn after(run: &Run, step: &StartStep) -> Run {
 }
 
 fn facts_of(run: &Run) -> Facts {
-    Facts { disk: run.world.disk.clone(), wishes: run.wishes, known: run.known.clone() }
+    Facts { disk: run.world.disk.clone(), options: run.options, progress: run.progress.clone() }
 }
 
 /// What a crash inside the step may leave.
@@ -187,9 +187,9 @@ fn interrupted(before: &World, step: &StartStep, done: &World) -> Vec<World> {
 
 /// The run after each answer that the step may get; `None` if the step asks nothing.
 fn answers(run: &Run, step: &StartStep) -> Option<Vec<Run>> {
-    let with = |other_has_data, change: &dyn Fn(&mut Known)| {
+    let with = |other_has_data, change: &dyn Fn(&mut StartProgress)| {
         let mut next = Run { other_has_data, steps: run.steps + 1, ..run.clone() };
-        change(&mut next.known);
+        change(&mut next.progress);
         next
     };
     let agreed = &run.world.disk.agreed;
@@ -275,7 +275,7 @@ fn while_stopped(world: &World, is_pod: bool) -> Vec<World> {
     let mut worlds = changed(world, &changes);
     if !is_pod && is_empty(disk.data) {
         // `metastore-core restore`.
-        let done = after(&begin(world, Wishes::default()), &StartStep::Restore).world;
+        let done = after(&begin(world, StartOptions::default()), &StartStep::Restore).world;
         worlds.extend(changed(&done, &[|it| it.disk.omits_peers = true]));
         worlds.extend(interrupted(world, &StartStep::Restore, &done).into_iter().chain([done]));
     }
@@ -291,15 +291,15 @@ fn changed(world: &World, changes: &[fn(&mut World)]) -> Vec<World> {
     changes.iter().map(apply).collect()
 }
 
-fn begin(world: &World, wishes: Wishes) -> Run {
+fn begin(world: &World, options: StartOptions) -> Run {
     let is_old = world.disk.has_served() || world.disk.data == Data::Old;
-    let owes_recovery = is_old && wishes.force > world.served_with.max(world.disk.forced);
+    let owes_recovery = is_old && options.force > world.served_with.max(world.disk.forced);
     let world = world.clone();
-    let known = Known::default();
-    Run { world, wishes, known, other_has_data: None, owes_recovery, is_alone: false, steps: 0 }
+    let progress = StartProgress::default();
+    Run { world, options, progress, other_has_data: None, owes_recovery, is_alone: false, steps: 0 }
 }
 
-fn all_wishes(is_pod: bool) -> Vec<Wishes> {
+fn all_options(is_pod: bool) -> Vec<StartOptions> {
     let mut all = Vec::new();
     for (only_joins, flag) in [(false, false), (false, true), (true, false), (true, true)] {
         let pod = is_pod.then_some(Pod { ordinal: 0, restores: flag, promotes: false });
@@ -307,13 +307,23 @@ fn all_wishes(is_pod: bool) -> Vec<Wishes> {
             let force_needs_data = is_pod && force > 0;
             let lists_others = flag && !is_pod;
             let follows = false;
-            all.push(Wishes { force, force_needs_data, only_joins, follows, lists_others, pod });
+            all.push(StartOptions {
+                force,
+                force_needs_data,
+                only_joins,
+                follows,
+                lists_others,
+                pod,
+            });
         }
     }
-    let others = all.iter().filter(|it| it.force < 2).flat_map(|&wishes| {
-        let promoting = wishes.pod.filter(|pod| wishes.only_joins && !pod.restores);
+    let others = all.iter().filter(|it| it.force < 2).flat_map(|&options| {
+        let promoting = options.pod.filter(|pod| options.only_joins && !pod.restores);
         let pod = promoting.map(|pod| Pod { promotes: true, ..pod });
-        [Some(Wishes { follows: true, ..wishes }), pod.map(|_| Wishes { pod, ..wishes })]
+        [
+            Some(StartOptions { follows: true, ..options }),
+            pod.map(|_| StartOptions { pod, ..options }),
+        ]
     });
     all.extend(Vec::from_iter(others.flatten()));
     all
@@ -346,9 +356,9 @@ fn follow(
     while let Some(run) = runs.pop() {
         count += 1;
         let step = next_by(rules, &facts_of(&run));
-        let Run { world, wishes, known, .. } = &run;
+        let Run { world, options, progress, .. } = &run;
         check(&run, &step)
-            .map_err(|rule| format!("{rule}: {step:?} {world:?} {wishes:?} {known:?}"))?;
+            .map_err(|rule| format!("{rule}: {step:?} {world:?} {options:?} {progress:?}"))?;
         if let Some(answered) = answers(&run, &step) {
             runs.extend(answered);
             continue;
@@ -360,7 +370,7 @@ fn follow(
         }
         match step {
             StartStep::Open | StartStep::Create(_) => {
-                while_serving(&next.world, wishes.pod.is_some()).into_iter().for_each(&mut *found);
+                while_serving(&next.world, options.pod.is_some()).into_iter().for_each(&mut *found);
             }
             // The answers after a wait are those that a new process gets.
             StartStep::Wait(_) | StartStep::Refuse(_) => {}
@@ -381,7 +391,7 @@ fn walk(rules: &[(&str, Rule)]) -> Result<(usize, usize), String> {
     let mut decisions = 0;
     for is_pod in [false, true] {
         let mut open = first_worlds(is_pod);
-        let wishes = all_wishes(is_pod);
+        let options = all_options(is_pod);
         let mut seen: HashSet<_> = open.iter().cloned().collect();
         while let Some(world) = open.pop() {
             let mut found = |world: World| {
@@ -390,8 +400,8 @@ fn walk(rules: &[(&str, Rule)]) -> Result<(usize, usize), String> {
                 }
             };
             while_stopped(&world, is_pod).into_iter().for_each(&mut found);
-            for wishes in &wishes {
-                decisions += follow(rules, begin(&world, *wishes), &mut found)?;
+            for options in &options {
+                decisions += follow(rules, begin(&world, *options), &mut found)?;
             }
         }
         states += seen.len();

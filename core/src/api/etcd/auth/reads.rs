@@ -9,7 +9,7 @@ use metastore_domain::rejection::AuthError;
 use metastore_messages::{authpb, etcdserverpb as pb};
 use tonic::Status;
 
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
@@ -89,7 +89,7 @@ pub async fn roles(call: Call, _request: pb::AuthRoleListRequest) -> Answer {
 fn charge_memory(call: &Call, mut response: EncodedResponse) -> Result<EncodedResponse, Status> {
     let len = response.len();
     if len > UNCOUNTED_BYTES {
-        let memory = call.memory(Held::Buffers).for_message(len).try_with_bytes(len);
+        let memory = call.memory(MemoryKind::Buffers).for_message(len).try_with_bytes(len);
         response.memory = Some(memory.ok_or_else(status::overloaded)?);
     }
     Ok(response)

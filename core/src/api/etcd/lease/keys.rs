@@ -18,7 +18,7 @@ use tonic::Status;
 
 use crate::api::limits::Share;
 use crate::api::status;
-use crate::api::wire::response::{EncodedResponse, Later, UNCOUNTED_BYTES};
+use crate::api::wire::response::{DeferredParts, EncodedResponse, UNCOUNTED_BYTES};
 use crate::replica::Reader;
 
 /// The field `keys` of `LeaseTimeToLiveResponse`.
@@ -97,8 +97,11 @@ pub(super) fn append(
     let len = all_keys.len;
     let mut second_read =
         SecondRead { reader, lease, caller, from: Bytes::new(), sent: Digest::default(), all_keys };
-    let later =
-        Later { len, longest, next: Box::new(move |wanted_len| second_read.read(wanted_len)) };
+    let later = DeferredParts {
+        len,
+        longest,
+        next: Box::new(move |wanted_len| second_read.read(wanted_len)),
+    };
     let empty_share = memory.another();
     Ok(EncodedResponse { later: Some(later), memory: Some(empty_share), ..response })
 }

@@ -9,7 +9,7 @@ use metastore_messages::etcdserverpb as pb;
 use tonic::Status;
 
 use crate::api::forward::{self, Kind, SourceConnection};
-use crate::api::limits::{Held, Share, Turn};
+use crate::api::limits::{MemoryKind, Share, Turn};
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
@@ -71,7 +71,7 @@ async fn reserve_response_memory(call: &Call) -> Result<Share, Status> {
     let expected_bytes = call.worker.context.replica.leases.count() * LISTED_LEASE_BYTES;
     // The first bytes of a response are not charged to the budget.
     let charged_bytes = expected_bytes.saturating_sub(UNCOUNTED_BYTES);
-    let empty_share = call.memory(Held::Responses).for_message(expected_bytes);
+    let empty_share = call.memory(MemoryKind::Responses).for_message(expected_bytes);
     empty_share.wait_for(charged_bytes, Turn::Begins).await.ok_or_else(status::overloaded)
 }
 

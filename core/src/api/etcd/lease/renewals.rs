@@ -25,7 +25,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use tonic::{Code, Status};
 
 use crate::api::grpc::request_body::Messages;
-use crate::api::limits::{Held, Share};
+use crate::api::limits::{MemoryKind, Share};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
@@ -150,7 +150,7 @@ impl Renewals {
     /// Reserves the memory for one more renewal, or returns `None` if the stream must wait. One
     /// renewal is always allowed, because the stream's own charge covers it.
     fn admit(&self) -> Option<Share> {
-        let mut memory = self.call.memory(Held::Calls);
+        let mut memory = self.call.memory(MemoryKind::Calls);
         if self.under_way() == 0 {
             return Some(memory);
         }
@@ -264,7 +264,7 @@ impl Renewals {
 
     /// Starts a renewal in the place of a blocked one that has ended.
     fn spawn_blocked(&mut self, id: i64) {
-        let mut memory = self.call.memory(Held::Calls);
+        let mut memory = self.call.memory(MemoryKind::Calls);
         memory.resize(RENEWAL_BYTES);
         self.blocked.push(RenewalTask::spawn(id, (self.renew)(Arc::clone(&self.call), id), memory));
     }

@@ -17,7 +17,7 @@ use super::keys as lease_keys;
 use crate::api::error::RequestError;
 use crate::api::forward::{self, Kind, SourceConnection, Written};
 use crate::api::leader::leases::{self, Question};
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
@@ -153,7 +153,7 @@ async fn append_keys(
     let are_few = move || lease_keys::are_few(&reader_for_estimate, lease);
     let rows_to_read = pools.estimate_rows(Some(&call.record), are_few).await?;
 
-    let memory = call.memory(Held::Responses);
+    let memory = call.memory(MemoryKind::Responses);
     let append = move || Ok(lease_keys::append(response, reader, lease, caller, memory)?);
     pools.read_rows(rows_to_read, &pools.lists, Some(&call.record), append).await
 }

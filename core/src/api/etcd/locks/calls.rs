@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use crate::api::error::RequestError;
 use crate::api::etcd::lease;
 use crate::api::forward::{self, Written};
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::status;
 use crate::api::worker::call::Call;
 use crate::api::worker::context::Context;
@@ -103,7 +103,7 @@ pub(super) fn join(
 ) -> Result<Registration, Status> {
     let bytes = REGISTRATION_BYTES + NAME_COPIES * range.start().len() + more_bytes;
     let refusal = || status::no_memory(&call.record.connection.client, status::TOO_MANY_REQUESTS);
-    let memory = call.memory(Held::Streams).try_with_bytes(bytes).ok_or_else(refusal)?;
+    let memory = call.memory(MemoryKind::Streams).try_with_bytes(bytes).ok_or_else(refusal)?;
     Ok(call.worker.context.queues.join(range, key, memory))
 }
 

@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::calls;
 use crate::api::forward;
-use crate::api::limits::{Held, Share, Turn};
+use crate::api::limits::{MemoryKind, Share, Turn};
 use crate::api::status;
 use crate::api::wire::response::{EncodedResponse, UNCOUNTED_BYTES};
 use crate::api::worker::call::Call;
@@ -163,7 +163,7 @@ impl Observer {
 /// If the call must wait for memory, it drops the value, and reads it again afterwards.
 async fn read_version(call: &Call, place: &Place) -> Result<Option<LeaderVersion>, Status> {
     let context = &call.worker.context;
-    let mut memory = call.memory(Held::Responses);
+    let mut memory = call.memory(MemoryKind::Responses);
     loop {
         let (Some(version), revision) = calls::read_place(context, place)? else { return Ok(None) };
         let kv = KeyValue { key: place.key.clone(), version };
@@ -182,7 +182,7 @@ fn counted_bytes(kv: &KeyValue) -> usize {
 }
 
 async fn wait_for_memory(call: &Call, bytes: usize) -> Result<Share, Status> {
-    let memory = call.memory(Held::Responses).for_message(bytes);
+    let memory = call.memory(MemoryKind::Responses).for_message(bytes);
     memory.wait_for(bytes, Turn::Begins).await.ok_or_else(status::overloaded)
 }
 

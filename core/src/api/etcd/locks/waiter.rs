@@ -27,7 +27,7 @@ use crate::api::status::{self, StaticStatus};
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::worker::call::Call;
 use crate::api::worker::queues::Registration;
-use crate::replica::{Kept, Slices, Taken, Unavailable};
+use crate::replica::{HistoryGuard, Slices, Taken, Unavailable};
 
 /// A call that wants to be the first of a queue.
 pub(super) struct Request {
@@ -215,7 +215,7 @@ async fn put(
 fn existing_here(
     call: &Call,
     mut response: TxnResponse,
-    read_guard: &Kept,
+    read_guard: &HistoryGuard,
     value: &[u8],
 ) -> Result<ExistingKey, Status> {
     let Some(OperationResponse::Range(range)) = response.results.pop().map(|it| it.response) else {

@@ -79,10 +79,10 @@ fn estimated_bytes(create: &pb::WatchCreateRequest) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::limits::{Budget, Held};
+    use crate::api::limits::{Budget, MemoryKind};
 
     fn empty() -> DelayedCreates {
-        DelayedCreates::new(Budget::new(1 << 30).common_share(Held::Streams))
+        DelayedCreates::new(Budget::new(1 << 30).common_share(MemoryKind::Streams))
     }
 
     fn create(watch_id: i64, len: usize) -> pb::WatchCreateRequest {

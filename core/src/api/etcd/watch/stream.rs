@@ -28,7 +28,7 @@ use super::ids::Ids;
 use crate::api::etcd::convert;
 use crate::api::forward;
 use crate::api::grpc::request_body::Messages;
-use crate::api::limits::{Held, Reservation, Share};
+use crate::api::limits::{MemoryKind, Reservation, Share};
 use crate::api::status;
 use crate::api::telemetry::record::CallRecord;
 use crate::api::wire::response::EncodedResponse;
@@ -73,7 +73,7 @@ pub async fn watch(
     let stream_reader = StreamReader {
         worker: Arc::clone(&worker),
         token_guard: call.hold_token(),
-        delayed: DelayedCreates::new(call.memory(Held::Streams)),
+        delayed: DelayedCreates::new(call.memory(MemoryKind::Streams)),
         call,
         stream_client: None,
         outbox: Arc::clone(&outbox),
@@ -159,7 +159,7 @@ fn resumes_after_header(call: &Call) -> bool {
 
 fn new_stream_client(call: &Call) -> Arc<StreamClient> {
     let is_go_client = call.metadata.headers.contains_key("client-api-version");
-    let memory = call.memory(Held::Responses).for_watch();
+    let memory = call.memory(MemoryKind::Responses).for_watch();
     let client = Arc::clone(&call.record.connection.client);
     Arc::new(StreamClient { actor: call.actor(), client, is_go_client, memory })
 }
@@ -259,7 +259,8 @@ impl StreamReader {
     /// that is known to have every acknowledged write needs no read index.
     fn request_progress(&mut self) {
         let forwards = forward::forwards(&self.worker.context);
-        let has_every_write = self.worker.context.replica.status.reads_are_linear() && !forwards;
+        let has_every_write =
+            self.worker.context.replica.status.has_all_acknowledged_writes() && !forwards;
         if has_every_write {
             self.worker.watching.request_progress(&self.outbox);
         } else if self.progress_request.is_some() {
@@ -415,7 +416,7 @@ impl StreamReader {
 
     /// Charges a new watcher to the memory budget. Returns `None` if it does not fit.
     fn reserve_memory(&self, request: &pb::WatchCreateRequest, is_first: bool) -> Option<Share> {
-        let mut memory = self.call.memory(Held::Streams);
+        let mut memory = self.call.memory(MemoryKind::Streams);
         let bytes = WATCHER_BYTES + request.key.len() + request.range_end.len();
         // A stream that was admitted would be useless without a watcher.
         let is_essential = is_first && bytes <= FIRST_WATCHER_BYTES_MAX;

@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 use super::routes::Route;
 use crate::api::grpc::counted::CountedBody;
-use crate::api::limits::{Held, Share, Turn};
+use crate::api::limits::{MemoryKind, Share, Turn};
 use crate::api::wire::json::responses::{JsonResponses, Progress, SHORT_MAX};
 use crate::api::wire::response::UNCOUNTED_BYTES;
 
@@ -270,7 +270,7 @@ impl Answers {
 /// although none of them has been sent.
 fn small_response_share(client_share: &Share) -> Share {
     // The length only selects the reserve, and 0 does so for a piece of any length.
-    client_share.of_kind(Held::Responses).for_message(0)
+    client_share.of_kind(MemoryKind::Responses).for_message(0)
 }
 
 /// Waits for the memory for the JSON of a message of `len` bytes. Returns `None` if the message has

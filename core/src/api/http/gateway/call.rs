@@ -13,7 +13,7 @@ use super::routes::Route;
 use crate::api::auth::{FROM_GATEWAY, Remote};
 use crate::api::grpc::counted::Started;
 use crate::api::grpc::request_body::{BodySource, RequestBody};
-use crate::api::limits::Held;
+use crate::api::limits::MemoryKind;
 use crate::api::status;
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
 use crate::api::wire::json::requests::JsonRequests;
@@ -62,7 +62,7 @@ impl Exchange {
         let started = start(worker, remote, rpc, head, body);
         let memory = started
             .connection()
-            .map(|connection| budget.share(Held::Buffers, &connection.client.memory));
+            .map(|connection| budget.share(MemoryKind::Buffers, &connection.client.memory));
         let response = match deadline {
             Some(at) => timeout_at(at, started).await.map_err(|_late| status::DEADLINE_EXCEEDED)?,
             None => started.await,

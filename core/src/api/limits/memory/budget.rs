@@ -1,9 +1,9 @@
 //! Counts the memory that clients make this member hold, and gives freed memory to the calls that
 //! wait for it.
 //!
-//! The budget is divided into kinds ([`Held`]), each with its own limit (`rules.rs`). A [`Share`]
-//! holds bytes of one kind, usually for one client, and frees them when it is dropped. Small
-//! messages may use a reserve beyond the limit of their kind.
+//! The budget is divided into kinds ([`MemoryKind`]), each with its own limit (`rules.rs`). A
+//! [`Share`] holds bytes of one kind, usually for one client, and frees them when it is dropped.
+//! Small messages may use a reserve beyond the limit of their kind.
 //!
 //! A client gets more memory of a kind only while it holds less of it than is free, so some is
 //! always left for the next client. [`Supply`] grades what is left for a client, in ascending order
@@ -22,7 +22,8 @@ use tokio::time::{Instant, timeout};
 use super::guard::guarded;
 use super::queue::{Queue, Turn};
 use super::rules::{
-    ByKind, CALL_BYTES, Held, Overcommit, SMALL_MESSAGE_BYTES, Supply, Usage, connection_bytes,
+    ByKind, CALL_BYTES, MemoryKind, Overcommit, SMALL_MESSAGE_BYTES, Supply, Usage,
+    connection_bytes,
 };
 
 /// A call waits for memory at most this long. The time is long because thousands of clients that do
@@ -85,14 +86,14 @@ impl Budget {
     }
 
     /// A new share of this client. It has no bytes yet.
-    pub fn share(self: &Arc<Self>, kind: Held, client: &Arc<Holdings>) -> Share {
+    pub fn share(self: &Arc<Self>, kind: MemoryKind, client: &Arc<Holdings>) -> Share {
         let mut share = self.common_share(kind);
         share.client = Some(Arc::clone(client));
         share
     }
 
     /// A new share that counts for no client.
-    pub fn common_share(self: &Arc<Self>, kind: Held) -> Share {
+    pub fn common_share(self: &Arc<Self>, kind: MemoryKind) -> Share {
         Share {
             budget: Arc::clone(self),
             kind,
@@ -107,7 +108,7 @@ impl Budget {
         self.total
     }
 
-    pub fn used(&self, kind: Held) -> usize {
+    pub fn used(&self, kind: MemoryKind) -> usize {
         self.used[kind].load(SeqCst)
     }
 
@@ -116,7 +117,7 @@ impl Budget {
     }
 
     /// The number of calls that wait for memory.
-    pub fn waiting(&self, kind: Held) -> usize {
+    pub fn waiting(&self, kind: MemoryKind) -> usize {
         self.waiting[kind].count.load(SeqCst)
     }
 
@@ -152,30 +153,31 @@ impl Budget {
             self.is_contended(kind)
                 && usage.supply(kind, client.held[kind].load(Relaxed)) <= Supply::Scarce
         };
-        usage.supply(Held::Buffers, 0) == Supply::Exhausted
-            || (has_watch && self.is_contended(Held::Events))
-            || [Held::Buffers, Held::Responses].into_iter().any(is_needed)
-            || (is_needed(Held::Requests) && client.held[Held::Requests].load(Relaxed) > 0)
+        usage.supply(MemoryKind::Buffers, 0) == Supply::Exhausted
+            || (has_watch && self.is_contended(MemoryKind::Events))
+            || [MemoryKind::Buffers, MemoryKind::Responses].into_iter().any(is_needed)
+            || (is_needed(MemoryKind::Requests)
+                && client.held[MemoryKind::Requests].load(Relaxed) > 0)
     }
 
     /// Serves the calls whose limit has grown because other kinds have freed memory. To be called
     /// each second.
     pub fn tick(&self) {
-        Held::ALL.into_iter().for_each(|kind| self.grant_to_waiting(kind));
+        MemoryKind::ALL.into_iter().for_each(|kind| self.grant_to_waiting(kind));
     }
 
     /// Whether a call waits for memory of this kind, or has recently begun to wait.
-    fn is_contended(&self, kind: Held) -> bool {
+    fn is_contended(&self, kind: MemoryKind) -> bool {
         let last_arrival = *self.waiting[kind].last_arrival.lock();
         self.waiting(kind) > 0 || last_arrival.is_some_and(|at| at.elapsed() < CONTENDED_FOR)
     }
 
     fn usage(&self) -> Usage {
-        Usage { total: self.total, used: ByKind(Held::ALL.map(|kind| self.used(kind))) }
+        Usage { total: self.total, used: ByKind(MemoryKind::ALL.map(|kind| self.used(kind))) }
     }
 
     /// Gives memory to the waiting calls of a kind, for as long as one of them fits.
-    fn grant_to_waiting(&self, kind: Held) {
+    fn grant_to_waiting(&self, kind: MemoryKind) {
         if self.waiting(kind) == 0 {
             return;
         }
@@ -204,7 +206,7 @@ impl Budget {
 #[derive(Debug)]
 pub struct Share {
     budget: Arc<Budget>,
-    kind: Held,
+    kind: MemoryKind,
     client: Option<Arc<Holdings>>,
     /// It may use the reserve for small messages.
     is_small: bool,
@@ -219,7 +221,7 @@ impl Share {
     }
 
     /// An empty share of the same client.
-    pub fn of_kind(&self, kind: Held) -> Self {
+    pub fn of_kind(&self, kind: MemoryKind) -> Self {
         let mut share = self.another();
         share.kind = kind;
         share.is_small = false;
@@ -249,7 +251,7 @@ impl Share {
     }
 
     /// The supply of another kind for the same client.
-    pub fn supply_of(&self, kind: Held) -> Supply {
+    pub fn supply_of(&self, kind: MemoryKind) -> Supply {
         self.budget.usage().supply(kind, self.held_by_client(kind))
     }
 
@@ -347,7 +349,7 @@ impl Share {
     }
 
     /// The bytes of a kind that the client holds.
-    fn held_by_client(&self, kind: Held) -> usize {
+    fn held_by_client(&self, kind: MemoryKind) -> usize {
         self.client.as_ref().map_or(0, |client| client.held[kind].load(SeqCst))
     }
 

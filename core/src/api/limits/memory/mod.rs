@@ -15,7 +15,7 @@ pub use budget::{Budget, Holdings, Share};
 pub use guard::guarded;
 pub use queue::Turn;
 pub use rules::{
-    CALL_BYTES, Held, Overcommit, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Supply,
+    CALL_BYTES, MemoryKind, Overcommit, RECEIVE_BUFFER_BYTES, SMALL_MESSAGE_BYTES, Supply,
     connection_bytes,
 };
 pub use stall::{STALL_TIMEOUT, StallTimer};

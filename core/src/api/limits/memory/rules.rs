@@ -1,7 +1,7 @@
 //! Decides what fits into the memory budget for clients, as pure functions of its current use
 //! (docs/design/memory.md).
 //!
-//! The budget is divided into *kinds* of memory ([`Held`]), which form two groups:
+//! The budget is divided into *kinds* of memory ([`MemoryKind`]), which form two groups:
 //!
 //! * Connections, streams and calls cannot wait for memory, and are refused at a cap.
 //! * *Messages* are the bytes in transit: requests, responses, events, and the buffers that they
@@ -65,7 +65,7 @@ pub const fn connection_bytes(has_tls: bool) -> usize {
 
 /// The kinds of memory in the budget, by what the memory is held for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Held {
+pub enum MemoryKind {
     Connections,
     /// Open streams, watchers, and calls that wait for a lock.
     Streams,
@@ -86,7 +86,7 @@ pub enum Held {
     Events,
 }
 
-impl Held {
+impl MemoryKind {
     pub const ALL: [Self; 10] = [
         Self::Connections,
         Self::Streams,
@@ -131,12 +131,12 @@ impl Held {
 
 /// A value for each kind.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct ByKind<T>(pub(super) [T; Held::ALL.len()]);
+pub(super) struct ByKind<T>(pub(super) [T; MemoryKind::ALL.len()]);
 
-impl<T> Index<Held> for ByKind<T> {
+impl<T> Index<MemoryKind> for ByKind<T> {
     type Output = T;
 
-    fn index(&self, kind: Held) -> &T {
+    fn index(&self, kind: MemoryKind) -> &T {
         #[expect(clippy::indexing_slicing, reason = "there is a value for each kind")]
         &self.0[kind as usize]
     }
@@ -198,7 +198,7 @@ impl Usage {
     /// `measure_free` measures how far the process is below its memory limit.
     pub(super) fn overcommit(&self, measure_free: impl FnOnce() -> usize) -> Overcommit {
         let closable_bytes =
-            self.used[Held::Connections].saturating_sub(UNCHECKED_CONNECTIONS.of(self.total));
+            self.used[MemoryKind::Connections].saturating_sub(UNCHECKED_CONNECTIONS.of(self.total));
         if closable_bytes == 0 {
             return Overcommit::None;
         }
@@ -220,11 +220,13 @@ impl Usage {
     }
 
     fn long_lived(&self) -> usize {
-        self.used[Held::Connections] + self.used[Held::Streams] + self.used[Held::Unauthenticated]
+        self.used[MemoryKind::Connections]
+            + self.used[MemoryKind::Streams]
+            + self.used[MemoryKind::Unauthenticated]
     }
 
     fn besides_messages(&self) -> usize {
-        self.long_lived() + self.used[Held::Calls]
+        self.long_lived() + self.used[MemoryKind::Calls]
     }
 
     /// The part of the budget that connections, streams and calls do not hold.
@@ -242,7 +244,7 @@ impl Usage {
     fn message_memory_without(&self, taken: usize) -> usize {
         // Connections are subtracted a second time, because a connection that carries long messages
         // takes twice as much as an idle one.
-        let for_messages = self.unclaimed().saturating_sub(self.used[Held::Connections]);
+        let for_messages = self.unclaimed().saturating_sub(self.used[MemoryKind::Connections]);
         for_messages.saturating_sub(taken).max(MESSAGES_MIN.of(self.total))
     }
 
@@ -252,36 +254,36 @@ impl Usage {
     }
 
     /// The most that a kind may hold now.
-    pub(super) fn limit(&self, kind: Held) -> usize {
+    pub(super) fn limit(&self, kind: MemoryKind) -> usize {
         // Buffers can exceed their limit, because a socket is charged when it is already full. The
         // other kinds of message therefore share what the buffers really leave.
-        let after_buffers = self.message_memory_without(self.used[Held::Buffers]);
+        let after_buffers = self.message_memory_without(self.used[MemoryKind::Buffers]);
         let base_cap = self.base_cap();
         match kind {
-            Held::Connections | Held::Streams | Held::Unauthenticated => {
+            MemoryKind::Connections | MemoryKind::Streams | MemoryKind::Unauthenticated => {
                 let free = self.long_lived_max().saturating_sub(self.long_lived());
                 self.used[kind] + free.min(self.room_to_grow())
             }
-            Held::Calls => self.used[kind] + self.room_to_grow(),
-            Held::Buffers => Fraction(1, 5).of(self.message_memory_without(0)),
-            Held::Incoming => Fraction(1, 3).of(after_buffers).min(2 * base_cap),
-            Held::Sockets => Fraction(1, 8).of(after_buffers).min(2 * base_cap),
+            MemoryKind::Calls => self.used[kind] + self.room_to_grow(),
+            MemoryKind::Buffers => Fraction(1, 5).of(self.message_memory_without(0)),
+            MemoryKind::Incoming => Fraction(1, 3).of(after_buffers).min(2 * base_cap),
+            MemoryKind::Sockets => Fraction(1, 8).of(after_buffers).min(2 * base_cap),
             // Requests get a small fraction, because the Raft log and the store each make a copy of
             // a write.
-            Held::Requests => Fraction(8, 100).of(after_buffers).min(2 * base_cap),
-            Held::Responses => Fraction(15, 100).of(after_buffers).min(base_cap),
+            MemoryKind::Requests => Fraction(8, 100).of(after_buffers).min(2 * base_cap),
+            MemoryKind::Responses => Fraction(15, 100).of(after_buffers).min(base_cap),
             // The cap grows with the streams, because each has its own queue, and thousands of them
             // would lag at a fixed cap.
-            Held::Events => {
-                Fraction(15, 100).of(after_buffers).min(base_cap + 2 * self.used[Held::Streams])
-            }
+            MemoryKind::Events => Fraction(15, 100)
+                .of(after_buffers)
+                .min(base_cap + 2 * self.used[MemoryKind::Streams]),
         }
     }
 
     /// The supply for a client that holds `own` bytes of the kind. `used` already includes these
     /// bytes, and they are added again: a client gets more only while it holds less than is free,
     /// so memory is always left for the next client.
-    pub(super) fn supply(&self, kind: Held, own: usize) -> Supply {
+    pub(super) fn supply(&self, kind: MemoryKind, own: usize) -> Supply {
         let used_eighths = 8 * (self.used[kind] + own) / self.limit(kind).max(1);
         match used_eighths {
             0..=1 => Supply::Abundant,
@@ -296,7 +298,7 @@ impl Usage {
     ///
     /// For a kind of message, `bytes` is ignored, so one message can exceed the limit. Otherwise
     /// short messages could starve a long one, and one longer than the limit would never fit.
-    pub(super) fn admits(&self, kind: Held, own: usize, bytes: usize) -> bool {
+    pub(super) fn admits(&self, kind: MemoryKind, own: usize, bytes: usize) -> bool {
         if kind.is_for_messages() {
             return self.supply(kind, own) > Supply::Exhausted;
         }
@@ -305,7 +307,7 @@ impl Usage {
 
     /// Whether the reserve has room for another small message, given that small messages already
     /// hold `small` bytes of the kind.
-    pub(super) fn admits_small(&self, kind: Held, small: usize) -> bool {
+    pub(super) fn admits_small(&self, kind: MemoryKind, small: usize) -> bool {
         small < SMALL_MESSAGE_RESERVE.of(self.limit(kind))
     }
 

@@ -280,11 +280,11 @@ impl Traces {
 /// Logs a finished call at the debug level, with its trace id if it has one.
 pub fn log(record: &CallRecord, code: Code) {
     if tracing::enabled!(tracing::Level::DEBUG) {
-        let method = record.rpc.rpc.method;
+        let method = record.rpc.definition.method;
         let client = record.connection.shown_client();
         let address = record.connection.has_identity().then_some(record.connection.address);
         let address = address.map(display);
-        let took_us = record.took_us();
+        let took_us = record.processing_us();
         let trace = record.trace.as_ref().map(display);
         tracing::debug!(method, %client, address, took_us, ?code, trace, "a call has ended");
     }

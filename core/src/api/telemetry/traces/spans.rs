@@ -116,7 +116,7 @@ impl SpanBuilder {
         if is_error {
             attributes.push(KeyValue::new("error.type", code_name));
         }
-        let Rpc { service, method, .. } = record.rpc.rpc;
+        let Rpc { service, method, .. } = record.rpc.definition;
         let method = format!("{service}/{method}");
         attributes.push(KeyValue::new("rpc.method", method.clone()));
         SpanData {
@@ -167,7 +167,7 @@ impl SpanBuilder {
 }
 
 fn attributes(record: &CallRecord, is_slow: bool) -> Vec<KeyValue> {
-    let Rpc { service, method, .. } = *record.rpc.rpc;
+    let Rpc { service, method, .. } = *record.rpc.definition;
     let client = record.connection.address;
     let [request_bytes, response_bytes] = [&record.request_bytes, &record.response_bytes]
         .map(|bytes| i64::try_from(bytes.load(Ordering::Relaxed)).unwrap_or(i64::MAX));

@@ -106,7 +106,8 @@ fn assert_complete(spans: &[SpanData], root: SpanId) {
 #[test]
 fn a_sampled_put_is_one_trace_below_the_clients_span() {
     let (traces, outgoing, metrics) = traces(true, 0);
-    let ids = traces.ids(&headers(SAMPLED), rpc(&metrics, "/etcdserverpb.KV/Put").rpc).unwrap();
+    let ids =
+        traces.ids(&headers(SAMPLED), rpc(&metrics, "/etcdserverpb.KV/Put").definition).unwrap();
     let (put, times) = put(&metrics, Some(ids));
     traces.written(ids.context(), times);
     traces.ended(&put, Code::Ok, false);
@@ -118,7 +119,7 @@ fn a_slow_put_is_traced_although_it_was_not_chosen() {
     let unsampled = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
     for headers in [HeaderMap::new(), headers(unsampled)] {
         let (traces, outgoing, metrics) = traces(true, 0);
-        let ids = traces.ids(&headers, rpc(&metrics, "/etcdserverpb.KV/Put").rpc);
+        let ids = traces.ids(&headers, rpc(&metrics, "/etcdserverpb.KV/Put").definition);
         assert!(!ids.unwrap().is_sampled);
         let (put, _times) = put(&metrics, ids);
         traces.ended(&put, Code::Ok, false);
@@ -130,7 +131,7 @@ fn a_slow_put_is_traced_although_it_was_not_chosen() {
 #[test]
 fn without_traces_a_call_has_only_the_id_of_its_client() {
     let (traces, mut outgoing, metrics) = traces(false, 1_000_000);
-    let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").rpc;
+    let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").definition;
     assert_eq!(traces.ids(&HeaderMap::new(), rpc), None);
     let ids = traces.ids(&headers(SAMPLED), rpc).unwrap();
     assert_eq!((ids.to_string().as_str(), ids.is_sampled), (&SAMPLED[3..35], false));
@@ -142,7 +143,7 @@ fn without_traces_a_call_has_only_the_id_of_its_client() {
 fn clients_cannot_demand_as_many_traces_as_they_want() {
     let (traces, _outgoing, metrics) = traces(true, 0);
     let headers = headers(SAMPLED);
-    let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").rpc;
+    let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").definition;
     let since = clock::monotonic_ms();
     let sampled = (0..3000).filter(|_| traces.ids(&headers, rpc).unwrap().is_sampled).count();
     let seconds = 2 + (clock::monotonic_ms() - since) / 1000;
@@ -153,7 +154,7 @@ fn clients_cannot_demand_as_many_traces_as_they_want() {
 #[test]
 fn a_trace_that_has_begun_always_fits_into_the_queue() {
     let (traces, mut outgoing, metrics) = traces(true, 1_000_000);
-    let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").rpc;
+    let rpc = rpc(&metrics, "/etcdserverpb.KV/Put").definition;
     let chosen = || traces.ids(&HeaderMap::new(), rpc).filter(|ids| ids.is_sampled);
     let begun: Vec<_> = std::iter::from_fn(chosen).collect();
     let (slow, times) = put(&metrics, None);

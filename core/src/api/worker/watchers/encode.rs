@@ -168,7 +168,7 @@ mod tests {
     use metastore_messages::mvccpb;
 
     use super::*;
-    use crate::api::limits::{Budget, Held};
+    use crate::api::limits::{Budget, MemoryKind};
 
     fn put(main: i64, key: &'static str, value: &[u8]) -> Event {
         let at = Revision::new(main, 0);
@@ -182,7 +182,8 @@ mod tests {
         changed.previous = Some(Version::encode(3, Revision::new(3, 0), 1, b"old", 9));
         let mut deleted = put(8, "a", b"");
         deleted.version = None;
-        let chunk = chunk(&[&changed, &deleted], true, Budget::new(0).common_share(Held::Events));
+        let chunk =
+            chunk(&[&changed, &deleted], true, Budget::new(0).common_share(MemoryKind::Events));
         let header = pb::ResponseHeader::default();
         let response = response(header, 5, false, chunk.bytes());
         let bytes = [response.head, response.body].concat();

@@ -26,7 +26,7 @@ use super::chunk::{Chunk, ChunkBuilder};
 use super::encode;
 use crate::api::limits::{Share, Supply, Turn};
 use crate::api::status;
-use crate::api::wire::response::{BATCH_BYTES_MAX, EncodedResponse, Later};
+use crate::api::wire::response::{BATCH_BYTES_MAX, DeferredParts, EncodedResponse};
 use crate::api::wire::response_body::ResponseStream;
 use crate::api::worker::context::Context;
 use crate::replica::read::watch_hub::LongRevision;
@@ -197,7 +197,7 @@ pub(super) fn single_response(
     let is_part = false;
     let response = encode::response(header, watch_id, is_part, Bytes::new());
     EncodedResponse {
-        later: Some(Later {
+        later: Some(DeferredParts {
             len: group.total_bytes,
             longest: group.longest_event_bytes,
             next: Box::new(next),

@@ -27,7 +27,7 @@ use super::owner::{Owner, ResponseInputs, StreamClient};
 use super::pacing::Pacing;
 use super::round::{Origin, Round, Stream};
 use super::waiting_events::WaitingEvents;
-use crate::api::limits::{Held, Share};
+use crate::api::limits::{MemoryKind, Share};
 use crate::api::status;
 use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::context::Context;
@@ -118,7 +118,7 @@ pub(crate) struct Request {
 
 impl Watching {
     pub(in crate::api::worker) fn new(context: &Arc<Context>, mailbox: Arc<Mailbox>) -> Self {
-        let memory = context.admission.memory.common_share(Held::Events);
+        let memory = context.admission.memory.common_share(MemoryKind::Events);
         let inner = Inner {
             // A message of 0 bytes counts as small.
             small_message_memory: memory.for_message(0),

@@ -162,8 +162,13 @@ async fn ask<'w>(
 
 /// Builds the content of a HandOver call, which tells the source who asks and what it has copied.
 fn build_claim(session: &Session<'_>, source: &Description, successor: Successor) -> Claim {
-    let users = session.context.replica.status.auth().version();
-    Claim { successor, source_hand_overs: source.hand_overs, revision: session.revision(), users }
+    let auth_version = session.context.replica.status.auth().version();
+    Claim {
+        successor,
+        source_hand_overs: source.hand_overs,
+        revision: session.revision(),
+        auth_version,
+    }
 }
 
 /// Asks the source to describe itself. Returns `None` if no member responds as a metastore that can

@@ -13,7 +13,7 @@ use metastore_domain::role::{Standing, Successor};
 use metastore_domain::standby::Obstacle;
 use metastore_messages::source::Description;
 use metastore_messages::{admin as pb, etcdserverpb};
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::members::{Members, Survey, member_label};
@@ -129,7 +129,7 @@ async fn metastore_plan(
 /// Limits the number of messages that another process has sent, escapes them, and cuts each off
 /// after 500 characters.
 pub(super) fn sanitized(texts: &[String]) -> Vec<String> {
-    let sanitize = |text: &String| format!("{:.500}", harmless(text));
+    let sanitize = |text: &String| format!("{:.500}", escape_unprintable(text));
     texts.iter().take(MESSAGES_MAX).map(sanitize).collect()
 }
 

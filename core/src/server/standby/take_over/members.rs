@@ -187,7 +187,9 @@ impl Endpoint {
 /// escaped and shortened.
 pub(super) fn member_label(members: &[pb::Member], id: u64) -> String {
     match members.iter().find(|member| member.id == id && !member.name.is_empty()) {
-        Some(member) => format!("{:.100} ({id:x})", metastore_settings::harmless(&member.name)),
+        Some(member) => {
+            format!("{:.100} ({id:x})", metastore_settings::escape_unprintable(&member.name))
+        }
         None => format!("{id:x}"),
     }
 }

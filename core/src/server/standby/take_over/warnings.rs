@@ -11,7 +11,7 @@ use metastore_domain::standby::forwarded::Record;
 use metastore_messages::admin::TakeOverPlan;
 use metastore_messages::peer::{InspectRequest, Inspection};
 use metastore_messages::words;
-use metastore_settings::harmless;
+use metastore_settings::escape_unprintable;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -98,8 +98,12 @@ async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Ins
             .map_err(|status| if status.code() == Code::Unimplemented { OLDER } else { SILENT })
     };
     let members = context.replica.status.members();
-    join_all(members.iter().map(async |member| (harmless(&member.name), inspect(member.id).await)))
-        .await
+    join_all(
+        members
+            .iter()
+            .map(async |member| (escape_unprintable(&member.name), inspect(member.id).await)),
+    )
+    .await
 }
 
 /// Builds the warnings about the standby's members. Members with the same finding share one

@@ -148,7 +148,9 @@ impl<'a> Attempt<'a> {
         if !(other.first..=other.last).contains(&excluded.last) {
             return false;
         }
-        let Ok(entries) = self.reader.segment(&Link::whole(*other)) else { return false };
+        let Ok(entries) = self.reader.segment(&Link::of_whole_segment(*other)) else {
+            return false;
+        };
         let same_index = entries.iter().find(|it| it.index == excluded.last);
         same_index.is_some_and(|entry| entry.position().checksum != excluded.checksum)
     }

@@ -148,7 +148,7 @@ fn has_all(catalog: &Catalog, plan: &Plan) -> bool {
     // The sorter accepts only links, which are references to segments.
     let mut needed = Sorter::default();
     for link in plan.links.iter() {
-        needed.add(Link::whole(link.segment));
+        needed.add(Link::of_whole_segment(link.segment));
     }
     let mut listed = catalog.segments();
     plan.backups.iter().all(|it| catalog.backups().binary_search(it).is_ok())

@@ -16,12 +16,23 @@ pub const HELP_WIDTH: usize = 100;
 /// The last line of the short help, `-h`.
 pub const MORE_HELP: &str = "Run with --help for examples, exit codes and all settings.";
 
-const PRECEDENCE: &str = "A setting with a flag is also a variable that begins with ETCD_, and a \
-    key of the YAML file of --config-file, as in etcd. A flag overrides a METASTORE_ variable, and \
-    that overrides an ETCD_ variable and the file. The file disables flags and ETCD_ variables. \
-    etcd's other flags are accepted with a warning. With any flag, etcd's defaults apply: the \
-    directory NAME.etcd, a log in JSON, and no automatic compaction. The file and ETCD_ variables \
-    also select them, unless METASTORE_DATA_DIR is set.";
+const ALTERNATIVE_NAMES: &str = "As in etcd, each flag below can also be written as an ETCD_ \
+    variable, or as a key in the YAML file that --config-file names. Flags of etcd that are not \
+    listed are accepted with a warning.";
+
+const PRECEDENCE_HEADING: &str = "If a setting is given more than once, the first of these wins:";
+
+/// The sources of a setting, highest precedence first.
+const PRECEDENCE: [&str; 3] =
+    ["a flag", "a METASTORE_ variable", "the YAML file, or an ETCD_ variable"];
+
+const YAML_FILE_NOTE: &str = "Exception: if a YAML file is used, all other flags and ETCD_ \
+    variables are ignored, as in etcd. METASTORE_ variables still apply.";
+
+const DEFAULTS_NOTE: &str = "Defaults: if any flag is given, etcd's defaults replace those shown \
+    below: the data directory is NAME.etcd, the log is in JSON, and automatic compaction is off. \
+    etcd's defaults also apply with a YAML file or ETCD_ variables, unless METASTORE_DATA_DIR is \
+    set.";
 
 /// A flag that sets a variable of the table.
 pub(super) struct FlagHelp {
@@ -51,7 +62,17 @@ pub fn version() -> String {
 pub fn help(process: Process) -> String {
     let rows = TABLE.iter().filter(|row| row.process.concerns(process));
     let rows: String = rows.map(help_entry).collect();
-    format!("Settings (all optional):\n{}{rows}", wrapped(PRECEDENCE, "  "))
+    format!("Settings (all optional):\n{}{rows}", introduction())
+}
+
+/// The paragraphs above the list of settings.
+fn introduction() -> String {
+    let mut precedence = wrapped(PRECEDENCE_HEADING, "  ");
+    for (index, source) in PRECEDENCE.iter().enumerate() {
+        precedence += &wrapped(&format!("{}. {source}", index + 1), "    ");
+    }
+    precedence += &wrapped(YAML_FILE_NOTE, "  ");
+    [wrapped(ALTERNATIVE_NAMES, "  "), precedence, wrapped(DEFAULTS_NOTE, "  ")].join("\n")
 }
 
 fn help_entry(row: &Variable) -> String {

@@ -7,112 +7,154 @@ use crate::finding::{ConfigError, Finding, Warning};
 use crate::settings::Settings;
 use crate::settings::tls::PortTlsSettings;
 use crate::table::{Field, Fields};
+use crate::value::ListenUrl;
 use crate::value::ciphers::{self, CipherSuite, TlsVersion};
 use crate::value::parse;
 
-/// The TLS variables of the client port or the peer port, so that both ports can share the checks.
-/// Each [`Field`] is a variable as the operator has written it.
+/// The client port or the peer port, so that both can share the checks.
 struct Port<'f> {
-    /// The values in effect. They lack the CA and the restrictions if those are ignored.
-    settings: &'f PortTlsSettings,
-    /// The variable that messages name as the source of the port's URLs.
-    urls: &'f Field,
-    cert: &'f Field,
-    key: &'f Field,
-    auto_tls: &'f Field,
-    ca: &'f Field,
-    cert_auth: &'f Field,
-    /// Whether `ca` and `restrictions` are ignored. etcd ignores them on a peer port with auto TLS.
+    /// What the operator has written. Findings refer to these variables.
+    written: PortVariables<'f>,
+    /// What core uses. It differs from `written` where a variable is ignored: for example, auto TLS
+    /// is off if a certificate file is set.
+    effective: &'f PortTlsSettings,
+    url_variable: UrlVariable<'f>,
+    /// Whether the CA file and the restrictions are ignored. etcd ignores them on a peer port with
+    /// auto TLS.
     ignores_verification: bool,
+    if_certificate_is_missing: Severity,
+}
+
+/// The TLS variables of one port. Those of the peer port also have `PEER_` in their names.
+struct PortVariables<'f> {
+    cert_file: &'f Field,
+    key_file: &'f Field,
+    auto_tls: &'f Field,
+    trusted_ca_file: &'f Field,
+    client_cert_auth: &'f Field,
     /// The variables that further restrict callers: the revocation list and the allowed names.
     restrictions: Vec<&'f Field>,
 }
 
+/// The variable that messages name as the source of a port's URLs, which several variables can set.
+struct UrlVariable<'f> {
+    field: &'f Field,
+    is_for_metrics: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Severity {
+    Error,
+    Warning,
+}
+
+impl<'f> UrlVariable<'f> {
+    /// If the certificate is missing, this is the first variable with an `https://` URL, because
+    /// the error must name the variable that asks for TLS.
+    fn of_client_port(fields: &'f Fields, settings: &Settings) -> Self {
+        let listen = &settings.listen;
+        let lacks_certificate = |urls: &[ListenUrl]| {
+            urls.iter().any(ListenUrl::has_tls) && !settings.tls.client.has_certificate()
+        };
+        if lacks_certificate(&listen.client_urls) {
+            Self { field: &fields.listen_client_urls, is_for_metrics: false }
+        } else if lacks_certificate(&listen.client_http_urls) {
+            Self { field: &fields.listen_client_http_urls, is_for_metrics: false }
+        } else if lacks_certificate(&listen.metrics_urls) {
+            Self { field: &fields.listen_metrics_urls, is_for_metrics: true }
+        } else {
+            Self { field: &fields.listen_client_urls, is_for_metrics: false }
+        }
+    }
+
+    fn of_peer_port(fields: &'f Fields) -> Self {
+        let candidates = [&fields.listen_peer_urls, &fields.initial_advertise_peer_urls];
+        let first_given = candidates.into_iter().find(|it| it.is_given());
+        Self { field: first_given.unwrap_or(&fields.initial_cluster), is_for_metrics: false }
+    }
+}
+
 impl<'f> Port<'f> {
     fn client(fields: &'f Fields, settings: &'f Settings) -> Self {
-        let listen = &settings.listen;
-        let url_variables = [
-            (&fields.listen_client_urls, &listen.client_urls),
-            (&fields.listen_client_http_urls, &listen.client_http_urls),
-            (&fields.listen_metrics_urls, &listen.metrics_urls),
-        ];
-        let first_with_tls =
-            url_variables.into_iter().find(|(_, urls)| urls.iter().any(|it| it.has_tls()));
-        // If the certificate is missing, the error must name the variable that asks for TLS.
-        let urls = match first_with_tls {
-            Some((field, _)) if !settings.tls.client.has_certificate() => field,
-            _ => &fields.listen_client_urls,
-        };
         Self {
-            settings: &settings.tls.client,
-            urls,
-            cert: &fields.cert_file,
-            key: &fields.key_file,
-            auto_tls: &fields.auto_tls,
-            ca: &fields.trusted_ca_file,
-            cert_auth: &fields.client_cert_auth,
+            written: PortVariables {
+                cert_file: &fields.cert_file,
+                key_file: &fields.key_file,
+                auto_tls: &fields.auto_tls,
+                trusted_ca_file: &fields.trusted_ca_file,
+                client_cert_auth: &fields.client_cert_auth,
+                restrictions: vec![&fields.client_crl_file, &fields.client_cert_allowed_hostname],
+            },
+            effective: &settings.tls.client,
+            url_variable: UrlVariable::of_client_port(fields, settings),
             ignores_verification: false,
-            restrictions: vec![&fields.client_crl_file, &fields.client_cert_allowed_hostname],
+            if_certificate_is_missing: Severity::Error,
         }
     }
 
     fn peer(fields: &'f Fields, settings: &'f Settings) -> Self {
-        let url_variables = [&fields.listen_peer_urls, &fields.initial_advertise_peer_urls];
-        let first_given = url_variables.into_iter().find(|it| it.is_given());
+        // A single member opens no peer port, so an advertised `https://` URL alone does not
+        // require a certificate yet. Other members or explicit listen URLs do.
+        let requires_listener = settings.expects_peers() || fields.listen_peer_urls.is_given();
+        let severity = if requires_listener { Severity::Error } else { Severity::Warning };
         Self {
-            settings: &settings.tls.peer,
-            urls: first_given.unwrap_or(&fields.initial_cluster),
-            cert: &fields.peer_cert_file,
-            key: &fields.peer_key_file,
-            auto_tls: &fields.peer_auto_tls,
-            ca: &fields.peer_trusted_ca_file,
-            cert_auth: &fields.peer_client_cert_auth,
+            written: PortVariables {
+                cert_file: &fields.peer_cert_file,
+                key_file: &fields.peer_key_file,
+                auto_tls: &fields.peer_auto_tls,
+                trusted_ca_file: &fields.peer_trusted_ca_file,
+                client_cert_auth: &fields.peer_client_cert_auth,
+                restrictions: vec![
+                    &fields.peer_crl_file,
+                    &fields.peer_cert_allowed_cn,
+                    &fields.peer_cert_allowed_hostname,
+                ],
+            },
+            effective: &settings.tls.peer,
+            url_variable: UrlVariable::of_peer_port(fields),
             ignores_verification: settings.tls.peer.auto_tls && settings.is_like_etcd(),
-            restrictions: vec![
-                &fields.peer_crl_file,
-                &fields.peer_cert_allowed_cn,
-                &fields.peer_cert_allowed_hostname,
-            ],
+            if_certificate_is_missing: severity,
         }
     }
 
-    /// Returns a finding if the port serves TLS and has no certificate. If a key is set, the
-    /// missing certificate is reported by [`incomplete_pair_error`] instead.
-    fn missing_certificate(&self) -> Option<Finding> {
-        let lacks_certificate = self.settings.serves_tls && !self.settings.has_certificate();
-        if !lacks_certificate || self.key.is_given() {
+    /// Returns a finding if the port serves TLS without a certificate, and that has the given
+    /// severity on this port. If a key is set, [`incomplete_pair_error`] reports it instead.
+    fn missing_certificate(&self, severity: Severity) -> Option<Finding> {
+        let lacks_certificate = self.effective.serves_tls && !self.effective.has_certificate();
+        let is_missing_pair = lacks_certificate && !self.written.key_file.is_given();
+        if !is_missing_pair || severity != self.if_certificate_is_missing {
             return None;
         }
-        let mut reason =
-            format!("{} has https://, which needs a certificate", variable_name(self.urls));
-        let is_for_metrics = variable_name(self.urls) == "METASTORE_LISTEN_METRICS_URLS";
-        if is_for_metrics {
+        let url_variable = variable_name(self.url_variable.field);
+        let mut reason = format!("{url_variable} has https://, which needs a certificate");
+        if self.url_variable.is_for_metrics {
             // Scripts look for this text of etcd.
             reason += ": client TLS key/cert (--cert-file, --key-file) must be provided for \
                        metrics secure url";
         }
         let remedy = format!(
             "set it and {}, or {}=true",
-            variable_name(self.key),
-            variable_name(self.auto_tls)
+            variable_name(self.written.key_file),
+            variable_name(self.written.auto_tls)
         );
-        Some(Finding::of_name(variable_name(self.cert), reason, remedy))
+        Some(Finding::of_name(variable_name(self.written.cert_file), reason, remedy))
     }
 
     /// Whether a CA file is given, or the system's CAs are trusted.
     fn has_ca(&self) -> bool {
-        self.ca.is_given() || self.settings.trusts_system()
+        self.written.trusted_ca_file.is_given() || self.effective.trusts_system()
     }
 
-    fn errors(&self) -> Vec<ConfigError> {
+    /// Reports variables that are set without another variable that they require.
+    fn dependency_errors(&self) -> Vec<ConfigError> {
         let mut found = Vec::new();
-        if let Some(error) = incomplete_pair_error(self.cert, self.key) {
+        if let Some(error) = incomplete_pair_error(self.written.cert_file, self.written.key_file) {
             found.push(error);
         }
         if !self.has_ca() && !self.ignores_verification {
             let reason = "there is no CA to verify certificates with";
-            let remedy = format!("set {}", variable_name(self.ca));
-            for restriction in self.restrictions.iter().filter(|it| is_on(it)) {
+            let remedy = format!("set {}", variable_name(self.written.trusted_ca_file));
+            for restriction in self.written.restrictions.iter().filter(|it| is_on(it)) {
                 found.push(restriction.finding(reason, &remedy));
             }
         }
@@ -121,19 +163,27 @@ impl<'f> Port<'f> {
 
     /// Warns if TLS is configured, but callers can avoid it through an `http://` URL.
     fn plain_text_warning(&self) -> Option<Warning> {
-        let mut tls_variables = [self.cert, self.key, self.auto_tls, self.ca, self.cert_auth]
-            .into_iter()
-            .chain(self.restrictions.iter().copied());
-        if !self.settings.serves_tls
+        let written = &self.written;
+        let mut tls_variables = [
+            written.cert_file,
+            written.key_file,
+            written.auto_tls,
+            written.trusted_ca_file,
+            written.client_cert_auth,
+        ]
+        .into_iter()
+        .chain(written.restrictions.iter().copied());
+        if !self.effective.serves_tls
             && let Some(enabled) = tls_variables.find(|it| is_on(it))
         {
             let reason = "no listen URL has https://, so the port serves plain text to any caller";
-            let remedy = format!("write https:// in {}", variable_name(self.urls));
+            let remedy = format!("write https:// in {}", variable_name(self.url_variable.field));
             return Some(enabled.finding(reason, remedy));
         }
-        if self.settings.serves_plain && self.has_ca() {
+        if self.effective.serves_plain && self.has_ca() {
             let reason = "a caller that uses http:// needs no certificate";
-            return Some(self.urls.finding(reason, "remove http:// when all callers use TLS"));
+            let remedy = "remove http:// when all callers use TLS";
+            return Some(self.url_variable.field.finding(reason, remedy));
         }
         None
     }
@@ -141,25 +191,28 @@ impl<'f> Port<'f> {
     fn warnings(&self) -> Vec<Warning> {
         let mut found = Vec::new();
         found.extend(self.plain_text_warning());
-        if is_on(self.auto_tls) && self.cert.is_given() {
-            let reason = format!("it has no effect beside {}", variable_name(self.cert));
-            found.push(self.auto_tls.finding(reason, "remove one of the two"));
+        if is_on(self.written.auto_tls) && self.written.cert_file.is_given() {
+            let reason =
+                format!("it has no effect beside {}", variable_name(self.written.cert_file));
+            found.push(self.written.auto_tls.finding(reason, "remove one of the two"));
         }
-        if self.settings.serves_tls {
+        if self.effective.serves_tls {
             found.extend(self.missing_ca_warnings());
         }
+        found.extend(self.missing_certificate(Severity::Warning));
         found
     }
 
     /// Warns of settings that ask for client certificates while no CA is configured. They protect
     /// less than they seem to.
     fn missing_ca_warnings(&self) -> Vec<Warning> {
-        if self.settings.trusts_system() {
+        if self.effective.trusts_system() {
             let reason = "no CA is set, so a client certificate from any of the system's CAs is \
                           accepted, as in etcd";
-            return vec![self.cert_auth.finding(reason, format!("set {}", variable_name(self.ca)))];
+            let remedy = format!("set {}", variable_name(self.written.trusted_ca_file));
+            return vec![self.written.client_cert_auth.finding(reason, remedy)];
         }
-        if self.settings.auto_tls && self.settings.trusted_ca_file.is_none() {
+        if self.effective.auto_tls && self.effective.trusted_ca_file.is_none() {
             return self.auto_tls_warnings();
         }
         Vec::new()
@@ -170,15 +223,16 @@ impl<'f> Port<'f> {
     fn auto_tls_warnings(&self) -> Vec<Warning> {
         let reason = format!(
             "it has no effect with {}, as in etcd: any caller may connect without a certificate",
-            variable_name(self.auto_tls)
+            variable_name(self.written.auto_tls)
         );
         let remedy = format!(
             "use {} and {} to authenticate callers",
-            variable_name(self.cert),
-            variable_name(self.ca)
+            variable_name(self.written.cert_file),
+            variable_name(self.written.trusted_ca_file)
         );
-        let verification_variables =
-            [self.cert_auth, self.ca].into_iter().chain(self.restrictions.iter().copied());
+        let verification_variables = [self.written.client_cert_auth, self.written.trusted_ca_file]
+            .into_iter()
+            .chain(self.written.restrictions.iter().copied());
         verification_variables
             .filter(|it| is_on(it))
             .map(|it| it.finding(&reason, &remedy))
@@ -206,10 +260,10 @@ fn incomplete_pair_error(cert: &Field, key: &Field) -> Option<ConfigError> {
 
 pub(super) fn client_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
     let port = Port::client(fields, settings);
-    if !port.settings.serves_tls {
+    if !port.effective.serves_tls {
         return Vec::new();
     }
-    port.missing_certificate().into_iter().chain(port.errors()).collect()
+    port.missing_certificate(Severity::Error).into_iter().chain(port.dependency_errors()).collect()
 }
 
 pub(super) fn peer_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigError> {
@@ -217,12 +271,8 @@ pub(super) fn peer_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigErr
         return Vec::new();
     }
     let port = Port::peer(fields, settings);
-    let mut found = port.errors();
-    if requires_peer_listener(fields, settings)
-        && let Some(error) = port.missing_certificate()
-    {
-        found.push(error);
-    }
+    let mut found = port.dependency_errors();
+    found.extend(port.missing_certificate(Severity::Error));
     if let Some(error) =
         incomplete_pair_error(&fields.peer_client_cert_file, &fields.peer_client_key_file)
     {
@@ -232,19 +282,12 @@ pub(super) fn peer_errors(fields: &Fields, settings: &Settings) -> Vec<ConfigErr
         let reason = "METASTORE_PEER_CERT_ALLOWED_HOSTNAME is set, too";
         found.push(fields.peer_cert_allowed_cn.finding(reason, "remove one of the two"));
     }
-    if port.settings.auto_tls && port.settings.trusted_ca_file.is_some() {
-        // The certificate of auto TLS is self-signed, so members that verify it would refuse it.
-        let reason = "no CA of METASTORE_PEER_TRUSTED_CA_FILE signs what core makes itself";
-        found.push(port.auto_tls.finding(reason, "set METASTORE_PEER_CERT_FILE instead"));
+    if port.effective.auto_tls && port.effective.trusted_ca_file.is_some() {
+        let reason = "the generated certificate is self-signed, so members that verify it with \
+                      METASTORE_PEER_TRUSTED_CA_FILE would refuse it";
+        found.push(port.written.auto_tls.finding(reason, "set METASTORE_PEER_CERT_FILE instead"));
     }
     found
-}
-
-/// Whether the peer port needs a certificate now: there are other members, or the listen URLs are
-/// set explicitly. A single member opens no peer port, so an advertised `https://` URL alone causes
-/// only a warning.
-fn requires_peer_listener(fields: &Fields, settings: &Settings) -> bool {
-    settings.expects_peers() || fields.listen_peer_urls.is_given()
 }
 
 /// Checks that the TLS versions and the cipher suites are consistent with each other.
@@ -274,14 +317,8 @@ pub(super) fn protocol_errors(fields: &Fields, settings: &Settings) -> Vec<Confi
 }
 
 pub(super) fn warnings(fields: &Fields, settings: &Settings) -> Vec<Warning> {
-    let peer = Port::peer(fields, settings);
     let mut found = Port::client(fields, settings).warnings();
-    found.extend(peer.warnings());
-    if !requires_peer_listener(fields, settings)
-        && let Some(warning) = peer.missing_certificate()
-    {
-        found.push(warning);
-    }
+    found.extend(Port::peer(fields, settings).warnings());
     let unused_variables = [&fields.client_cert_file, &fields.client_key_file];
     for unused in unused_variables.into_iter().filter(|it| it.is_given()) {
         let reason = "it has no effect: core never calls its own client port";
@@ -301,7 +338,10 @@ fn weak_suites_warning(fields: &Fields, settings: &Settings) -> Option<Warning> 
     if names.is_empty() {
         return None;
     }
-    let reason = format!("core does not have {}, and uses the others", names.join(", "));
+    let reason = format!(
+        "core ignores the suites that lack forward secrecy or authenticated encryption: {}",
+        names.join(", ")
+    );
     Some(fields.cipher_suites.finding(reason, "remove them from the list"))
 }
 

@@ -58,7 +58,7 @@ pub enum Command {
         after_help = "Exit code: 0 if core is healthy, 1 if not, 69 if no sidecar responds. \
         With --check, 1 if any member has a problem. With --may-stop, 1 if the member must not stop."
     )]
-    Status(Status),
+    Status(StatusOptions),
     /// Show the key prefixes that occupy the most space
     #[command(
         after_help = "Exit code: 0, 64 with wrong settings, 65 if the data is damaged, 69 if \
@@ -100,7 +100,7 @@ pub enum Command {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
-pub struct Status {
+pub struct StatusOptions {
     /// Print only the findings: what is wrong at any member, and what to do
     #[arg(long)]
     pub check: bool,
@@ -234,8 +234,9 @@ mod tests {
     fn each_command_has_its_options() {
         use Format::{Json, Text};
         let validate = |explain, format| Some(Command::Validate { explain, format });
-        let status =
-            |watch, format| Some(Command::Status(Status { watch, format, ..Status::default() }));
+        let status = |watch, format| {
+            Some(Command::Status(StatusOptions { watch, format, ..StatusOptions::default() }))
+        };
         for (line, expected) in [
             ("", None),
             ("validate", validate(false, Text)),

@@ -16,7 +16,7 @@ use metastore_messages::http::{self, Response};
 use metastore_settings::{escape_unprintable, escape_unprintable_in_json};
 use serde::Serialize;
 
-use crate::cli::arguments::{Format, Status};
+use crate::cli::arguments::{Format, StatusOptions};
 use crate::cli::process::EXIT_UNAVAILABLE;
 use crate::findings::Finding;
 use crate::report::Report;
@@ -29,12 +29,15 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A hundred times the size of a report.
 const RESPONSE_MAX: usize = 4 << 20;
 /// The refresh interval of `--watch`.
-const PERIOD: Duration = Duration::from_secs(2);
-/// `--may-stop` waits this long for facts that are newer than the command.
-const FRESH_TIMEOUT: Duration = Duration::from_secs(20);
-/// `--may-stop` retries a refusal for this long. After a member restarts, the other members learn
-/// of its new connections within this time.
-const SETTLE: Duration = Duration::from_secs(6);
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause between two requests of `--may-stop`. An earlier request would only return the
+/// sidecar's cached report again.
+const POLL_INTERVAL: Duration = page::CACHE_LIFETIME;
+/// `--may-stop` retries a stale permission until this long after its start.
+const STALE_RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// `--may-stop` retries a refusal until this long after its start, because the operator may just
+/// have restarted a member. The other members learn of its new connections within this time.
+const REFUSAL_RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 
 const TOO_OLD: &str = "the running sidecar or its core is of a release that cannot answer this; \
     use status without this option";
@@ -45,8 +48,9 @@ const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
 enum Outcome {
     Healthy,
     Unhealthy,
-    /// No sidecar responds, or its response is of no use for this command.
-    NoSidecar,
+    /// Nothing responds, another program responds, or the sidecar limits the rate of requests or is
+    /// too old for the option.
+    NoUsableResponse,
 }
 
 /// The output of one form of `status`, and whether it ends with the exit code 0.
@@ -55,10 +59,34 @@ struct Rendered {
     text: String,
 }
 
-pub fn execute(options: Status) -> ExitCode {
+/// How `--may-stop` judges one answer of the sidecar.
+enum StopPermission {
+    Granted,
+    /// The sidecar allows the stop, but relies on facts that may be out of date.
+    Stale,
+    Refused,
+}
+
+impl StopPermission {
+    /// Judges the answer to a request that was sent at `asked_at`. A permission is stale if its
+    /// facts may date from before `facts_cutoff`.
+    fn of(answer: &MayStop, asked_at: Instant, facts_cutoff: Instant) -> Self {
+        // The report may come from the sidecar's cache, and `age_ms` omits the time spent there.
+        let facts_age = Duration::from_millis(answer.age_ms).saturating_add(page::CACHE_LIFETIME);
+        if !answer.allowed {
+            Self::Refused
+        } else if facts_age > asked_at.duration_since(facts_cutoff) {
+            Self::Stale
+        } else {
+            Self::Granted
+        }
+    }
+}
+
+pub fn execute(options: StatusOptions) -> ExitCode {
     match show(address(std::env::vars_os()), options) {
         Ok(Outcome::Healthy) => ExitCode::SUCCESS,
-        Ok(Outcome::NoSidecar) => ExitCode::from(EXIT_UNAVAILABLE),
+        Ok(Outcome::NoUsableResponse) => ExitCode::from(EXIT_UNAVAILABLE),
         // An error means that the output is closed.
         Ok(Outcome::Unhealthy) | Err(_) => ExitCode::FAILURE,
     }
@@ -71,8 +99,8 @@ fn address(variables: impl IntoIterator<Item = (OsString, OsString)>) -> SocketA
 }
 
 /// Shows the status once, or with `watch` until its output is closed.
-fn show(address: SocketAddr, options: Status) -> io::Result<Outcome> {
-    let Status { watch, format, .. } = options;
+fn show(address: SocketAddr, options: StatusOptions) -> io::Result<Outcome> {
+    let StatusOptions { watch, format, .. } = options;
     let mut out = io::stdout().lock();
     let is_terminal = out.is_terminal();
     let colour = colour(is_terminal, std::env::var_os("NO_COLOR"));
@@ -80,7 +108,7 @@ fn show(address: SocketAddr, options: Status) -> io::Result<Outcome> {
         let (outcome, text) = fetch_and_render(address, options, colour);
         if watch && is_terminal && format == Format::Text {
             out.write_all(overwriting(&text).as_bytes())?;
-        } else if outcome == Outcome::NoSidecar {
+        } else if outcome == Outcome::NoUsableResponse {
             drop(io::stderr().write_all(text.as_bytes()));
         } else {
             out.write_all(text.as_bytes())?;
@@ -89,7 +117,7 @@ fn show(address: SocketAddr, options: Status) -> io::Result<Outcome> {
         if !watch {
             return Ok(outcome);
         }
-        thread::sleep(PERIOD);
+        thread::sleep(WATCH_INTERVAL);
     }
 }
 
@@ -105,18 +133,22 @@ fn overwriting(text: &str) -> String {
     format!("\x1b[H{lines}\x1b[J")
 }
 
-fn fetch_and_render(address: SocketAddr, options: Status, colour: Colour) -> (Outcome, String) {
+fn fetch_and_render(
+    address: SocketAddr,
+    options: StatusOptions,
+    colour: Colour,
+) -> (Outcome, String) {
     let rendered = match options {
-        Status { may_stop: true, format, .. } => may_stop(address, format, colour),
-        Status { check: true, format, .. } => check(address, format, colour),
-        Status { format, .. } => whole_report(address, format, colour),
+        StatusOptions { may_stop: true, format, .. } => may_stop(address, format, colour),
+        StatusOptions { check: true, format, .. } => check(address, format, colour),
+        StatusOptions { format, .. } => whole_report(address, format, colour),
     };
     match rendered {
         Ok(Rendered { passes: true, text }) => (Outcome::Healthy, text),
         Ok(Rendered { passes: false, text }) => (Outcome::Unhealthy, text),
         // The error may quote another program.
         Err(error) => (
-            Outcome::NoSidecar,
+            Outcome::NoUsableResponse,
             format!("metastore-sidecar status: {}\n", escape_unprintable(&error)),
         ),
     }
@@ -143,43 +175,44 @@ fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered
     Ok(Rendered { passes: !findings.iter().any(Finding::is_problem), text })
 }
 
-/// Reports whether the member may stop, and why. The answer is yes only on facts that are newer
-/// than this command, because the operator may just have stopped another member. The answer is no
-/// only after [`SETTLE`], because the operator may just have started one.
+/// Whether the member may stop, and why. It passes if the member may stop.
 fn may_stop(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered, String> {
-    let started = Instant::now();
-    // The time from `started` to the last refusal; zero without a refusal.
-    let mut waited_until_refusal = Duration::ZERO;
+    let (report, answer) = poll_for_final_answer(address)?;
+    let text = match format {
+        Format::Text => render_may_stop(&report, &answer, colour),
+        Format::Json => json_line(&answer),
+    };
+    Ok(Rendered { passes: answer.allowed, text })
+}
+
+/// Asks the sidecar whether the member may stop, until it grants that on recent facts or the
+/// retries time out. Returns the last report and the answer to show.
+fn poll_for_final_answer(address: SocketAddr) -> Result<(Report, MayStop), String> {
+    let started_at = Instant::now();
+    // Facts from before this command do not count: the operator may just have stopped another
+    // member.
+    let mut facts_cutoff = started_at;
     loop {
-        let waited = started.elapsed();
+        let asked_at = Instant::now();
         let (_body, report) = fetch_report(address)?;
-        let mut answer = report.may_stop.clone().ok_or(TOO_OLD)?;
-        // The sidecar caches its report, so the facts may be that much older than they say.
-        let facts_age = Duration::from_millis(answer.age_ms).saturating_add(page::AGE_MAX);
-        if !answer.allowed {
-            waited_until_refusal = waited;
+        let answer = report.may_stop.clone().ok_or(TOO_OLD)?;
+        let waited = asked_at.duration_since(started_at);
+        match StopPermission::of(&answer, asked_at, facts_cutoff) {
+            StopPermission::Granted => return Ok((report, answer)),
+            StopPermission::Stale if waited < STALE_RETRY_TIMEOUT => {}
+            StopPermission::Stale => return Ok((report, refusal_for_stale_facts(answer))),
+            // Facts from before a refusal do not count either, so that a voter that keeps
+            // disconnecting cannot cause a permission in one good moment.
+            StopPermission::Refused if waited < REFUSAL_RETRY_TIMEOUT => facts_cutoff = asked_at,
+            StopPermission::Refused => return Ok((report, answer)),
         }
-        // A permission is stale if its facts are older than this command, or than the last refusal.
-        // A voter that keeps disconnecting thus cannot cause a permission in one good moment.
-        let facts_age_max = waited.saturating_sub(waited_until_refusal);
-        let is_stale = answer.allowed && facts_age > facts_age_max;
-        let awaits_newer_facts = is_stale && waited < FRESH_TIMEOUT;
-        let may_yet_be_allowed = !answer.allowed && waited < SETTLE;
-        if awaits_newer_facts || may_yet_be_allowed {
-            // The cached report has expired after this pause.
-            thread::sleep(page::AGE_MAX);
-            continue;
-        }
-        if is_stale {
-            let reason = "the sidecar has no recent facts; ask again".to_owned();
-            answer = MayStop { allowed: false, reason, warning: None, ..answer };
-        }
-        let text = match format {
-            Format::Text => render_may_stop(&report, &answer, colour),
-            Format::Json => json_line(&answer),
-        };
-        return Ok(Rendered { passes: answer.allowed, text });
+        thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn refusal_for_stale_facts(stale_answer: MayStop) -> MayStop {
+    let reason = "the sidecar has no recent facts; ask again".to_owned();
+    MayStop { allowed: false, reason, warning: None, ..stale_answer }
 }
 
 fn json_line(value: &impl Serialize) -> String {
@@ -255,8 +288,8 @@ mod tests {
         }
     }
 
-    fn as_format(format: Format) -> Status {
-        Status { format, ..Status::default() }
+    fn as_format(format: Format) -> StatusOptions {
+        StatusOptions { format, ..StatusOptions::default() }
     }
 
     #[test]
@@ -266,11 +299,11 @@ mod tests {
         fields.retain(|name, _| !["findings", "advice", "may_stop"].contains(&name.as_str()));
         for (check, may_stop, expected) in [
             (false, false, Outcome::Healthy),
-            (true, false, Outcome::NoSidecar),
-            (false, true, Outcome::NoSidecar),
+            (true, false, Outcome::NoUsableResponse),
+            (false, true, Outcome::NoUsableResponse),
         ] {
             let address = server(format!("HTTP/1.0 200 OK\r\n\r\n{report}"));
-            let options = Status { check, may_stop, ..Status::default() };
+            let options = StatusOptions { check, may_stop, ..StatusOptions::default() };
             assert_eq!(fetch_and_render(address, options, Colour::Off).0, expected);
         }
     }
@@ -298,8 +331,8 @@ mod tests {
             assert!(error.contains("another program") && error.contains(expected), "{error}");
         }
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let (found, text) = fetch_and_render(free, Status::default(), Colour::Off);
-        assert_eq!(found, Outcome::NoSidecar);
+        let (found, text) = fetch_and_render(free, StatusOptions::default(), Colour::Off);
+        assert_eq!(found, Outcome::NoUsableResponse);
         assert!(text.contains("no sidecar answers on 127.0.0.1:"), "{text}");
     }
 

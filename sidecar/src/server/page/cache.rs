@@ -12,7 +12,7 @@ use super::form::ReportFormat;
 
 /// A document is rendered again after this time, which is also the default time between two calls
 /// to core.
-pub const AGE_MAX: Duration = Duration::from_secs(1);
+pub const CACHE_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The newest document of each form. All responses share its bytes.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl Cache {
         // A poisoned lock is safe to use, because a panic in `render` leaves the map unchanged.
         let mut documents = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, document)) = documents.get(&form)
-            && now - *at < AGE_MAX
+            && now - *at < CACHE_LIFETIME
         {
             return document.clone();
         }
@@ -58,7 +58,7 @@ mod tests {
                 ("1".into(), "2".into())
             );
         }
-        advance(AGE_MAX - Duration::from_millis(1)).await;
+        advance(CACHE_LIFETIME - Duration::from_millis(1)).await;
         assert_eq!(ask(ReportFormat::Html), "1");
         advance(Duration::from_millis(1)).await;
         assert_eq!((ask(ReportFormat::Html), ask(ReportFormat::Html)), ("3".into(), "3".into()));

@@ -20,7 +20,7 @@ mod levels;
 mod markup;
 mod tables;
 
-pub use cache::AGE_MAX;
+pub use cache::CACHE_LIFETIME;
 pub use handlers::routes;
 
 #[cfg(test)]

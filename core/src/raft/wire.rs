@@ -55,6 +55,11 @@ pub fn is_append(message: &wire::Message) -> bool {
     message.kind == MessageType::MsgAppend as u32
 }
 
+/// Whether the entry is of a kind that changes the members. Otherwise it is a proposal.
+pub fn changes_members(entry: &wire::Entry) -> bool {
+    entry.kind != NORMAL_ENTRY
+}
+
 pub(super) fn to_wire(message: Message) -> wire::Message {
     let Message { term, index, log_term, commit, commit_term, reject, reject_hint, .. } = message;
     let entries = message.entries.into_iter().map(|entry| wire::Entry {

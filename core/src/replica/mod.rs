@@ -23,7 +23,7 @@ pub mod write;
 
 pub use bootstrap::{FIRST_BASE, bootstrap, remain_alone};
 pub use cluster::consistency_check::{Vote, is_confirmed};
-pub use cluster::successors::minute_ms;
+pub use cluster::successors::scaled_minute_ms;
 pub use config::ReplicaConfig;
 pub use deadline::{CallTimes, LeaderClock};
 pub use inbox::{Inbox, Input};

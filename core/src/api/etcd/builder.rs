@@ -203,7 +203,7 @@ impl ResponseBuilder {
     /// charged.
     fn reserve_cursor(&mut self, bytes: usize) -> Result<Share, Unreadable> {
         self.cursor_bytes += bytes;
-        let mut memory = self.memory.of_kind(MemoryKind::Buffers);
+        let mut memory = self.memory.of_kind(MemoryKind::OutputBuffers);
         let fits = self.cursor_bytes <= UNCOUNTED_CURSOR_BYTES || memory.grow(bytes);
         if fits { Ok(memory) } else { Err(Unreadable::NoMemory) }
     }

@@ -79,7 +79,7 @@ async fn stream(
     // The length of the last row that did not fit into the memory of its message. Later messages
     // reserve at least this much.
     let mut refused_row_len = 0;
-    let mut listing_memory = call.memory(MemoryKind::Buffers);
+    let mut listing_memory = call.memory(MemoryKind::OutputBuffers);
     // Reserving fails when the client has cancelled the call.
     while let Ok(slot) = sender.reserve().await {
         let granted = tokio::select! {

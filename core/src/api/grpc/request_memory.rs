@@ -49,7 +49,7 @@ impl RequestMemory {
             let wait = timeout(WAIT_MAX, granted.another().wait_for(len, Turn::Begins));
             Some(wait.map(|outcome| outcome.ok().flatten()).boxed())
         };
-        let incoming = share.of_kind(MemoryKind::Incoming).for_message(len);
+        let incoming = share.of_kind(MemoryKind::EarlyRequestBytes).for_message(len);
         let stall = StallTimer::default();
         Box::new(Self { granted, wait, incoming, len, widened: None, stall, since_progress: 0 })
     }

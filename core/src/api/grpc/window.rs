@@ -82,7 +82,7 @@ impl State {
 }
 
 impl Windows {
-    /// `memory` is an empty share of the kind `Incoming`.
+    /// `memory` is an empty share of the kind `EarlyRequestBytes`.
     pub fn new(memory: Share) -> Arc<Self> {
         let streams_to_update = HashMap::new();
         let mut state = State {

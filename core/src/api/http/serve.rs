@@ -148,7 +148,7 @@ fn metrics(context: &Context, remote: &Remote, head: &Parts) -> Response<Body> {
     let mut memory = context
         .admission
         .memory
-        .share(MemoryKind::Buffers, &remote.connection.client.memory)
+        .share(MemoryKind::OutputBuffers, &remote.connection.client.memory)
         .for_message(0);
     // The length is not known yet, so this only checks that any memory is left.
     if !memory.can_grow(0) {

@@ -9,7 +9,7 @@ use metastore_messages::admin::VoluntaryTransfer;
 use metastore_messages::peer as pb;
 use parking_lot::Mutex;
 
-use crate::replica::minute_ms;
+use crate::replica::scaled_minute_ms;
 
 #[derive(Debug, Default)]
 pub(crate) struct SharedBackoff(Mutex<Known>);
@@ -17,8 +17,7 @@ pub(crate) struct SharedBackoff(Mutex<Known>);
 #[derive(Debug, Default)]
 struct Known {
     backoff: Backoff,
-    /// The details of the transfer in `backoff.last`. Its `age_ms` is stale; `to_wire` recomputes
-    /// it.
+    /// The details of the last voluntary transfer. Its `age_ms` is stale; `to_wire` recomputes it.
     transfer: VoluntaryTransfer,
 }
 
@@ -34,14 +33,14 @@ impl SharedBackoff {
 
     pub(crate) fn record_transfer(&self, transfer: VoluntaryTransfer, now_ms: i64) {
         let mut known = self.0.lock();
-        known.backoff.record_transfer(now_ms, minute_ms());
+        known.backoff.record_transfer(now_ms, scaled_minute_ms());
         known.transfer = transfer;
     }
 
     pub(crate) fn to_wire(&self, now_ms: i64) -> pb::Backoff {
         let known = self.0.lock();
         let age_ms = |at_ms: i64| now_ms.saturating_sub(at_ms).max(0).unsigned_abs();
-        let last = known.backoff.last;
+        let last = known.backoff.last_voluntary;
         pb::Backoff {
             last: last.map(|it| VoluntaryTransfer { age_ms: age_ms(it.at_ms), ..known.transfer }),
             count: last.map_or(0, |last| last.count),
@@ -58,7 +57,7 @@ impl SharedBackoff {
             other.last.map(|it| LastTransfer { at_ms: at_ms(it.age_ms), count: other.count });
         let requested_at_ms = other.requested_age_ms.map(at_ms);
         let mut known = self.0.lock();
-        if known.backoff.merge(Backoff { last, requested_at_ms }) {
+        if known.backoff.merge(Backoff { last_voluntary: last, requested_at_ms }) {
             known.transfer = other.last.unwrap_or_default();
         }
     }
@@ -96,7 +95,7 @@ mod tests {
         let backoff = SharedBackoff::default();
         let last = Some(VoluntaryTransfer { age_ms: u64::MAX, ..<_>::default() });
         backoff.merge(pb::Backoff { last, count: u32::MAX, requested_age_ms: Some(u64::MAX) }, 5);
-        assert_eq!(backoff.get().remaining_ms(10, minute_ms()), 0);
+        assert_eq!(backoff.get().remaining_ms(10, scaled_minute_ms()), 0);
         backoff.merge(backoff.to_wire(10), 10);
         backoff.record_transfer(VoluntaryTransfer::default(), 20);
         assert_eq!(backoff.to_wire(20).count, 1);

@@ -10,7 +10,7 @@ use crate::raft::Follower;
 
 /// The length of a minute, which is the unit of the delays and the backoff of leadership transfers.
 /// A test may shorten it.
-pub fn minute_ms() -> i64 {
+pub fn scaled_minute_ms() -> i64 {
     Limit::LeadershipMinuteMs.or(MINUTE_MS as usize) as i64
 }
 
@@ -40,7 +40,7 @@ impl Successors {
             self.required = std::mem::replace(&mut self.next_required, commit);
             self.next_at_ms = now_ms;
         }
-        self.failed_at_ms.retain(|_id, at_ms| now_ms - *at_ms < minute_ms());
+        self.failed_at_ms.retain(|_id, at_ms| now_ms - *at_ms < scaled_minute_ms());
         if let Some(id) = failed {
             self.failed_at_ms.insert(id, now_ms);
         }

@@ -75,7 +75,7 @@ impl Replica {
             }
             if is_own(&id) {
                 self.expiry.proposal_ended(id.counter);
-                self.own.remove_applied(id.counter);
+                self.own_proposals.remove_applied(id.counter);
                 let outcome = Outcome::Decided { result, revision, times };
                 outputs.outcomes.push(ProposalOutcome { counter: id.counter, outcome });
             }
@@ -89,13 +89,13 @@ impl Replica {
         let timeout = self.timeout();
         // A no-op that replaces an expired proposal has that proposal's id.
         for ProposalId { counter, .. } in no_ops.into_iter().filter(is_own) {
-            let is_dropped = self.own.handle_no_op(counter, timeout);
+            let is_dropped = self.own_proposals.handle_no_op(counter, timeout);
             if is_dropped {
                 self.give_up(counter, Unavailable::TimedOut, outputs);
             }
         }
         // A proposal that was given to the leader of an earlier term can no longer be committed.
-        for counter in self.own.handle_new_term(self.applied.term, timeout) {
+        for counter in self.own_proposals.handle_new_term(self.applied.term, timeout) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
     }

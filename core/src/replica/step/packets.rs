@@ -11,9 +11,10 @@ use std::fmt::Display;
 use metastore_domain::Fault;
 use metastore_messages::peer::{Entry, Forwarded, LateMember, Packet, ReadIndex};
 
+use super::packet_fields::{FollowerFields, LeaderFields};
 use super::replica::Replica;
 use crate::disk::faults::damaged;
-use crate::raft::wire::Refused;
+use crate::raft::wire::{self, Refused};
 use crate::raft::{EntryData, RaftStatus, Role, payload};
 use crate::replica::cluster::consistency_check::SECTIONS_MAX;
 use crate::replica::cluster::read_index::Requester;
@@ -41,8 +42,8 @@ impl Replica {
             refuse(from, "entry", fault.cause(), outputs);
             return Ok(());
         }
-        // From these reports, a leader decides which members are *spare*: the cluster can do
-        // without a spare member if its disk is full.
+        // Members report whether their disks are full. A leader uses that to decide which members
+        // are *spare*: the cluster can do without a spare member if its disk is full.
         if is_member && let Some(lacks_space) = packet.lacks_space {
             self.spares.record_space(from, lacks_space);
         }
@@ -97,14 +98,14 @@ impl Replica {
         }
         if is_leader {
             if is_member {
-                self.handle_follower_packet(from, packet, &raft_status, outputs);
+                self.handle_follower_packet(from, packet.into(), &raft_status, outputs);
             } else if !packet.forwarded.is_empty() {
                 // The sender may have been added by an entry that is not applied here yet. Closing
                 // the connection makes it resend its proposals when it reconnects.
                 refuse(from, "proposal", "the sender is not a member yet", outputs);
             }
         } else if is_from_leader {
-            self.handle_leader_packet(is_member, packet, &raft_status, outputs);
+            self.handle_leader_packet(is_member, packet.into(), &raft_status, outputs);
         }
     }
 
@@ -153,49 +154,45 @@ impl Replica {
     fn handle_leader_packet(
         &mut self,
         is_leader_listed: bool,
-        packet: Packet,
+        fields: LeaderFields,
         raft_status: &RaftStatus,
         outputs: &mut Outputs,
     ) {
         let RaftStatus { leader, term, .. } = *raft_status;
-        let Packet { keep_from, is_behind, late_members, commit, mut progress, .. } = packet;
-        // From the leader, `different_at` is an entry at which this member's data was wrong, or 0.
-        // That report makes this member replace its data, so unlike the other fields here, it
-        // requires a listed leader. The leader repeats it until this member confirms the repair.
-        if packet.different_at > 0 && is_leader_listed {
-            self.handle_difference(leader, packet.different_at, outputs);
+        // This report makes this member replace its data, so unlike the other fields, it requires a
+        // listed leader.
+        if is_leader_listed && let Some(index) = fields.wrong_data_at {
+            self.handle_difference(leader, index, outputs);
         }
-        // The leader's verdict on whether the cluster can do without this member.
-        if let Some(is_spare) = packet.is_spare {
+        if let Some(is_spare) = fields.is_spare {
             self.spares.record_verdict(term, is_spare);
         }
-        self.status.set_leader_commit(commit);
-        // The leader lacks some of the proposals that this member has forwarded.
-        if let Some(first_missing) = packet.resend_from {
-            self.own.resend(first_missing);
+        self.status.set_leader_commit(fields.commit);
+        if let Some(first_missing) = fields.resend_from {
+            self.own_proposals.resend(first_missing);
         }
-        if !progress.is_empty() {
+        if !fields.progress.is_empty() {
+            let mut progress = fields.progress;
             // The sender must not decide how much memory the list takes.
             progress.truncate(self.membership.members.len());
             self.status.set_progress(progress);
         }
-        if !late_members.is_empty() {
+        if !fields.late_members.is_empty() {
             let late = |member: LateMember| Late {
                 member: member.id,
                 since_ms: self.now_ms.saturating_sub_unsigned(member.for_ms),
             };
-            let late: Vec<_> = late_members.into_iter().map(late).collect();
+            let late: Vec<_> = fields.late_members.into_iter().map(late).collect();
             self.status.record_late(&late, self.now_ms);
         }
-        if is_behind {
-            self.behind.record_report(self.now_ms);
+        if fields.is_behind {
+            self.behind_reports.record_report(self.now_ms);
             // The leader reports that it no longer has the entries that this member needs. It may
             // have an outdated view of this member's log, so this member acknowledges its entries
             // again.
             outputs.packet_to(leader).messages.push(self.driver.acknowledge());
         }
-        // Another member may still need the log entries from this index on. 0 means no report.
-        if keep_from > 0 {
+        if let Some(keep_from) = fields.keep_from {
             self.keep_from = Some(keep_from);
         }
     }
@@ -204,7 +201,7 @@ impl Replica {
     fn handle_follower_packet(
         &mut self,
         from: u64,
-        packet: Packet,
+        fields: FollowerFields,
         raft_status: &RaftStatus,
         outputs: &mut Outputs,
     ) {
@@ -212,53 +209,36 @@ impl Replica {
             // Replication times are measured in microseconds, so `now_ms` is too coarse.
             self.replications.record_ack(from, matched, (self.config.clock)());
         }
-        let Packet {
-            forwarded,
-            // The follower's newest forwarded proposal, if it asks whether all of them arrived.
-            forwarded_until,
-            // The number of the follower's ReadIndex request, or 0 if there is none.
-            question: request_number,
-            // Changes with each start of the follower, which then numbers its proposals anew.
-            boot,
-            // The checksums of what the follower has written, one for each section of the log.
-            section_sums,
-            // A follower sends the leader's `different_at` back to confirm that it has replaced the
-            // data that was wrong at that entry. It is 0 otherwise.
-            different_at: repaired_at,
-            // The member from whose snapshot the follower has its data, or 0 if the data is its own
-            // or has been confirmed.
-            origin,
-            ..
-        } = packet;
         let data = |proposal: &Forwarded| EntryData {
             changes_members: proposal.changes_members,
             payload: proposal.payload.clone(),
         };
-        if let Err(fault) = forwarded.iter().try_for_each(|it| payload::validate(&data(it))) {
+        if let Err(fault) = fields.proposals.iter().try_for_each(|it| payload::validate(&data(it)))
+        {
             refuse(from, "proposal", fault.cause(), outputs);
             return;
         }
 
         let leadership = self.leadership.get_or_insert_default();
-        if !forwarded.is_empty() || forwarded_until.is_some() {
-            leadership.forwarded.add(from, boot, forwarded, raft_status.term);
+        if !fields.proposals.is_empty() || fields.forwarded_until.is_some() {
+            leadership.forwarded.add(from, fields.boot_id, fields.proposals, raft_status.term);
         }
-        if let Some(newest) = forwarded_until
+        if let Some(newest) = fields.forwarded_until
             && let Some(first_missing) = leadership.forwarded.missing(from, newest)
         {
             outputs.packet_to(from).resend_from = Some(first_missing);
         }
 
-        if request_number > 0 {
+        if let Some(request_number) = fields.read_index_request {
             self.handle_read_index_request(from, request_number, raft_status, outputs);
         }
 
-        if repaired_at > 0 {
+        if let Some(repaired_at) = fields.repaired_at {
             let leadership = self.leadership.get_or_insert_default();
             leadership.consistency.record_repaired(from, repaired_at);
         }
-        for section in section_sums.into_iter().take(SECTIONS_MAX) {
-            self.compare_section(from, origin, section, outputs);
+        for section in fields.section_checksums.into_iter().take(SECTIONS_MAX) {
+            self.compare_section(from, fields.data_origin, section, outputs);
         }
     }
 
@@ -288,8 +268,7 @@ fn check_entry(entry: &Entry) -> Result<(), Fault> {
     if entry.data.is_empty() {
         return Ok(());
     }
-    // The kind 0 is raft's `EntryNormal`. The other kinds change the configuration.
-    let changes_members = entry.kind != 0;
+    let changes_members = wire::changes_members(entry);
     let payload = entry.data.clone();
     payload::decode_entry(&EntryData { changes_members, payload }).map(drop)
 }

@@ -159,7 +159,7 @@ impl Replica {
             state.has_current_members = is_caught_up_leader && !self.driver.is_changing_members();
             state.has_other_voters = !raft_status.is_sole_voter;
             state.is_joining = own_member.is_some_and(|member| member.is_joining);
-            state.is_behind = self.behind.is_confirmed(self.now_ms);
+            state.is_behind = self.behind_reports.is_confirmed(self.now_ms);
         });
     }
 

@@ -105,7 +105,7 @@ pub struct Replica {
 
     // Proposals and reads.
     /// The proposals of this member that have no outcome yet.
-    pub(super) own: OwnProposals,
+    pub(super) own_proposals: OwnProposals,
     /// Whether the last iteration appended no proposals because the log was not ready for another
     /// sync.
     pub(super) is_paced: bool,
@@ -128,8 +128,8 @@ pub struct Replica {
     pub(super) own_sums: OwnSums,
     /// Finds the members that delay the cluster, for the reports of slow calls.
     pub(super) delays: Delays,
-    /// Detects that this member needs entries which the leader has already truncated.
-    pub(super) behind: Behind,
+    /// The leader's reports that this member needs entries which the leader has already truncated.
+    pub(super) behind_reports: Behind,
     /// Searches the unapplied entries for one that may have ended a *vacancy*, which is a voter
     /// that was added but has not started.
     pub(super) vacancy_scan: Scan,
@@ -236,7 +236,7 @@ impl Replica {
             store,
             leases,
             alarm_log: AlarmLog::default(),
-            own: OwnProposals::default(),
+            own_proposals: OwnProposals::default(),
             is_paced: false,
             forwards_to: None,
             leader_clock: None,
@@ -246,7 +246,7 @@ impl Replica {
             last_index_at_member_change: 0,
             own_sums: OwnSums::default(),
             delays: Delays::new(config.member, config.heartbeat_ms()),
-            behind: Behind::new(config.election_timeout_ms),
+            behind_reports: Behind::new(config.election_timeout_ms),
             vacancy_scan: Scan::default(),
             spares: Spares::new(config.election_timeout_ms),
             successors: Successors::new(config.election_timeout_ms),
@@ -266,7 +266,7 @@ impl Replica {
     pub fn step(&mut self, input: Input, outputs: &mut Outputs) -> Result<(), Fault> {
         match input {
             Input::Propose(proposal, call) => self.add_proposal(proposal, call),
-            Input::Withdraw { counter } => self.own.withdraw(counter),
+            Input::Withdraw { counter } => self.own_proposals.withdraw(counter),
             Input::Read { round } => self.read_index.add(Requester::Read(round)),
             Input::Durable { index } => {
                 self.flushed = Some(index);

@@ -1,7 +1,7 @@
 //! Gets proposals into the log. A leader appends them to its own log, and a follower forwards them
 //! to the leader.
 //!
-//! This member's proposals wait in `Replica::own` until they have an outcome, and each is
+//! This member's proposals wait in `Replica::own_proposals` until they have an outcome, and each is
 //! identified by a *counter*. The leader *stamps* each proposal with the time that the log records
 //! for it ([`Stamp`]). That time is not `Replica::now_ms`, the monotonic clock for timeouts.
 
@@ -59,11 +59,11 @@ impl Replica {
         // Membership changes and internal proposals are valid only in the term of the leader that
         // made them.
         let led_term = (raft_status.role == Role::Leader).then_some(raft_status.term);
-        for counter in self.own.forget_outdated(led_term) {
+        for counter in self.own_proposals.forget_outdated(led_term) {
             self.give_up(counter, Unavailable::LeaderFailed, outputs);
         }
         let timeout = self.timeout();
-        for counter in self.own.expire(timeout) {
+        for counter in self.own_proposals.expire(timeout) {
             let has_leader = raft_status.leader != 0;
             let why = if has_leader { Unavailable::TimedOut } else { Unavailable::NoLeader };
             self.give_up(counter, why, outputs);
@@ -105,13 +105,13 @@ impl Replica {
         let RaftStatus { term, leader, .. } = *raft_status;
         if self.forwards_to != Some((term, leader)) {
             self.forwards_to = Some((term, leader));
-            self.own.resend_all(term);
+            self.own_proposals.resend_all(term);
         }
         if leader == 0 {
             return;
         }
         let clock = self.leader_clock.filter(|clock| clock.term == term);
-        let forwarded = self.own.forward(term, clock, timeout);
+        let forwarded = self.own_proposals.forward(term, clock, timeout);
         if !forwarded.is_empty() {
             let packet = outputs.packet_to(leader);
             packet.boot = self.config.boot;
@@ -128,7 +128,7 @@ impl Replica {
     ) {
         let since_ms = self.now_ms - 2 * self.config.heartbeat_ms();
         if raft_status.leader != 0
-            && let Some(newest) = self.own.probe_if_overdue(raft_status.term, since_ms)
+            && let Some(newest) = self.own_proposals.probe_if_overdue(raft_status.term, since_ms)
         {
             let packet = outputs.packet_to(raft_status.leader);
             packet.boot = self.config.boot;
@@ -163,7 +163,7 @@ impl Replica {
     fn is_worth_a_group(&self, raft_status: &RaftStatus) -> bool {
         let uncommitted = self.driver.last_index().saturating_sub(raft_status.commit);
         let forwarded = self.leadership.as_ref().map_or(0, |it| it.forwarded.waiting());
-        let waiting = self.own.waiting() + forwarded;
+        let waiting = self.own_proposals.waiting() + forwarded;
         2 * waiting as u64 >= uncommitted
     }
 
@@ -192,7 +192,7 @@ impl Replica {
         stamp: Stamp,
         may_change_members: &mut bool,
     ) -> Result<(), NotAppended> {
-        let proposals = self.own.take_waiting(may_change_members);
+        let proposals = self.own_proposals.take_waiting(may_change_members);
         if proposals.is_empty() {
             return Ok(());
         }
@@ -209,8 +209,8 @@ impl Replica {
             // A sole voter never loses an entry to another leader, so it keeps no copy to resend.
             Ok(()) if raft_status.is_sole_voter => {}
             // The leader is this member. It keeps copies, in case a later leader drops the entries.
-            Ok(()) => self.own.mark_given_to_leader(proposals, raft_status.term),
-            Err(NotAppended) => self.own.put_back(proposals),
+            Ok(()) => self.own_proposals.mark_given_to_leader(proposals, raft_status.term),
+            Err(NotAppended) => self.own_proposals.put_back(proposals),
         }
         appended
     }
@@ -256,7 +256,7 @@ impl Replica {
         let arrival = Arrival { call, stamped_in: self.leads_in() };
         let time_of_day = if arrival.stamped_in.is_some() { self.time_of_day } else { None };
         let entry = payload::entry_with_time(&proposal, time_of_day);
-        self.own.add(proposal.id.counter, entry, arrival);
+        self.own_proposals.add(proposal.id.counter, entry, arrival);
     }
 }
 

@@ -245,7 +245,7 @@ impl Replica {
         let mut due = self.leases.due_for_checkpoint(self.now_ms, interval_ms);
         // Leases that are being revoked are left out. A checkpoint names only the id, so after the
         // revocation it could shorten a new lease that is granted with the same id.
-        let waiting = self.own.waiting_revocations();
+        let waiting = self.own_proposals.waiting_revocations();
         due.retain(|(id, _)| !waiting.contains(id) && !self.leases.is_being_revoked(*id));
         if !due.is_empty() {
             self.propose_internal(Command::LeaseCheckpoint(due));
@@ -263,7 +263,7 @@ impl Replica {
             return;
         }
         let leases = &applier.machine.leases;
-        let waiting = self.own.waiting_revocations();
+        let waiting = self.own_proposals.waiting_revocations();
         let counters = &mut self.internal_counters;
         let due = self.expiry.run_round(self.now_ms, leases, &waiting, counted, counters);
         for (counter, command) in due {

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::api::Context;
 use crate::api::leader::{candidates, transfers};
 use crate::clock;
-use crate::replica::{MemberState, Phase, Role, minute_ms};
+use crate::replica::{MemberState, Phase, Role, scaled_minute_ms};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A postponement is logged at most this often for the same kind of obstacle, because it may last
@@ -45,7 +45,7 @@ pub(crate) async fn transfer_voluntarily(context: Arc<Context>) {
 /// Evaluates the policy once a second, and returns the first transfer that is due. The caller
 /// cancels this when the leadership ends.
 async fn wait_for_due_transfer(context: &Context) -> Transfer {
-    let mut policy = Policy::new(minute_ms());
+    let mut policy = Policy::new(scaled_minute_ms());
     // The kind of the obstacle that was last logged, and the time of that message.
     let mut logged = None;
     loop {
@@ -56,7 +56,7 @@ async fn wait_for_due_transfer(context: &Context) -> Transfer {
                 let now_ms = clock::monotonic_ms();
                 let is_logged = logged.is_some_and(|(kind, at_ms)| {
                     kind == discriminant(&obstacle)
-                        && now_ms - at_ms < LOG_INTERVAL_MINUTES * minute_ms()
+                        && now_ms - at_ms < LOG_INTERVAL_MINUTES * scaled_minute_ms()
                 });
                 if !is_logged {
                     logged = Some((discriminant(&obstacle), now_ms));
@@ -132,7 +132,8 @@ async fn carry_out(context: &Context, Transfer { to, reason }: Transfer) {
         name,
         member = format!("{to:x}"),
         reason = reason.label(),
-        backoff = milliseconds(backoff.get().remaining_ms(now_ms, minute_ms()).unsigned_abs()),
+        backoff =
+            milliseconds(backoff.get().remaining_ms(now_ms, scaled_minute_ms()).unsigned_abs()),
         "this member transfers the leadership, because {}",
         reason.explanation()
     );

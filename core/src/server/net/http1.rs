@@ -57,11 +57,12 @@ pub(super) struct Http1 {
 impl Http1 {
     pub(super) fn new(stream: Connection, http_worker: Arc<Worker>, remote: Arc<Remote>) -> Self {
         let budget = &http_worker.context.admission.memory;
-        let socket_memory = budget.common_share(MemoryKind::Sockets);
+        let socket_memory = budget.common_share(MemoryKind::Http1ReceiveBuffers);
         let receive_buffer =
             stream.tcp_socket().and_then(|socket| ReceiveBuffer::new(&socket, socket_memory).ok());
         let stream = BoundedWrites::new(stream, &http_worker.context, &remote);
-        let response_memory = budget.share(MemoryKind::Buffers, &remote.connection.client.memory);
+        let response_memory =
+            budget.share(MemoryKind::OutputBuffers, &remote.connection.client.memory);
         let shared = Arc::new(Shared {
             response_memory: Arc::new(response_memory),
             remote,

@@ -63,7 +63,7 @@ where
     let traffic = Arc::<Traffic>::default();
     let stream = Metered::new(stream, Arc::clone(&traffic), Arc::clone(&accounting.buffers));
     let mut buffer_charge = accounting.buffers.another();
-    let windows = Windows::new(accounting.budget.common_share(MemoryKind::Incoming));
+    let windows = Windows::new(accounting.budget.common_share(MemoryKind::EarlyRequestBytes));
     let mut announced_window = windows.size();
     let stream = Coalescing::new(AnyAuthority::new(stream, HEADER_BYTES_MAX));
     // The clone shares the buffer, which this task flushes when h2 has no more work.
@@ -231,7 +231,7 @@ mod tests {
     fn accounting() -> Arc<Accounting> {
         let budget = Budget::new(1 << 30);
         Arc::new(Accounting {
-            buffers: Arc::new(budget.common_share(MemoryKind::Buffers)),
+            buffers: Arc::new(budget.common_share(MemoryKind::OutputBuffers)),
             budget,
             note_buffers: Box::new(drop),
             confirm_reset: Box::new(|_| true),

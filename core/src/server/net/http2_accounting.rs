@@ -33,7 +33,8 @@ impl Accounting {
     /// Creates the accounting for the connection of the client `remote`.
     pub(super) fn new(context: Arc<Context>, remote: Arc<Remote>) -> Arc<Self> {
         let budget = Arc::clone(&context.admission.memory);
-        let buffers = Arc::new(budget.share(MemoryKind::Buffers, &remote.connection.client.memory));
+        let buffers =
+            Arc::new(budget.share(MemoryKind::OutputBuffers, &remote.connection.client.memory));
         let connection_memory = Arc::clone(&remote.memory);
         let note_buffers = Box::new(move |bytes| connection_memory.note_buffers(bytes));
         let confirm_reset = Box::new(move |stalled| {

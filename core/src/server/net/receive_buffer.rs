@@ -202,7 +202,7 @@ mod tests {
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _address) = listener.accept().unwrap();
         let socket = SockRef::from(&stream);
-        let mut others = Budget::new(1 << 30).common_share(MemoryKind::Sockets);
+        let mut others = Budget::new(1 << 30).common_share(MemoryKind::Http1ReceiveBuffers);
         let mut buffer = ReceiveBuffer::new(&socket, others.another()).unwrap();
         let mut receive = |len: usize| {
             std::thread::scope(|threads| {

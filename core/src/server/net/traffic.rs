@@ -387,7 +387,7 @@ mod tests {
     use crate::api::limits::{Budget, MemoryKind};
 
     fn memory() -> Arc<Share> {
-        Arc::new(Budget::new(1 << 30).common_share(MemoryKind::Buffers))
+        Arc::new(Budget::new(1 << 30).common_share(MemoryKind::OutputBuffers))
     }
 
     /// The KiB that a connection reads in one turn, if its frames have this length.

@@ -45,7 +45,7 @@ impl BoundedWrites {
             stream,
             context: Arc::clone(context),
             remote: Arc::clone(remote),
-            memory: context.admission.memory.common_share(MemoryKind::Buffers),
+            memory: context.admission.memory.common_share(MemoryKind::OutputBuffers),
             stall: StallTimer::default(),
         }
     }

@@ -148,7 +148,7 @@ async fn follow_while_leader(worker: &Worker, urls: &[String], leases: &Mutex<Le
     let may_follow = |state: &MemberState| {
         state.role == Role::Leader && state.standby.is_some_and(|standby| standby.stopped.is_none())
     };
-    let mut last_transfer_ms = None;
+    let mut last_transfer = None;
     loop {
         context.until(may_follow).await;
         tokio::select! {
@@ -156,7 +156,7 @@ async fn follow_while_leader(worker: &Worker, urls: &[String], leases: &Mutex<Le
             () = context.until(|state| !may_follow(state)) => context.following.resign(),
             _ = join(
                 follow(worker, urls, leases),
-                transfer_if_cut_off(context, &mut last_transfer_ms),
+                transfer_if_cut_off(context, &mut last_transfer),
             ) => {}
         }
     }

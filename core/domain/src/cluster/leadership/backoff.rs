@@ -26,7 +26,8 @@ pub struct LastTransfer {
 /// Times are on this member's monotonic clock, and may precede its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Backoff {
-    pub last: Option<LastTransfer>,
+    /// The newest voluntary transfer of any leader, as far as this member knows.
+    pub last_voluntary: Option<LastTransfer>,
     /// When an operator or a take-over last requested a transfer.
     pub requested_at_ms: Option<i64>,
 }
@@ -39,7 +40,7 @@ impl Backoff {
             let minutes = PAUSE_MINUTES << (count.clamp(1, COUNT_MAX) - 1);
             at_ms + minutes * minute_ms + MARGIN_SECONDS * minute_ms / 60
         };
-        let after_last = self.last.map(|last| end(last.at_ms, last.count));
+        let after_last = self.last_voluntary.map(|last| end(last.at_ms, last.count));
         let after_request = self.requested_at_ms.map(|at_ms| end(at_ms, 1));
         after_last.max(after_request).map_or(0, |end_ms| end_ms.saturating_sub(now_ms).max(0))
     }
@@ -47,20 +48,22 @@ impl Backoff {
     /// Records a voluntary transfer at `now_ms`, after reducing the count by one for each decay
     /// period since the previous transfer.
     pub fn record_transfer(&mut self, now_ms: i64, minute_ms: i64) {
-        let earlier = self.last.map_or(0, |last| {
+        let earlier = self.last_voluntary.map_or(0, |last| {
             let periods = now_ms.saturating_sub(last.at_ms) / (DECAY_MINUTES * minute_ms);
             last.count.saturating_sub(u32::try_from(periods).unwrap_or(u32::MAX))
         });
-        self.last = Some(LastTransfer { at_ms: now_ms, count: earlier.min(COUNT_MAX - 1) + 1 });
+        self.last_voluntary =
+            Some(LastTransfer { at_ms: now_ms, count: earlier.min(COUNT_MAX - 1) + 1 });
     }
 
     /// Keeps the later transfer and the later request. Returns whether the transfer was taken from
     /// `other`.
     pub fn merge(&mut self, other: Self) -> bool {
         self.requested_at_ms = self.requested_at_ms.max(other.requested_at_ms);
-        let is_later = other.last.map(|last| last.at_ms) > self.last.map(|last| last.at_ms);
+        let is_later = other.last_voluntary.map(|last| last.at_ms)
+            > self.last_voluntary.map(|last| last.at_ms);
         if is_later {
-            self.last = other.last;
+            self.last_voluntary = other.last_voluntary;
         }
         is_later
     }

@@ -226,10 +226,10 @@ fn the_backoff_shrinks_while_there_are_no_transfers() {
     for (count, hours, expected) in [(7, 6, 7), (7, 9, 6), (7, 28, 1), (1, 4, 1), (u32::MAX, 0, 7)]
     {
         let last = Some(LastTransfer { at_ms: 0, count });
-        let mut backoff = Backoff { last, requested_at_ms: None };
+        let mut backoff = Backoff { last_voluntary: last, requested_at_ms: None };
         assert!(backoff.remaining_ms(0, MINUTE_MS) < 321 * MINUTE_MS);
         backoff.record_transfer(hours * 60 * MINUTE_MS, MINUTE_MS);
-        assert_eq!(backoff.last.unwrap().count, expected, "{count} after {hours} h");
+        assert_eq!(backoff.last_voluntary.unwrap().count, expected, "{count} after {hours} h");
     }
 }
 

@@ -89,7 +89,7 @@ pub async fn roles(call: Call, _request: pb::AuthRoleListRequest) -> Answer {
 fn charge_memory(call: &Call, mut response: EncodedResponse) -> Result<EncodedResponse, Status> {
     let len = response.len();
     if len > UNCOUNTED_BYTES {
-        let memory = call.memory(MemoryKind::Buffers).for_message(len).try_with_bytes(len);
+        let memory = call.memory(MemoryKind::OutputBuffers).for_message(len).try_with_bytes(len);
         response.memory = Some(memory.ok_or_else(status::overloaded)?);
     }
     Ok(response)

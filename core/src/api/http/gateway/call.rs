@@ -62,7 +62,7 @@ impl Exchange {
         let started = start(worker, remote, rpc, head, body);
         let memory = started
             .connection()
-            .map(|connection| budget.share(MemoryKind::Buffers, &connection.client.memory));
+            .map(|connection| budget.share(MemoryKind::OutputBuffers, &connection.client.memory));
         let response = match deadline {
             Some(at) => timeout_at(at, started).await.map_err(|_late| status::DEADLINE_EXCEEDED)?,
             None => started.await,

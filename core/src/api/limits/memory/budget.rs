@@ -153,9 +153,9 @@ impl Budget {
             self.is_contended(kind)
                 && usage.supply(kind, client.held[kind].load(Relaxed)) <= Supply::Scarce
         };
-        usage.supply(MemoryKind::Buffers, 0) == Supply::Exhausted
+        usage.supply(MemoryKind::OutputBuffers, 0) == Supply::Exhausted
             || (has_watch && self.is_contended(MemoryKind::Events))
-            || [MemoryKind::Buffers, MemoryKind::Responses].into_iter().any(is_needed)
+            || [MemoryKind::OutputBuffers, MemoryKind::Responses].into_iter().any(is_needed)
             || (is_needed(MemoryKind::Requests)
                 && client.held[MemoryKind::Requests].load(Relaxed) > 0)
     }

@@ -3,10 +3,31 @@
 //!
 //! The budget is divided into *kinds* of memory ([`MemoryKind`]), which form two groups:
 //!
-//! * Connections, streams and calls cannot wait for memory, and are refused at a cap.
+//! * The *overhead* is what clients hold besides their messages: calls, and the *long-lived* kinds,
+//!   which are connections, streams and unauthenticated callers. It cannot wait for memory, and is
+//!   refused at its limit.
 //! * *Messages* are the bytes in transit: requests, responses, events, and the buffers that they
-//!   pass through. They can wait. Each kind of message gets a fraction of the memory that the first
-//!   group leaves, so no kind waits for memory that another kind of message holds.
+//!   pass through. They can wait. Each kind of message gets a fraction of the *message pool*, which
+//!   is what the overhead leaves, so no kind waits for memory that another kind of message holds.
+//!
+//! This example derives the limits of the messages from a budget of 320 MiB:
+//!
+//! ```text
+//!   320  budget
+//! -  35  long-lived kinds, 20 of it connections  \ overhead
+//! -   5  calls                                   /
+//! -  20  connections again, for when they are busy
+//! = 260  message pool               limit of output buffers         1/5    52
+//! -  20  output buffers in use
+//! = 240  pool after output buffers  limit of early request bytes    1/3    80
+//!                                   limit of HTTP/1 receive buffers 1/8    30
+//!                                   limit of requests               8 %    19
+//!                                   limit of responses              15 %   36
+//!                                   limit of events                 15 %   36
+//! ```
+//!
+//! The last five fractions add up to 84 %, or to 94 % with their reserves for small messages. These
+//! five kinds also have a *cap*, an upper bound on the limit that matters only in a larger budget.
 
 use std::ops::Index;
 
@@ -29,18 +50,30 @@ impl Fraction {
     }
 }
 
-/// The most of the budget that connections and streams may hold together.
+/// The most of the budget that the long-lived kinds may hold together.
 const LONG_LIVED_MAX: Fraction = Fraction(7, 8);
-/// The part of the budget that connections, streams and calls must leave to messages.
+/// The part of the budget that the overhead must leave to messages.
 const MESSAGES_MIN: Fraction = Fraction(1, 16);
 /// The reserve for small messages, as a part of their kind's limit. It is in addition to the limit.
 const SMALL_MESSAGE_RESERVE: Fraction = Fraction(1, 8);
 
-/// The base of the caps on the kinds of message ([`Usage::base_cap`]). More memory than this for
-/// responses or events would not send them faster, and the kernel can use it as page cache.
-const BASE_CAP_BYTES: usize = 64 << 20;
-/// A large budget serves more threads, so this part of it replaces a smaller [`BASE_CAP_BYTES`].
-const BASE_CAP_OF_LARGE_BUDGET: Fraction = Fraction(1, 64);
+/// The part of the message pool that the output buffers may hold.
+const OUTPUT_BUFFERS_MAX: Fraction = Fraction(1, 5);
+
+// The parts of the pool after output buffers. With `SMALL_MESSAGE_RESERVE` added to each, their sum
+// must not exceed 1.
+const EARLY_REQUEST_BYTES_MAX: Fraction = Fraction(1, 3);
+const HTTP1_RECEIVE_BUFFERS_MAX: Fraction = Fraction(1, 8);
+/// This part is small, because the Raft log and the store each make a copy of a write.
+const REQUESTS_MAX: Fraction = Fraction(8, 100);
+const RESPONSES_MAX: Fraction = Fraction(15, 100);
+const EVENTS_MAX: Fraction = Fraction(15, 100);
+
+/// The cap on responses, unless the budget is large. More memory than this for responses or events
+/// would not send them faster, and the kernel can use it as page cache.
+const RESPONSES_CAP_BYTES: usize = 64 << 20;
+/// The cap on responses in a budget of more than 4 GiB, which serves more threads.
+const RESPONSES_CAP_OF_LARGE_BUDGET: Fraction = Fraction(1, 64);
 
 /// Connections within this part of the budget are admitted without a check of the free memory, and
 /// are never closed to free memory.
@@ -73,13 +106,14 @@ pub enum MemoryKind {
     Calls,
     /// What callers that have not authenticated yet hold besides their connections.
     Unauthenticated,
-    /// Bytes on their way through a connection, and responses that cannot be read in parts.
-    Buffers,
-    /// The first bytes of requests that wait for memory, and the bytes that enlarged receive
-    /// windows of HTTP/2 allow clients to send.
-    Incoming,
-    /// The receive buffers of HTTP/1 that have grown.
-    Sockets,
+    /// Bytes on their way to a client: the unsent bytes of a connection, most of the gateway's
+    /// JSON, and responses that cannot be read in parts.
+    OutputBuffers,
+    /// Bytes that may arrive before their request has memory: the first bytes of requests that
+    /// wait, and the bytes that enlarged receive windows of HTTP/2 allow clients to send.
+    EarlyRequestBytes,
+    /// The kernel's receive buffers of HTTP/1 connections, once they have grown.
+    Http1ReceiveBuffers,
     Requests,
     Responses,
     /// Encoded watch events, and the queues of watch streams.
@@ -92,9 +126,9 @@ impl MemoryKind {
         Self::Streams,
         Self::Calls,
         Self::Unauthenticated,
-        Self::Buffers,
-        Self::Incoming,
-        Self::Sockets,
+        Self::OutputBuffers,
+        Self::EarlyRequestBytes,
+        Self::Http1ReceiveBuffers,
         Self::Requests,
         Self::Responses,
         Self::Events,
@@ -107,9 +141,9 @@ impl MemoryKind {
             Self::Streams => "streams",
             Self::Calls => "calls",
             Self::Unauthenticated => "unauthenticated",
-            Self::Buffers => "buffers",
-            Self::Incoming => "incoming",
-            Self::Sockets => "sockets",
+            Self::OutputBuffers => "buffers",
+            Self::EarlyRequestBytes => "incoming",
+            Self::Http1ReceiveBuffers => "sockets",
             Self::Requests => "requests",
             Self::Responses => "responses",
             Self::Events => "events",
@@ -119,9 +153,9 @@ impl MemoryKind {
     fn is_for_messages(self) -> bool {
         match self {
             Self::Connections | Self::Streams | Self::Calls | Self::Unauthenticated => false,
-            Self::Buffers
-            | Self::Incoming
-            | Self::Sockets
+            Self::OutputBuffers
+            | Self::EarlyRequestBytes
+            | Self::Http1ReceiveBuffers
             | Self::Requests
             | Self::Responses
             | Self::Events => true,
@@ -188,7 +222,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// The most that connections and streams may hold together. The rest is left for calls and
+    /// The most that the long-lived kinds may hold together. The rest is left for calls and
     /// messages.
     pub(super) fn long_lived_max(&self) -> usize {
         LONG_LIVED_MAX.of(self.total)
@@ -219,72 +253,75 @@ impl Usage {
         self.used.0.iter().sum()
     }
 
-    fn long_lived(&self) -> usize {
+    fn long_lived_bytes(&self) -> usize {
         self.used[MemoryKind::Connections]
             + self.used[MemoryKind::Streams]
             + self.used[MemoryKind::Unauthenticated]
     }
 
-    fn besides_messages(&self) -> usize {
-        self.long_lived() + self.used[MemoryKind::Calls]
+    fn overhead_bytes(&self) -> usize {
+        self.long_lived_bytes() + self.used[MemoryKind::Calls]
     }
 
-    /// The part of the budget that connections, streams and calls do not hold.
-    fn unclaimed(&self) -> usize {
-        self.total.saturating_sub(self.besides_messages())
+    /// How much the overhead may still grow.
+    fn room_for_overhead(&self) -> usize {
+        let overhead_max = self.total - MESSAGES_MIN.of(self.total);
+        overhead_max.saturating_sub(self.overhead_bytes())
     }
 
-    /// How much connections, streams and calls may still grow together.
-    fn room_to_grow(&self) -> usize {
-        self.unclaimed().saturating_sub(MESSAGES_MIN.of(self.total))
+    /// The memory that the overhead leaves to messages. It is at least [`MESSAGES_MIN`].
+    fn message_pool(&self) -> usize {
+        // The overhead includes the connections. They are subtracted a second time, because a
+        // connection that carries long messages takes twice as much as an idle one.
+        let set_aside = self.overhead_bytes() + self.used[MemoryKind::Connections];
+        self.total.saturating_sub(set_aside).max(MESSAGES_MIN.of(self.total))
     }
 
-    /// The memory of which the kinds of message get their fractions, if `taken` bytes of it are
-    /// not available. It is at least [`MESSAGES_MIN`].
-    fn message_memory_without(&self, taken: usize) -> usize {
-        // Connections are subtracted a second time, because a connection that carries long messages
-        // takes twice as much as an idle one.
-        let for_messages = self.unclaimed().saturating_sub(self.used[MemoryKind::Connections]);
-        for_messages.saturating_sub(taken).max(MESSAGES_MIN.of(self.total))
-    }
-
-    /// The amount from which the caps on the kinds of message are derived.
-    fn base_cap(&self) -> usize {
-        BASE_CAP_BYTES.max(BASE_CAP_OF_LARGE_BUDGET.of(self.total))
+    /// The memory that the kinds of message other than output buffers divide among themselves. It
+    /// is at least [`MESSAGES_MIN`].
+    fn pool_after_output_buffers(&self) -> usize {
+        // Output buffers can exceed their limit, because unsent bytes are charged when they have
+        // already filled the socket. Their use is therefore subtracted, and not their limit.
+        let rest = self.message_pool().saturating_sub(self.used[MemoryKind::OutputBuffers]);
+        rest.max(MESSAGES_MIN.of(self.total))
     }
 
     /// The most that a kind may hold now.
     pub(super) fn limit(&self, kind: MemoryKind) -> usize {
-        // Buffers can exceed their limit, because a socket is charged when it is already full. The
-        // other kinds of message therefore share what the buffers really leave.
-        let after_buffers = self.message_memory_without(self.used[MemoryKind::Buffers]);
-        let base_cap = self.base_cap();
+        let pool = self.pool_after_output_buffers();
+        let responses_cap = RESPONSES_CAP_BYTES.max(RESPONSES_CAP_OF_LARGE_BUDGET.of(self.total));
+        let input_cap = 2 * responses_cap;
         match kind {
             MemoryKind::Connections | MemoryKind::Streams | MemoryKind::Unauthenticated => {
-                let free = self.long_lived_max().saturating_sub(self.long_lived());
-                self.used[kind] + free.min(self.room_to_grow())
+                let room = self.long_lived_max().saturating_sub(self.long_lived_bytes());
+                self.used[kind] + room.min(self.room_for_overhead())
             }
-            MemoryKind::Calls => self.used[kind] + self.room_to_grow(),
-            MemoryKind::Buffers => Fraction(1, 5).of(self.message_memory_without(0)),
-            MemoryKind::Incoming => Fraction(1, 3).of(after_buffers).min(2 * base_cap),
-            MemoryKind::Sockets => Fraction(1, 8).of(after_buffers).min(2 * base_cap),
-            // Requests get a small fraction, because the Raft log and the store each make a copy of
-            // a write.
-            MemoryKind::Requests => Fraction(8, 100).of(after_buffers).min(2 * base_cap),
-            MemoryKind::Responses => Fraction(15, 100).of(after_buffers).min(base_cap),
-            // The cap grows with the streams, because each has its own queue, and thousands of them
-            // would lag at a fixed cap.
-            MemoryKind::Events => Fraction(15, 100)
-                .of(after_buffers)
-                .min(base_cap + 2 * self.used[MemoryKind::Streams]),
+            MemoryKind::Calls => self.used[kind] + self.room_for_overhead(),
+            MemoryKind::OutputBuffers => OUTPUT_BUFFERS_MAX.of(self.message_pool()),
+            MemoryKind::EarlyRequestBytes => EARLY_REQUEST_BYTES_MAX.of(pool).min(input_cap),
+            MemoryKind::Http1ReceiveBuffers => HTTP1_RECEIVE_BUFFERS_MAX.of(pool).min(input_cap),
+            MemoryKind::Requests => REQUESTS_MAX.of(pool).min(input_cap),
+            MemoryKind::Responses => RESPONSES_MAX.of(pool).min(responses_cap),
+            MemoryKind::Events => {
+                // The cap grows with the streams, because each has its own queue, and thousands of
+                // them would lag at a fixed cap.
+                let events_cap = responses_cap + 2 * self.used[MemoryKind::Streams];
+                EVENTS_MAX.of(pool).min(events_cap)
+            }
         }
     }
 
-    /// The supply for a client that holds `own` bytes of the kind. `used` already includes these
-    /// bytes, and they are added again: a client gets more only while it holds less than is free,
-    /// so memory is always left for the next client.
-    pub(super) fn supply(&self, kind: MemoryKind, own: usize) -> Supply {
-        let used_eighths = 8 * (self.used[kind] + own) / self.limit(kind).max(1);
+    /// The use of a kind with one client's bytes counted twice: `used` already includes
+    /// `client_bytes`. If this is compared with the limit, a client gets more only while it holds
+    /// less than is free, so memory is always left for the next client.
+    fn used_with_client_twice(&self, kind: MemoryKind, client_bytes: usize) -> usize {
+        self.used[kind] + client_bytes
+    }
+
+    /// The supply for a client that holds `client_bytes` of the kind.
+    pub(super) fn supply(&self, kind: MemoryKind, client_bytes: usize) -> Supply {
+        let used = self.used_with_client_twice(kind, client_bytes);
+        let used_eighths = 8 * used / self.limit(kind).max(1);
         match used_eighths {
             0..=1 => Supply::Abundant,
             2..=3 => Supply::Ample,
@@ -294,15 +331,16 @@ impl Usage {
         }
     }
 
-    /// Whether a client that holds `own` bytes of the kind gets `bytes` more.
+    /// Whether a client that holds `client_bytes` of the kind gets `bytes` more.
     ///
     /// For a kind of message, `bytes` is ignored, so one message can exceed the limit. Otherwise
     /// short messages could starve a long one, and one longer than the limit would never fit.
-    pub(super) fn admits(&self, kind: MemoryKind, own: usize, bytes: usize) -> bool {
+    pub(super) fn admits(&self, kind: MemoryKind, client_bytes: usize, bytes: usize) -> bool {
         if kind.is_for_messages() {
-            return self.supply(kind, own) > Supply::Exhausted;
+            return self.supply(kind, client_bytes) > Supply::Exhausted;
         }
-        self.used[kind] + own + bytes <= self.limit(kind) && self.sum() + bytes <= self.total
+        let used = self.used_with_client_twice(kind, client_bytes);
+        used + bytes <= self.limit(kind) && self.sum() + bytes <= self.total
     }
 
     /// Whether the reserve has room for another small message, given that small messages already
@@ -315,6 +353,6 @@ impl Usage {
     /// first watcher of a stream. It must not fail because of other clients' messages and streams,
     /// so only the total budget limits it, and messages are not counted.
     pub(super) fn admits_essential(&self, bytes: usize) -> bool {
-        self.besides_messages() + bytes <= self.total
+        self.overhead_bytes() + bytes <= self.total
     }
 }

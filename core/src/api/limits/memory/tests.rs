@@ -15,9 +15,9 @@ const MIB: usize = 1 << 20;
 const TOTAL: usize = 320 * MIB;
 const RESPONSES: usize = 48 * MIB;
 const MESSAGES: [MemoryKind; 6] = [
-    MemoryKind::Buffers,
-    MemoryKind::Incoming,
-    MemoryKind::Sockets,
+    MemoryKind::OutputBuffers,
+    MemoryKind::EarlyRequestBytes,
+    MemoryKind::Http1ReceiveBuffers,
     MemoryKind::Requests,
     MemoryKind::Responses,
     MemoryKind::Events,

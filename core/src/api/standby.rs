@@ -136,6 +136,11 @@ impl Following {
     /// Records that the task works, and clears its failure.
     pub fn succeed(&self, task: Task) {
         *self.successes.lock().entry(task).or_default() += 1;
+        self.clear_failure(task);
+    }
+
+    /// Stops reporting the task's failure, if it has one.
+    pub fn clear_failure(&self, task: Task) {
         if self.failures.send_if_modified(|failures| failures.remove(&task).is_some()) {
             tracing::info!(task = task.name(), "a task of the standby works again");
         }

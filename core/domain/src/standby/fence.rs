@@ -5,7 +5,7 @@
 //! that never starts. etcd is now *fenced*: it has lost its quorum for good, and the standby may
 //! accept writes. Until then, the attempt can be undone.
 //!
-//! The standby's log records that an attempt is under way, but an [`Attempt`] is kept only in the
+//! The standby's log records that an attempt is running, but [`FenceProgress`] is kept only in the
 //! leader's memory. A new leader that finds an attempt under way therefore derives the next step
 //! from the state of the source alone. Every step may be repeated.
 
@@ -14,7 +14,7 @@ use crate::role::Cause;
 
 /// What a leader remembers of the attempt that it carries out.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Attempt {
+pub struct FenceProgress {
     /// The standby's cluster id.
     standby_id: u64,
     /// Whether the alarm may still be raised. Only the leader that began the attempt raises it, and
@@ -115,7 +115,7 @@ pub enum Outcome {
     Unknown,
 }
 
-impl Attempt {
+impl FenceProgress {
     /// The state of the leader that has begun the attempt.
     pub const fn begun(standby_id: u64) -> Self {
         Self { may_raise: true, may_have_fenced: false, ..Self::resumed(standby_id) }

@@ -26,7 +26,7 @@ struct Etcd {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Standby {
     id: u64,
-    attempt: Attempt,
+    attempt: FenceProgress,
     /// A step that is decided, and the member that it goes to.
     pending: Option<(FenceStep, u64)>,
     data: Data,
@@ -102,7 +102,7 @@ impl World {
         };
         let standby = |&id: &u64| Standby {
             id,
-            attempt: Attempt::begun(id),
+            attempt: FenceProgress::begun(id),
             pending: None,
             data: etcd.data,
             ended: None,
@@ -164,7 +164,7 @@ impl World {
             // A crash, or a change of leader.
             add(1, &|world| {
                 let crashed = &mut world.standbys[index];
-                crashed.attempt = Attempt::resumed(crashed.id);
+                crashed.attempt = FenceProgress::resumed(crashed.id);
                 crashed.pending = None;
             });
             let Some((step, _)) = standby.pending else { continue };

@@ -29,7 +29,7 @@ mod source_state;
 pub use asking::{Asking, AskingFacts, AskingStep};
 pub use catch_up::{Assembler, Gap, Part};
 pub use condense::Condenser;
-pub use fence::{Attempt, Facts, FenceStep, Outcome, Waiting};
+pub use fence::{Facts, FenceProgress, FenceStep, Outcome, Waiting};
 pub use forwarded::Forwarded;
 pub use lag::Lag;
 pub use leases::UNKNOWN_TTL;

@@ -332,7 +332,7 @@ pub struct Registration {
 impl Registration {
     /// Evaluates `question` on the mirror, which is first loaded from the store if it is not
     /// current. Any change after the evaluation ends the next wait in [`Self::woken`].
-    pub async fn ask<T>(
+    pub async fn query_mirror<T>(
         &mut self,
         (reader, pools): (&Reader, &Arc<ReadPools>),
         call: Option<&Arc<CallRecord>>,

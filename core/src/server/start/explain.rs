@@ -14,8 +14,11 @@ use crate::store::snapshot::flushed_revision;
 /// Some refusals read the files again to build their message. This is the message if the cause has
 /// disappeared by then.
 const CHANGED: &str = "its files have changed while core read them; start core again";
-pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no empty cluster; \
-    give pod 0 the standby's volume, or remove that setting";
+/// Follows the words "no pod has data, and" if the settings ask to promote a standby, which means
+/// to turn its data into a writable cluster.
+pub(super) const NOTHING_TO_PROMOTE: &str = "METASTORE_FOLLOW_PROMOTE allows no empty cluster, \
+    because it promotes the standby's data in pod 0; mount the standby's volume in that pod, or \
+    remove the setting";
 
 /// Lists the steps that a start would take now, up to the first step that needs answers from other
 /// members. This changes nothing, but it queries the object store if a forced recovery is due.
@@ -36,7 +39,7 @@ pub fn explain_start(settings: &Settings) -> Vec<String> {
         lines.push(describe_step(settings, &step));
         match step {
             StartStep::Refuse(_) | StartStep::Create(_) | StartStep::Open => return lines,
-            StartStep::AskForQuorum | StartStep::AskSiblings | StartStep::AskListed => {
+            StartStep::AskForQuorum | StartStep::AskWhoHasData | StartStep::AskBootstrapState => {
                 lines.push("go on according to their answers".to_owned());
                 return lines;
             }
@@ -76,9 +79,10 @@ pub fn start_warnings(settings: &Settings) -> Vec<Finding> {
     let highest_used = force::highest_used_number(settings);
     // The value 0 means that the setting is absent.
     let is_used_up = (1..=highest_used).contains(&settings.member.force_new_cluster);
-    // Even a used value has an effect if the data was restored from etcd, and the settings omit
-    // etcd's other members: it overrides the refusal to start.
-    if !is_used_up || omitted_peers(settings).is_some() {
+    // A start is normally refused if the data was restored from an etcd member, and the settings
+    // omit that member's peers. Any value permits such a start, so even a used one has an effect.
+    let has_no_effect = is_used_up && omitted_peers(settings).is_none();
+    if !has_no_effect {
         return Vec::new();
     }
     let remedy = format!(
@@ -107,18 +111,17 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
             leaving::duplicate_refusal(path, "another process has run as this member")
         }
         Refusal::BesideEtcd => Fault::corrupt(beside_etcd(settings)),
-        // In these messages, "restoring" and "incoming" are the names of directories.
         Refusal::UnfinishedRestore => unusable(
-            "a restore has not finished; run `metastore-core restore` again, or delete restoring in \
-             this directory to start without its data",
+            "a restore has not finished; run `metastore-core restore` again, or delete the \
+             subdirectory `restoring/` to start without its data",
         ),
         Refusal::ForceWithoutData => unusable(
             "it is empty, and METASTORE_FORCE_NEW_CLUSTER is only for a member with data that is to \
              leave its cluster; mount the volume, or remove that setting",
         ),
         Refusal::BesideSnapshot => unusable(
-            "it has no member's data, but a complete snapshot in incoming; to begin with an empty \
-             store, move incoming away",
+            "it has no member's data, but a complete snapshot in `incoming/`; to begin with an \
+             empty store, move that subdirectory elsewhere",
         ),
         Refusal::OnlyJoins if settings.follow.promote.is_some() => {
             unusable(&format!("no pod has data, and {NOTHING_TO_PROMOTE}"))

@@ -124,8 +124,8 @@ impl Start {
                 // Damaged data is set aside only if the other pods have a quorum.
                 self.must_keep_damaged_data = !others_have_quorum;
             }
-            StartStep::AskSiblings => self.ask_siblings(facts.disk.is_restored).await?,
-            StartStep::AskListed => {
+            StartStep::AskWhoHasData => self.ask_siblings(facts.disk.is_restored).await?,
+            StartStep::AskBootstrapState => {
                 let (incarnation, me) = self.introduce()?;
                 let (listed, responses) =
                     bootstrap::ask_listed(&self.first_members, &incarnation, &me).await;

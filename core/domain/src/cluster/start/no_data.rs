@@ -48,7 +48,9 @@ fn alone(Facts { disk, options, .. }: &Facts) -> StartStep {
 
 /// The next step of a member without data that joins, or bootstraps with, the listed members.
 fn with_listed(Facts { disk, options, progress }: &Facts) -> StartStep {
-    let Some(Listed { own, members }) = &progress.listed else { return StartStep::AskListed };
+    let Some(Listed { own, members }) = &progress.listed else {
+        return StartStep::AskBootstrapState;
+    };
     let step = match bootstrap::next(*own, members) {
         BootstrapStep::Wait(reason) => return StartStep::Wait(Wait::Bootstrap(reason)),
         BootstrapStep::Join => return JOIN_LISTED,
@@ -80,7 +82,7 @@ fn with_listed(Facts { disk, options, progress }: &Facts) -> StartStep {
 /// The next step of a pod that has no data.
 fn as_pod(facts: &Facts, pod: Pod) -> StartStep {
     let Facts { disk, options, progress } = facts;
-    let Some((replicas, others)) = &progress.siblings else { return StartStep::AskSiblings };
+    let Some((replicas, others)) = &progress.siblings else { return StartStep::AskWhoHasData };
     // A standby's first copy of its source is a restore too.
     let begins_with_restore = pod.restores || options.follows;
     let discovery = if begins_with_restore {

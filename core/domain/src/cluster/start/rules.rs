@@ -147,7 +147,9 @@ fn complete_restore(Facts { disk, options, progress }: &Facts) -> Option<StartSt
     if is_alone {
         return Some(StartStep::NameMembers);
     }
-    let Some((replicas, others)) = &progress.siblings else { return Some(StartStep::AskSiblings) };
+    let Some((replicas, others)) = &progress.siblings else {
+        return Some(StartStep::AskWhoHasData);
+    };
     Some(match options.pod {
         Some(pod) => restored_as_pod(pod, replicas, others),
         None => restored_on_host(others),

@@ -40,9 +40,9 @@ pub enum StartStep {
     /// Deletes `RECOVER` without a recovery.
     DropRequest,
     /// Asks the other pods, or on a host the other listed members, whether they have data.
-    AskSiblings,
+    AskWhoHasData,
     /// Asks the listed members for the state of their bootstrap.
-    AskListed,
+    AskBootstrapState,
     /// Turns restored data into a new cluster.
     NameMembers,
     /// Durably agrees to bootstrap a cluster with these incarnations.
@@ -154,8 +154,10 @@ impl fmt::Display for StartStep {
             Self::RecordForce => "record METASTORE_FORCE_NEW_CLUSTER as used: a value works once",
             Self::RecordRecovery => "record METASTORE_RECOVER_FROM as used: a value works once",
             Self::DropRequest => "delete RECOVER: the request has expired, or there is no data",
-            Self::AskSiblings => "ask the other members whether they have data: this one is new",
-            Self::AskListed => "ask the listed members, to join or bootstrap: there is no data",
+            Self::AskWhoHasData => "ask the other members whether they have data: this one is new",
+            Self::AskBootstrapState => {
+                "ask the listed members, to join or bootstrap: there is no data"
+            }
             Self::NameMembers => "make a new cluster of the data: it was restored",
             Self::Agree(_) => "agree on the first members: none of them has data",
             Self::MarkJoining => "record that a cluster exists: another pod has data",

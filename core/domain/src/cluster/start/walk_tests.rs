@@ -209,7 +209,7 @@ fn answers(run: &Run, step: &StartStep) -> Option<Vec<Run>> {
         StartStep::AskForQuorum => {
             [true, false].map(|has| with(None, &|it| it.others_have_quorum = Some(has))).into()
         }
-        StartStep::AskSiblings => [
+        StartStep::AskWhoHasData => [
             (None, 2, Sibling::Starting),
             (None, 2, Sibling::Absent),
             (Some(false), 1, Sibling::Absent),
@@ -219,7 +219,7 @@ fn answers(run: &Run, step: &StartStep) -> Option<Vec<Run>> {
         ]
         .map(of_sibling)
         .into(),
-        StartStep::AskListed => [
+        StartStep::AskBootstrapState => [
             (None, None),
             (Some(false), candidate(2, &[], 0)),
             (Some(false), candidate(2, &[1, 2], 0)),

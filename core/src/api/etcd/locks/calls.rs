@@ -112,17 +112,22 @@ pub(super) fn store(context: &Context) -> (&Reader, &Arc<ReadPools>) {
     (&context.replica.reader, &context.admission.read_pools)
 }
 
-/// Reads the key of `place`. Returns its newest version, and the revision of the read. The version
-/// is `None` if the key was deleted, even if it has been created again since.
-pub(super) fn read_place(
-    context: &Context,
-    place: &Place,
-) -> Result<(Option<Version>, i64), Status> {
+/// What the store contains for a place in a queue.
+pub(super) struct StoredPlace {
+    /// The newest version of the place's key. It is `None` if the key was deleted, even if it has
+    /// been created again since.
+    pub version: Option<Version>,
+    /// The revision of the read.
+    pub revision: i64,
+}
+
+pub(super) fn read_place(context: &Context, place: &Place) -> Result<StoredPlace, Status> {
     // `track` records a cache miss if the read has waited for the disk.
     let cache_misses = &context.admission.read_pools.misses;
     let found = cache_misses.track(|| context.replica.reader.get(&place.key));
     let (version, revision) = found.map_err(|fault| status::fault(&fault))?;
-    Ok((version.filter(|version| version.fields().create == place.create), revision))
+    let version = version.filter(|version| version.fields().create == place.create);
+    Ok(StoredPlace { version, revision })
 }
 
 /// Waits until the call must stop waiting, and returns the error for the client: its deadline has

@@ -125,7 +125,7 @@ impl Observer {
         let context = &call.worker.context;
         loop {
             let news = registration
-                .ask(calls::store(context), Some(&call.record), |mirror| {
+                .query_mirror(calls::store(context), Some(&call.record), |mirror| {
                     mirror.news(*informed_up_to, *began_at)
                 })
                 .await?;
@@ -165,7 +165,8 @@ async fn read_version(call: &Call, place: &Place) -> Result<Option<LeaderVersion
     let context = &call.worker.context;
     let mut memory = call.memory(MemoryKind::Responses);
     loop {
-        let (Some(version), revision) = calls::read_place(context, place)? else { return Ok(None) };
+        let calls::StoredPlace { version, revision } = calls::read_place(context, place)?;
+        let Some(version) = version else { return Ok(None) };
         let kv = KeyValue { key: place.key.clone(), version };
         let bytes = counted_bytes(&kv);
         if memory.grow_to(bytes) {

@@ -2,7 +2,8 @@
 //! does not block the keys behind it (docs/design/requests.md#a-waiter-gives-up).
 //!
 //! The keys of a lock form a *queue*, whose first key holds the lock. A *place* is a key with its
-//! create revision.
+//! create revision. A waiting call has a [`Registration`] with this member, through which it is
+//! woken, and reads the *mirror*, the member's in-memory copy of the queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use tonic::Status;
 
 use super::calls;
 use crate::api::forward;
+use crate::api::worker::context::Context;
 use crate::api::worker::queues::Registration;
 use crate::api::worker::state::Worker;
 
@@ -27,8 +29,10 @@ pub(super) struct Queued {
     /// `None` after [`Self::keep_key`].
     registration: Option<Registration>,
     pub place: Place,
-    /// This call has created the key, and had not been cancelled when the put completed.
-    pub has_made_key: bool,
+    /// Whether the clean-up may delete the key even if it is the first in the queue, within the
+    /// limits that [`delete`] describes. This is set once the call learns that its own put has
+    /// created the key, so it stays false if the call is cancelled during the put.
+    pub may_delete_first_key: bool,
 }
 
 impl Queued {
@@ -37,7 +41,7 @@ impl Queued {
             worker: Arc::clone(worker),
             registration: Some(registration),
             place,
-            has_made_key: false,
+            may_delete_first_key: false,
         }
     }
 
@@ -67,7 +71,7 @@ impl Drop for Queued {
         }
         let worker = Arc::clone(&self.worker);
         let place = self.place.clone();
-        let deleting = delete(worker, registration, place, self.has_made_key);
+        let deleting = delete(worker, registration, place, self.may_delete_first_key);
         tokio::spawn(async move {
             if !matches!(timeout(GIVE_UP_AFTER, deleting).await, Ok(Ok(()))) {
                 tracing::debug!("the key of a cancelled waiter stays until its lease ends");
@@ -91,7 +95,7 @@ async fn delete(
     worker: Arc<Worker>,
     mut registration: Registration,
     place: Place,
-    has_made_key: bool,
+    may_delete_first_key: bool,
 ) -> Result<(), Status> {
     let context = &worker.context;
     let member_status = &context.replica.status;
@@ -100,15 +104,14 @@ async fn delete(
     let resign_deadline = Instant::now() + context.settings().raft.election_timeout;
     // The outcome of each transaction is ignored. The next iteration reads whether the key is gone.
     while !context.queues.is_stopping() {
-        let is_key_gone = calls::read_place(context, &place)?.0.is_none();
+        let is_key_gone = calls::read_place(context, &place)?.version.is_none();
         if is_key_gone {
             break;
         }
-        let store = calls::store(context);
-        let ahead = registration.ask(store, None, |mirror| mirror.queue().ahead_of(&place)).await?;
+        let ahead = places_ahead(context, &mut registration, &place).await?;
         let has_same_leader =
             member_status.leader() != 0 && member_status.state().leader_changes == leader_changes;
-        let may_resign = has_made_key && has_same_leader && !member_status.is_standby();
+        let may_resign = may_delete_first_key && has_same_leader && !member_status.is_standby();
         let (txn, deadline) = if !ahead.is_empty() {
             (commands::withdraw(&place, &ahead), None)
         } else if may_resign && Instant::now() < resign_deadline {
@@ -123,4 +126,17 @@ async fn delete(
         }
     }
     Ok(())
+}
+
+/// Returns up to two places that are ahead of `place` in the mirror, or none if it is the first.
+async fn places_ahead(
+    context: &Context,
+    registration: &mut Registration,
+    place: &Place,
+) -> Result<Vec<Place>, Status> {
+    // The mirror is loaded from the store if it is not current. The call has ended, so there is no
+    // record of a call to which that read belongs.
+    let store = calls::store(context);
+    let call_record = None;
+    registration.query_mirror(store, call_record, |mirror| mirror.queue().ahead_of(place)).await
 }

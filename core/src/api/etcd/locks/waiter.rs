@@ -111,7 +111,7 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     // The mirror is loaded before the key is put, so that it knows whether the lock was free. Any
     // question loads it, so an empty one is asked.
     let store = calls::store(&call.worker.context);
-    registration.ask(store, Some(&call.record), |_mirror| ()).await?;
+    registration.query_mirror(store, Some(&call.record), |_mirror| ()).await?;
     wait_for_earlier_clean_up(call, &mut registration).await?;
 
     // The put has its own task, so that the key is cleaned up if the call is cancelled meanwhile.
@@ -119,7 +119,7 @@ async fn enter(call: &Arc<Call>, request: Request) -> Result<Entered, Status> {
     let PutOutcome { mut queued, found, revision } = call.outcome_of(putting).await?;
     // This is set here and not in `put`, so that it stays false if the call is cancelled during
     // the put. The clean-up of such a call never deletes the first key of the queue.
-    queued.has_made_key = found == Found::Nothing;
+    queued.may_delete_first_key = found == Found::Nothing;
     // A candidate whose key already exists with another value keeps its place, and updates the
     // value.
     if let (Found::OtherValue, Some(value)) = (found, value) {
@@ -288,7 +288,7 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
     loop {
         let store = calls::store(context);
         let locate = |mirror: &Mirror| Position::of(place, entered_at, mirror);
-        let position = registration.ask(store, Some(&call.record), locate).await?;
+        let position = registration.query_mirror(store, Some(&call.record), locate).await?;
         if context.queues.is_stopping() && position != Position::FirstOnEntry {
             return Err(status::STOPPED.into());
         }
@@ -301,7 +301,7 @@ async fn wait(call: &Call, queued: &mut Queued, entered_at: i64) -> Result<Optio
         // The call is also woken if rights change or its key is deleted, so it checks both.
         let rights = Rights { queue: &registration.range, key: &place.key };
         Box::pin(call.authorize(&rights)).await?;
-        let (version, revision) = calls::read_place(context, place)?;
+        let calls::StoredPlace { version, revision } = calls::read_place(context, place)?;
         if version.is_none() {
             return Ok(None);
         }

@@ -3,6 +3,8 @@
 //!
 //! The standby's leader asks the source to *hand over*, which makes the source read-only. The
 //! leader then copies the last revisions and the leases, and this cluster begins to accept writes.
+//! The request names this cluster as the source's [`Successor`]. The source records that identity,
+//! so its [`Description`] of itself shows later whether it has handed over to this cluster.
 //!
 //! These steps form the phase `Fencing` of an attempt. In the next phase, `Settling`, this cluster
 //! accepts writes, but lets no lease expire until the source can no longer renew one.
@@ -44,50 +46,92 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const WAITING_MESSAGE: &str =
     "waiting for the source, which may have handed over; start its members";
 
-/// The source's latest description of itself, and the session through which it arrived.
-struct SourceReply<'w> {
+/// The leader's *view* of the source: the source's latest description of itself, and the session
+/// through which it arrived. Each step of the attempt is based on one view, and consumes it.
+struct SourceView<'w> {
     session: Session<'w>,
     description: Description,
-    /// The response to the request for the hand-over. If the source has handed over, it contains
-    /// the source's last revision and its leases.
-    response: Option<HandOverResponse>,
+    /// Set if the description came as part of a response to HandOver. If the source has handed
+    /// over, the rest of that response contains its last revision and its leases.
+    hand_over_response: Option<HandOverResponse>,
 }
 
-/// What the leader knows between two steps of an attempt.
-struct AttemptState<'w> {
-    /// The reply on which the next step is based, or `None` if the source has not responded. Each
-    /// step consumes it.
-    reply: Option<SourceReply<'w>>,
+impl<'w> SourceView<'w> {
+    fn from_survey(Survey { session, description, .. }: Survey<'w>) -> Option<Self> {
+        Some(Self { session, description: description?, hand_over_response: None })
+    }
+}
+
+/// How the attempt continues after a step.
+#[expect(clippy::large_enum_variant, reason = "only one value exists at a time")]
+enum AfterStep<'w> {
+    /// The next step follows at once, with the view that this step has obtained, if any.
+    Continue(Option<SourceView<'w>>),
+    /// The operator is told the reason, and the next step follows after a pause, with a new view.
+    Pause { reason: String },
+}
+
+impl AfterStep<'_> {
+    fn pause_if_failed(result: Result<(), Failure>) -> Self {
+        match result {
+            Ok(()) => Self::Continue(None),
+            Err(failure) => Self::Pause { reason: failure.to_string() },
+        }
+    }
+}
+
+/// What the leader remembers from one step of an attempt to the next.
+struct AttemptState {
+    /// This cluster's identity toward the source.
+    successor: Successor,
     /// Whether the hand-over has been requested.
     asking: Asking,
-    /// Whether [`UNDO_AFTER`] had passed before `reply` was requested.
+    /// Whether [`UNDO_AFTER`] had passed before the latest view was requested.
     is_overdue: bool,
-    /// The source's election timeout, from the most recent reply. A deposed leader of the source
-    /// can renew leases for this long, so the protocol calls it `renewal_ms`.
+    /// The source's election timeout, from the latest view. A deposed leader of the source can
+    /// renew leases for this long, so the protocol calls it `renewal_ms`.
     source_election_timeout_ms: Option<u64>,
 }
 
-impl<'w> AttemptState<'w> {
-    fn new(checked_source: Option<Survey<'w>>) -> Self {
-        let reply = checked_source.and_then(|Survey { session, description, .. }| {
-            Some(SourceReply { session, description: description?, response: None })
-        });
-        // Only the leader that began the attempt has a reply from the checks. Any other leader must
-        // assume that its predecessor has already asked.
-        let is_new_attempt = reply.is_some();
-        let asking = if is_new_attempt { Asking::NotYet } else { Asking::Asked };
-        Self { reply, asking, is_overdue: false, source_election_timeout_ms: None }
+impl AttemptState {
+    fn new(successor: Successor, first_view: Option<&SourceView<'_>>) -> Self {
+        // Only the leader that began the attempt has a view from the checks. Any other leader
+        // must assume that its predecessor has already asked.
+        let asking = if first_view.is_some() { Asking::NotYet } else { Asking::Asked };
+        Self { successor, asking, is_overdue: false, source_election_timeout_ms: None }
     }
 
-    fn remember_election_timeout(&mut self) {
-        if let Some(reply) = &self.reply {
-            self.source_election_timeout_ms = Some(reply.description.renewal_ms);
+    /// `view` is `None` if the source has not responded. `has_stopped_following` means that this
+    /// standby has permanently stopped copying the source, so it cannot get the last revisions.
+    fn next_step(&self, view: Option<&SourceView<'_>>, has_stopped_following: bool) -> AskingStep {
+        self.asking.next(&AskingFacts {
+            source: view.map(|view| standing(&view.description, self.successor)),
+            is_stopped: has_stopped_following,
+            is_overdue: self.is_overdue,
+        })
+    }
+
+    async fn perform<'w>(
+        &mut self,
+        step: AskingStep,
+        view: Option<SourceView<'w>>,
+        handle: AttemptHandle<'_>,
+    ) -> AfterStep<'w> {
+        match (step, view) {
+            (AskingStep::Ask, Some(view)) => {
+                let (outcome, new_view) = request_hand_over(view, self.successor, handle).await;
+                self.asking = Asking::after(outcome);
+                AfterStep::Continue(new_view)
+            }
+            (AskingStep::Serve, Some(view)) => {
+                AfterStep::pause_if_failed(catch_up_and_serve(view, self.successor, handle).await)
+            }
+            (AskingStep::Undo(cause), _) => AfterStep::pause_if_failed(handle.undo(cause).await),
+            // Without a view, there is no session through which to ask or to copy.
+            (AskingStep::Wait, _) | (AskingStep::Ask | AskingStep::Serve, None) => {
+                AfterStep::Pause { reason: WAITING_MESSAGE.to_owned() }
+            }
         }
-    }
-
-    fn next_step(&self, successor: Successor, is_stopped: bool) -> AskingStep {
-        let source = self.reply.as_ref().map(|reply| standing(&reply.description, successor));
-        self.asking.next(&AskingFacts { source, is_stopped, is_overdue: self.is_overdue })
     }
 }
 
@@ -102,33 +146,24 @@ pub(super) async fn run<'w>(
     let began = Instant::now();
     let status = &context.replica.status;
     let successor = Successor::of(context.identity.cluster_id, status.state().hand_over);
-    let mut state = AttemptState::new(checked_source);
+    let mut view = checked_source.and_then(SourceView::from_survey);
+    let mut state = AttemptState::new(successor, view.as_ref());
     while handle.is_in(Phase::Fencing) {
-        state.remember_election_timeout();
-        let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
-        let step = state.next_step(successor, is_stopped);
-        let step_result = match (step, state.reply.take()) {
-            (AskingStep::Ask, Some(last_reply)) => {
-                let (outcome, new_reply) = ask(last_reply, successor, handle).await;
-                state.reply = new_reply;
-                state.asking = Asking::after(outcome);
-                // Whatever the outcome, the next step follows at once.
-                Ok(())
-            }
-            (AskingStep::Serve, Some(reply)) => catch_up_and_serve(reply, successor, handle).await,
-            (AskingStep::Undo(cause), _) => handle.undo(cause).await,
-            // Waiting is handled like a failure: it is reported, and the source is asked again.
-            (AskingStep::Wait, _) | (AskingStep::Ask | AskingStep::Serve, None) => {
-                Err(Failure::Local(WAITING_MESSAGE.to_owned()))
+        if let Some(view) = &view {
+            state.source_election_timeout_ms = Some(view.description.renewal_ms);
+        }
+        let has_stopped_following = status.standby().is_some_and(|it| it.stopped.is_some());
+        let step = state.next_step(view.as_ref(), has_stopped_following);
+        view = match state.perform(step, view, handle).await {
+            AfterStep::Continue(new_view) => new_view,
+            AfterStep::Pause { reason } => {
+                handle.report_problem(&reason);
+                sleep(RETRY_PAUSE).await;
+                // The time is read first, so that only a view from after `UNDO_AFTER` is overdue.
+                state.is_overdue = began.elapsed() > UNDO_AFTER;
+                fetch_view(members).await
             }
         };
-        if let Err(failure) = step_result {
-            handle.report_problem(&failure.to_string());
-            sleep(RETRY_PAUSE).await;
-            // The time is read first, so that only a reply from after `UNDO_AFTER` is overdue.
-            state.is_overdue = began.elapsed() > UNDO_AFTER;
-            state.reply = fetch_description(members).await;
-        }
     }
     if handle.is_in(Phase::Settling) {
         wait_until_renewals_end(members, handle, state.source_election_timeout_ms).await;
@@ -136,12 +171,12 @@ pub(super) async fn run<'w>(
     }
 }
 
-/// Requests the hand-over. Returns the outcome, and the source's response if there was one.
-async fn ask<'w>(
-    SourceReply { session, description, .. }: SourceReply<'w>,
+/// Returns the outcome of the request, and a new view if the source has responded.
+async fn request_hand_over<'w>(
+    SourceView { session, description, .. }: SourceView<'w>,
     successor: Successor,
     handle: AttemptHandle<'_>,
-) -> (Outcome, Option<SourceReply<'w>>) {
+) -> (Outcome, Option<SourceView<'w>>) {
     let claim = build_claim(&session, &description, successor);
     match session.source.hand_over(claim, ASK_TIMEOUT).await {
         Ok(mut response) => {
@@ -151,7 +186,7 @@ async fn ask<'w>(
                 handle.report_problem(obstacle);
             }
             let outcome = if is_done { Outcome::Done } else { Outcome::Refused };
-            (outcome, Some(SourceReply { session, description, response: Some(response) }))
+            (outcome, Some(SourceView { session, description, hand_over_response: Some(response) }))
         }
         Err(FailedChange { outcome, error }) => {
             handle.report_problem(&error.to_string());
@@ -173,11 +208,11 @@ fn build_claim(session: &Session<'_>, source: &Description, successor: Successor
 
 /// Asks the source to describe itself. Returns `None` if no member responds as a metastore that can
 /// hand over.
-async fn fetch_description<'w>(members: &mut Members<'w>) -> Option<SourceReply<'w>> {
+async fn fetch_view<'w>(members: &mut Members<'w>) -> Option<SourceView<'w>> {
     let session = members.survey().await?.session;
     match within(ASK_TIMEOUT, &session.source.url, session.source.describe()).await.ok()? {
         Described::Metastore(description) => {
-            Some(SourceReply { session, description, response: None })
+            Some(SourceView { session, description, hand_over_response: None })
         }
         Described::Etcd | Described::OlderMetastore => None,
     }
@@ -185,12 +220,12 @@ async fn fetch_description<'w>(members: &mut Members<'w>) -> Option<SourceReply<
 
 /// Copies the last state of a source that has handed over, and makes this cluster accept writes.
 async fn catch_up_and_serve(
-    reply: SourceReply<'_>,
+    view: SourceView<'_>,
     successor: Successor,
     handle: AttemptHandle<'_>,
 ) -> Result<(), Failure> {
-    let SourceReply { mut session, description, response } = reply;
-    let HandOverResponse { revision, compacted, lease_ids, lease_ttls, .. } = match response {
+    let SourceView { mut session, description, hand_over_response } = view;
+    let last_state = match hand_over_response {
         Some(response) => response,
         None => {
             // The source has already handed over, so this call only fetches its last state.
@@ -198,7 +233,9 @@ async fn catch_up_and_serve(
             session.source.hand_over(claim, FETCH_TIMEOUT).await.map_err(|failed| failed.error)?
         }
     };
-    // The source leaves `revision` at 0 unless it has handed over to this cluster.
+    let HandOverResponse { revision, compacted, lease_ids, lease_ttls, .. } = last_state;
+    // The source's last revision cannot be lower than one that this cluster has already copied. A
+    // lower value is normally 0, which the source sends if it has not handed over to this cluster.
     if revision < session.revision() {
         return Err(Failure::Local("the source has not reported its last revision".to_owned()));
     }
@@ -234,8 +271,7 @@ async fn wait_until_renewals_end(
                 "waiting up to 100 seconds for the source to report its election timeout",
             );
             sleep(RETRY_PAUSE).await;
-            election_timeout_ms =
-                fetch_description(members).await.map(|reply| reply.description.renewal_ms);
+            election_timeout_ms = fetch_view(members).await.map(|view| view.description.renewal_ms);
         }
         sleep(Duration::from_millis(election_timeout_ms.unwrap_or_default())).await;
     };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use metastore_domain::command::Follow;
 use metastore_domain::role::{Change, Phase};
-use metastore_domain::standby::{Attempt, Facts, FenceStep, Outcome, Waiting};
+use metastore_domain::standby::{Facts, FenceProgress, FenceStep, Outcome, Waiting};
 use metastore_messages::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -69,7 +69,7 @@ pub(super) async fn run<'w>(
     members: &mut Members<'w>,
     handle: AttemptHandle<'w>,
     leases: &mut Leases,
-    mut attempt: Attempt,
+    mut progress: FenceProgress,
 ) {
     let status = &members.worker.context.replica.status;
     let mut fence = Fence { members, handle, leases, copied_leases: BTreeSet::new() };
@@ -83,19 +83,19 @@ pub(super) async fn run<'w>(
             leader_seen_since = Instant::now();
         }
         let is_stopped = status.standby().is_some_and(|standby| standby.stopped.is_some());
-        let step = attempt.next(&Facts {
+        let step = progress.next(&Facts {
             source,
             is_stopped,
             is_overdue: leader_seen_since.elapsed() > ATTEMPT_TIMEOUT,
         });
         let performed = match &survey {
-            Some(survey) => fence.perform(step, survey, &attempt).await,
-            None => Err(waiting_failure(Waiting::ForResponse, &attempt)),
+            Some(survey) => fence.perform(step, survey, &progress).await,
+            None => Err(waiting_failure(Waiting::ForResponse, &progress)),
         };
         match performed {
-            Ok(()) => attempt.record(step, Outcome::Done),
+            Ok(()) => progress.record(step, Outcome::Done),
             Err(StepFailure { outcome, why }) => {
-                attempt.record(step, outcome);
+                progress.record(step, outcome);
                 handle.report_problem(&why);
                 sleep(PAUSE).await;
             }
@@ -109,7 +109,7 @@ impl Fence<'_, '_> {
         &mut self,
         step: FenceStep,
         survey: &Survey<'_>,
-        attempt: &Attempt,
+        progress: &FenceProgress,
     ) -> Result<(), StepFailure> {
         let session = &survey.session;
         let source = &survey.session.source;
@@ -147,7 +147,7 @@ impl Fence<'_, '_> {
                 "cleared this standby's alarm at the source".to_owned()
             }
             FenceStep::GiveUp(cause) => return Ok(self.handle.undo(cause).await?),
-            FenceStep::Wait(reason) => return Err(waiting_failure(reason, attempt)),
+            FenceStep::Wait(reason) => return Err(waiting_failure(reason, progress)),
         };
         self.handle.report_progress(&progress_note);
         Ok(())
@@ -185,9 +185,9 @@ fn with_force_advice(failure: Failure) -> StepFailure {
 
 /// Builds the message for a wait. The messages contain no error details, so that each is reported
 /// only once. The task that measures the lag reports the errors.
-fn waiting_failure(waiting: Waiting, attempt: &Attempt) -> StepFailure {
+fn waiting_failure(waiting: Waiting, progress: &FenceProgress) -> StepFailure {
     let why = match waiting {
-        Waiting::ForResponse if attempt.may_have_fenced() => {
+        Waiting::ForResponse if progress.may_have_fenced() => {
             &format!("waiting for the source to respond; start it, and {FORCE_ADVICE}")
         }
         Waiting::ForResponse => "waiting for the source to respond; start it",

@@ -31,9 +31,9 @@ pub(crate) enum Action {
     /// Fails if the stopped etcd has had a quorum since its restore.
     RequireUnusedEtcd,
     /// Reverts the switch to etcd.
-    BackToMetastore,
+    UndoSwitchOut,
     /// Sets metastore's data aside, and puts etcd's data and configuration back.
-    UndoMoveIn,
+    UndoSwitchIn,
     StopApiServer,
     StartApiServer,
 }

@@ -82,7 +82,7 @@ fn actions_to_cancel_after_stop(stage: Stage) -> Vec<Action> {
         // The stage returns to `Switching` before the switch is reverted. At `Started`, a repeated
         // cancel would check etcd's log again, and would count a missing log as one with new
         // writes.
-        actions.extend([Action::Record(Stage::Switching), Action::BackToMetastore]);
+        actions.extend([Action::Record(Stage::Switching), Action::UndoSwitchOut]);
     }
     actions.extend([Action::Record(Stage::Cancelling), Action::SetExportAside]);
     actions.extend([Action::Start(Server::Metastore), Action::Record(Stage::Idle)]);
@@ -181,7 +181,7 @@ pub(super) fn undo_start(facts: &Facts) -> Decision {
     if facts.metastore.may_start {
         actions.push(Action::Stop(Server::Metastore));
     }
-    actions.extend([Action::Record(Stage::Undoing), Action::UndoMoveIn]);
+    actions.extend([Action::Record(Stage::Undoing), Action::UndoSwitchIn]);
     actions.extend([Action::Record(Stage::Idle), Action::Start(Server::Etcd)]);
     Ok(actions)
 }

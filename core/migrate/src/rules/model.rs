@@ -305,13 +305,13 @@ impl Cluster {
                 return Err(refusal.then(Step::Start(Direction::Out), Hosts::This));
             }
             Action::RequireUnusedEtcd => {}
-            Action::BackToMetastore => {
+            Action::UndoSwitchOut => {
                 // If nothing is set aside, metastore's data is already in place.
                 own.metastore.writes = own.set_aside.take().or(own.metastore.writes);
                 own.etcd.writes = None;
                 own.has_metastore_served = true;
             }
-            Action::UndoMoveIn => {
+            Action::UndoSwitchIn => {
                 own.metastore.writes = None;
                 own.has_metastore_served = false;
             }

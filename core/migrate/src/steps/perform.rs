@@ -44,15 +44,11 @@ impl Performer<'_> {
             Action::Convert(Direction::Out) => self.export(),
             Action::RestoreExport => self.restore_export(),
             Action::SetExportAside => set_export_aside(),
-            Action::Switch(Direction::In) => {
-                switch::to_metastore(self.host, self.required_record()?)
-            }
-            Action::Switch(Direction::Out) => switch::to_etcd(self.host),
+            Action::Switch(Direction::In) => switch::switch_in(self.host, self.required_record()?),
+            Action::Switch(Direction::Out) => switch::switch_out(self.host),
             Action::RequireUnusedEtcd => self.require_unused_etcd(),
-            Action::BackToMetastore => {
-                switch::back_to_metastore(self.host, self.required_record()?)
-            }
-            Action::UndoMoveIn => switch::undo_move_in(self.host),
+            Action::UndoSwitchOut => switch::undo_switch_out(self.host, self.required_record()?),
+            Action::UndoSwitchIn => switch::undo_switch_in(self.host),
             Action::StopApiServer => pods::stop(manifest::API_SERVER),
             Action::StartApiServer => kubeadm::start_api_server(self.host),
         }

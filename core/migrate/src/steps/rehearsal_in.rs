@@ -17,7 +17,7 @@ use metastore_settings::Finding;
 use super::checks::{require_data_in_use, require_existing_state, require_no_store};
 use super::rehearsal::{INITIAL_CLUSTER, Rehearsal};
 use super::request::Request;
-use super::switch::set_own_store_aside;
+use super::switch::set_metastore_store_aside;
 use super::{kubeadm, members, settings};
 use crate::cluster::Client;
 use crate::failure::Result;
@@ -123,7 +123,7 @@ impl Rehearsal<'_> {
         self.add_problems(&etcd.errors);
         // An interrupted conversion has left an incomplete store.
         if unconfigured.data.join(Name::Restoring).exists() {
-            set_own_store_aside(unconfigured)?;
+            set_metastore_store_aside(unconfigured)?;
         }
 
         let can_copy_settings = etcd.errors.is_empty();

@@ -1,10 +1,23 @@
 //! Switches a host between etcd and metastore while both are stopped, by putting one server's data
 //! and configuration in place of the other's.
 //!
-//! No store is deleted: it is *set aside*, which means moved into a subdirectory `left.*/old`.
-//! Unless metastore has its own systemd units, both servers use the same data directory, and a
-//! drop-in for `etcd.service` or kubeadm's manifest decides which of them runs. While metastore
-//! runs in etcd's place, etcd's directory `member` is kept as `member.old` ([`OLD_MEMBER`]).
+//! On [`Route::OwnUnits`], each server has its own units and data directory. On the other two
+//! routes, both servers use the same data directory, and a drop-in for `etcd.service` or kubeadm's
+//! manifest decides which of them runs. No data is deleted: it is *set aside*, which means moved
+//! into a subdirectory `left.*/old`.
+//!
+//! There is a switch for each direction, and each can be undone. In a shared data directory, etcd's
+//! data from before the migration is kept as `member.old` ([`OLD_MEMBER`]):
+//!
+//! | Function | Runs next | metastore's store | `member.old` |
+//! |---|---|---|---|
+//! | [`switch_in`] | metastore | stays, if there is one | is created by renaming `member` |
+//! | [`undo_switch_in`] | etcd | is set aside | is renamed back to `member` |
+//! | [`switch_out`] | etcd | is set aside | is set aside; a restored `member` replaces it |
+//! | [`undo_switch_out`] | metastore | is brought back | is set aside, or stays aside |
+//!
+//! The last of them does not bring `member.old` back: if etcd has a separate `--wal-dir`,
+//! [`switch_out`] may have replaced the log that belongs to it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -19,48 +32,63 @@ use crate::host::{Host, Service, manifest, programs};
 use crate::rules::{Record, Route, Server};
 
 /// Makes etcd's unit or static Pod run metastore. With its own units, metastore needs no switch.
-pub(super) fn to_metastore(host: &Host, record: &Record) -> Result<()> {
-    if host.route == Route::OwnUnits {
-        return Ok(());
+pub(super) fn switch_in(host: &Host, record: &Record) -> Result<()> {
+    match host.route {
+        Route::OwnUnits => Ok(()),
+        Route::EtcdUnit => {
+            let etcd = host.service(Server::Etcd)?;
+            rename_member(etcd)?;
+            // On this route, the settings are always read from a unit.
+            let Some(unit) = &etcd.unit else { fail!("{} is not a systemd unit", etcd.label) };
+            write_drop_in(&unit.drop_in(&programs::find("metastore-core")?))
+        }
+        Route::Kubeadm => {
+            rename_member(host.service(Server::Etcd)?)?;
+            let changed = kubeadm::core_manifest(record)?;
+            files::write(&changed.path, &changed.text, 0o600)
+        }
     }
-    let etcd = host.service(Server::Etcd)?;
-    rename_member(etcd)?;
-    let Some(unit) = &etcd.unit else {
-        // Without a unit, etcd runs in kubeadm's static Pod.
-        let changed = kubeadm::core_manifest(record)?;
-        return files::write(&changed.path, &changed.text, 0o600);
-    };
-    write_drop_in(&unit.drop_in(&programs::find("metastore-core")?))
+}
+
+/// Sets metastore's store aside, and puts etcd's earlier data and configuration back.
+pub(super) fn undo_switch_in(host: &Host) -> Result<()> {
+    match host.route {
+        Route::OwnUnits => set_metastore_store_aside(host.service(Server::Metastore)?),
+        Route::EtcdUnit => {
+            bring_old_member_back(host.service(Server::Etcd)?)?;
+            remove_drop_in()
+        }
+        Route::Kubeadm => {
+            let etcd = host.service(Server::Etcd)?;
+            let has_old_member = etcd.data.join(OLD_MEMBER).exists();
+            kubeadm::restore_etcd_manifest(host, has_old_member)?;
+            bring_old_member_back(etcd)?;
+            // This route writes no drop-in, so there is normally none to remove.
+            remove_drop_in()
+        }
+    }
 }
 
 /// Installs the data that was restored for etcd, and takes metastore's store or drop-in out of use.
-pub(super) fn to_etcd(host: &Host) -> Result<()> {
+pub(super) fn switch_out(host: &Host) -> Result<()> {
     etcd_data::install(host.service(Server::Etcd)?)?;
     match host.route {
-        Route::OwnUnits => set_own_store_aside(host.service(Server::Metastore)?),
+        Route::OwnUnits => set_metastore_store_aside(host.service(Server::Metastore)?),
         Route::EtcdUnit => remove_drop_in(),
+        // `kubeadm::regenerate_etcd_manifest` replaces the manifest when etcd is started.
         Route::Kubeadm => Ok(()),
     }
 }
 
-/// Returns the inode of the store's file `IDENTITY`. It identifies the store even after the store
-/// was moved within its volume.
-pub(super) fn identity_inode(directory: &Path) -> Option<u64> {
-    directory.join(Name::Identity).metadata().ok().map(|file| file.ino())
-}
-
-/// Reverts [`to_etcd`]: sets etcd's data aside, and puts metastore's store and configuration back.
-///
-/// `member.old` is not brought back. If etcd has a separate `--wal-dir`, [`to_etcd`] may have
-/// replaced the log that belongs to it.
-pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
+/// Sets etcd's data aside, and puts metastore's store and configuration back.
+pub(super) fn undo_switch_out(host: &Host, record: &Record) -> Result<()> {
     let details = &record.details;
     let etcd = host.service(Server::Etcd)?;
     let metastore = host.service(Server::Metastore)?;
     files::remove_scratch(&etcd.data)?;
     set_etcd_data_aside(etcd)?;
     if !has_store(&metastore.data) {
-        bring_own_store_back(metastore, details.identity_inode)?;
+        bring_metastore_store_back(metastore, details.identity_inode)?;
     }
     let drop_in_or_manifest = details.metastore_configuration.as_deref().unwrap_or_default();
     match host.route {
@@ -72,9 +100,19 @@ pub(super) fn back_to_metastore(host: &Host, record: &Record) -> Result<()> {
     }
 }
 
-/// Sets aside `member.old`, and the directory `member` that was restored for etcd. If [`to_etcd`]
-/// was interrupted while it set metastore's store aside, the rest of that store is moved too.
+/// Sets etcd's data aside, wherever [`switch_out`] has stopped. That function moves metastore's
+/// store, `IDENTITY` first, and `member.old` into `left.part/old`. It then gives `left.part` its
+/// final name, and installs the restored directory `member`. So a shared data directory is in one
+/// of these states:
+///
+/// | [`switch_out`] has moved | The directory contains | This function sets aside |
+/// |---|---|---|
+/// | nothing | the whole store, `member.old` | `member.old` |
+/// | a part | `left.part`, what remains of the store and `member.old` | all that remains |
+/// | the old data | `left.*` | nothing |
+/// | everything | `left.*`, the restored directory `member` | `member` |
 fn set_etcd_data_aside(etcd: &Service) -> Result<()> {
+    // metastore's store includes a plain file named `member`, so only a directory is etcd's.
     let has_restored_member = etcd.member_directory().is_dir();
     let is_store_half_moved = !has_store(&etcd.data) && files::is_setting_aside(&etcd.data);
     files::set_aside(&etcd.data, |name| {
@@ -85,38 +123,25 @@ fn set_etcd_data_aside(etcd: &Service) -> Result<()> {
     Ok(())
 }
 
+/// Returns the inode of the store's file `IDENTITY`. It identifies the store even after the store
+/// was moved within its volume.
+pub(super) fn identity_inode(directory: &Path) -> Option<u64> {
+    directory.join(Name::Identity).metadata().ok().map(|file| file.ino())
+}
+
 /// Finds the store whose [`identity_inode`] is `inode` among the `left.*` directories, and moves it
 /// back. If setting it aside was interrupted, that is completed first.
-fn bring_own_store_back(metastore: &Service, inode: Option<u64>) -> Result<()> {
+fn bring_metastore_store_back(metastore: &Service, inode: Option<u64>) -> Result<()> {
     if files::is_setting_aside(&metastore.data) {
-        set_own_store_aside(metastore)?;
+        set_metastore_store_aside(metastore)?;
     }
     let mut candidates = files::entries(&metastore.data)?.into_iter().map(|left| left.join("old"));
-    let is_ours = |old: &PathBuf| has_store(old) && identity_inode(old) == inode;
-    let Some(store) = candidates.find(is_ours) else {
+    let is_recorded_store = |old: &PathBuf| has_store(old) && identity_inode(old) == inode;
+    let Some(store) = candidates.find(is_recorded_store) else {
         fail!("metastore's data is no longer in {}/left.*", metastore.data.display());
     };
     files::move_store(&store, &metastore.data, |name| name != OLD_MEMBER)?;
     Ok(())
-}
-
-/// Undoes a migration to metastore: sets metastore's store aside, and puts etcd's earlier data and
-/// configuration back.
-pub(super) fn undo_move_in(host: &Host) -> Result<()> {
-    if host.route == Route::OwnUnits {
-        return set_own_store_aside(host.service(Server::Metastore)?);
-    }
-    let etcd = host.service(Server::Etcd)?;
-    let old = etcd.data.join(OLD_MEMBER);
-    if host.route == Route::Kubeadm {
-        let has_old_member = old.exists();
-        kubeadm::restore_etcd_manifest(host, has_old_member)?;
-    }
-    if has_database(&old) {
-        files::set_aside(&etcd.data, is_data)?;
-        files::rename(&old, &etcd.member_directory())?;
-    }
-    remove_drop_in()
 }
 
 /// Renames etcd's directory `member` to `member.old`. metastore refuses a data directory that
@@ -131,15 +156,27 @@ pub(super) fn rename_member(etcd: &Service) -> Result<()> {
     Ok(())
 }
 
-/// Sets aside the store in metastore's data directory. etcd's directory `member` stays in place.
-pub(super) fn set_own_store_aside(metastore: &Service) -> Result<()> {
+/// Reverts [`rename_member`], after it has set aside the store that took the place of `member`. It
+/// does nothing unless `member.old` contains a database.
+fn bring_old_member_back(etcd: &Service) -> Result<()> {
+    let old_member = etcd.data.join(OLD_MEMBER);
+    if has_database(&old_member) {
+        files::set_aside(&etcd.data, is_data)?;
+        files::rename(&old_member, &etcd.member_directory())?;
+    }
+    Ok(())
+}
+
+/// Sets aside the store in metastore's data directory. An entry `member` stays in place if it is
+/// etcd's directory, and is moved if it is metastore's file.
+pub(super) fn set_metastore_store_aside(metastore: &Service) -> Result<()> {
     if !metastore.data.exists() {
         return Ok(());
     }
     let has_etcd_member = metastore.member_directory().is_dir();
-    let is_own =
+    let is_part_of_store =
         |name: &_| is_data(name) && !(has_etcd_member && name == Name::EtcdMember.as_str());
-    files::set_aside(&metastore.data, is_own).map(drop)
+    files::set_aside(&metastore.data, is_part_of_store).map(drop)
 }
 
 fn write_drop_in(text: &str) -> Result<()> {

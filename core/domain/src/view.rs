@@ -40,6 +40,14 @@ pub enum Detail {
     Whole,
 }
 
+/// Some consecutive keys of a lease, in ascending order.
+#[derive(Debug)]
+pub struct LeaseKeysPage {
+    pub keys: Vec<Bytes>,
+    /// Whether the lease has further keys after these.
+    pub has_more: bool,
+}
+
 /// Which way to go through keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
@@ -72,11 +80,10 @@ pub trait View {
     /// Visits the keys of a range in ascending order.
     fn scan(&self, range: &KeyRange, detail: Detail, visit: Visit<'_>) -> Result<(), Fault>;
 
-    /// Returns up to `most` keys of a lease in ascending order, starting at `from`, and whether
-    /// more follow. Pending writes are not visible, so a command that calls this must not share its
-    /// write batch with other commands (`Command::needs_own_write`).
-    fn lease_keys(&self, lease: i64, from: &[u8], most: usize)
-    -> Result<(Vec<Bytes>, bool), Fault>;
+    /// Returns up to `most` keys of a lease in ascending order, starting at `from`. Pending writes
+    /// are not visible, so a command that calls this must not share its write batch with other
+    /// commands (`Command::needs_own_write`).
+    fn lease_keys(&self, lease: i64, from: &[u8], most: usize) -> Result<LeaseKeysPage, Fault>;
 
     /// The totals of the versions that were replaced or deleted up to `revision`, including
     /// compacted ones.
@@ -212,7 +219,7 @@ impl<'v, V: View> Overlay<'v, V> {
         // the first stored key whose attachment has no pending change.
         let first_pending = self.first_pending_attachment(lease, &from);
         let first_stored = loop {
-            let (mut keys, _has_more) = self.base.lease_keys(lease, &from, 1)?;
+            let mut keys = self.base.lease_keys(lease, &from, 1)?.keys;
             let Some(key) = keys.pop() else { break None };
             if !self.attached.contains_key(&(lease, key.clone())) {
                 break Some(key);
@@ -316,12 +323,7 @@ impl<V: View> View for Overlay<'_, V> {
         Ok(())
     }
 
-    fn lease_keys(
-        &self,
-        lease: i64,
-        from: &[u8],
-        most: usize,
-    ) -> Result<(Vec<Bytes>, bool), Fault> {
+    fn lease_keys(&self, lease: i64, from: &[u8], most: usize) -> Result<LeaseKeysPage, Fault> {
         self.base.lease_keys(lease, from, most)
     }
 

@@ -16,15 +16,15 @@ use prost::Message;
 use super::codec::{decode_number, encode_number};
 
 const SWITCH: &[u8] = b"auth/switch";
-const USER: &[u8] = b"auth/user/";
-const ROLE: &[u8] = b"auth/role/";
-pub(super) const TOKEN: &[u8] = b"token/";
+const USER_PREFIX: &[u8] = b"auth/user/";
+const ROLE_PREFIX: &[u8] = b"auth/role/";
+pub(super) const TOKEN_PREFIX: &[u8] = b"token/";
 /// The row of the clock by which tokens expire.
 const CLOCK: &[u8] = b"token-clock";
 /// The key range of the switch, the users and the roles. `0` is the byte after `/`.
-pub(super) const TABLES: Range<&[u8]> = b"auth/"..b"auth0";
+pub(super) const TABLES_RANGE: Range<&[u8]> = b"auth/"..b"auth0";
 /// The key range of the tokens and of their clock, which sorts first because `-` is below `/`.
-pub(super) const TOKENS: Range<&[u8]> = CLOCK..b"token0";
+pub(super) const TOKEN_RANGE: Range<&[u8]> = CLOCK..b"token0";
 
 /// Returns the row's key, as two parts to concatenate, and its value. The value is `None` if the
 /// row is to be removed.
@@ -34,9 +34,9 @@ pub(super) fn encode(row: &Row) -> ([&[u8]; 2], Option<Vec<u8>>) {
             let switch = pb::Switch { is_enabled, revision, disabled_at, changes };
             ([SWITCH, b""], Some(switch.encode_to_vec()))
         }
-        Row::User(name, user) => ([USER, name.as_bytes()], user.as_ref().map(encode_user)),
-        Row::Role(name, role) => ([ROLE, name.as_bytes()], role.as_ref().map(encode_role)),
-        Row::Token(hash, token) => ([TOKEN, hash], token.as_ref().map(encode_token)),
+        Row::User(name, user) => ([USER_PREFIX, name.as_bytes()], user.as_ref().map(encode_user)),
+        Row::Role(name, role) => ([ROLE_PREFIX, name.as_bytes()], role.as_ref().map(encode_role)),
+        Row::Token(hash, token) => ([TOKEN_PREFIX, hash], token.as_ref().map(encode_token)),
         Row::Clock(now_ms) => ([CLOCK, b""], Some(encode_number(*now_ms).to_vec())),
     }
 }
@@ -48,12 +48,12 @@ pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Row> {
         decode_switch(value).map(Row::Switch)
     } else if key == CLOCK {
         decode_number(value).map(Row::Clock)
-    } else if let Some(name) = key.strip_prefix(USER) {
+    } else if let Some(name) = key.strip_prefix(USER_PREFIX) {
         Some(Row::User(decode_name(name)?, Some(decode_user(value)?)))
-    } else if let Some(name) = key.strip_prefix(ROLE) {
+    } else if let Some(name) = key.strip_prefix(ROLE_PREFIX) {
         Some(Row::Role(decode_name(name)?, Some(decode_role(value)?)))
     } else {
-        let hash = key.strip_prefix(TOKEN)?.try_into().ok()?;
+        let hash = key.strip_prefix(TOKEN_PREFIX)?.try_into().ok()?;
         Some(Row::Token(hash, Some(decode_token(value)?)))
     }
 }

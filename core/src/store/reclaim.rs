@@ -183,7 +183,7 @@ impl Store {
         let reads = self.engine().newest();
         let state = StateRow::read(reads)?;
         let versions = state.totals.forgotten.rows.abs_diff(since.totals.forgotten.rows);
-        let tombstones = births::deletes(reads, since.compacted.max(0)..state.compacted)?;
+        let tombstones = births::count_deletes(reads, since.compacted.max(0)..state.compacted)?;
         Ok((versions + tombstones, state))
     }
 

@@ -61,7 +61,7 @@ fn check_users(store: &Store, tables: &Tables, keys: &[Bytes]) {
     if !tables.is_used() {
         return;
     }
-    let first_key = |lease, from: &[u8]| Ok(store.newest().lease_keys(lease, from, 1)?.0.pop());
+    let first_key = |lease, from: &[u8]| Ok(store.newest().lease_keys(lease, from, 1)?.keys.pop());
     for (name, _user) in tables.users().take(4) {
         for key in keys.iter().take(4) {
             let range = KeyRange::between(key.clone(), None);

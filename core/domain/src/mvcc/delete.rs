@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::command::DeleteRange;
 use crate::effects::{Deleted, Mutation};
 use crate::kv::key::successor;
-use crate::view::Detail;
+use crate::view::{Detail, LeaseKeysPage};
 use crate::{Fault, KeyRange, KeyValue, View};
 
 use super::Writer;
@@ -101,7 +101,8 @@ pub fn of_lease<V: View>(
     // The writer must know that the following deletes belong to the revocation of this lease.
     writer.set_ending_lease(lease);
     let keys_max = writer.keys_per_part();
-    let (mut keys, mut has_more) = writer.view().lease_keys(lease, &[], keys_max.min(limit))?;
+    let LeaseKeysPage { mut keys, mut has_more } =
+        writer.view().lease_keys(lease, &[], keys_max.min(limit))?;
     if !has_more {
         // All keys fit in one part, so each is removed by a mutation of its own.
         tally_lease_deletes(writer, &keys);
@@ -129,7 +130,7 @@ pub fn of_lease<V: View>(
             return Ok(!has_more);
         }
         writer.spill()?;
-        (keys, has_more) =
+        LeaseKeysPage { keys, has_more } =
             writer.view().lease_keys(lease, &successor(&last), keys_max.min(remaining_limit))?;
     }
 }

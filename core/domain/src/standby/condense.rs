@@ -108,7 +108,7 @@ impl Condenser {
         if let LeaseDeletes::Matching { lease, count, next } = &mut self.lease_deletes
             && !part.is_empty()
         {
-            let (keys, _has_more) = view.lease_keys(*lease, next, part.len())?;
+            let keys = view.lease_keys(*lease, next, part.len())?.keys;
             let deletes_these_keys = keys.iter().map(Some).eq(part.iter().map(deleted_key));
             match keys.last() {
                 Some(last) if deletes_these_keys => {

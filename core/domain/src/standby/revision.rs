@@ -17,7 +17,7 @@ use crate::{Fault, KeyRange, View};
 pub(crate) fn follows(view: &impl View, revision: &SourceRevision) -> Result<bool, Fault> {
     // A delete of the keys of a lease names no keys. It is valid if it deletes at least one.
     if let [KeyChange::DeleteLeased { lease, count }] = revision.changes[..] {
-        let (mut keys, _has_more) = view.lease_keys(lease, &[], 1)?;
+        let mut keys = view.lease_keys(lease, &[], 1)?.keys;
         return match keys.pop() {
             Some(first) if count > 0 => Ok(view.live(&first)?.is_some()),
             Some(_) | None => Ok(false),

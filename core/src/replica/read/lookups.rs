@@ -37,9 +37,8 @@ impl Reader {
     ) -> Result<(), Unreadable> {
         // The rights to a lease depend on its keys, which the check reads one at a time.
         let first_key = |lease, from: &[u8]| {
-            let (mut keys, _has_more) =
-                self.store.at_one_moment(|rows| rows.lease_keys(lease, from, 1))?;
-            Ok(keys.pop())
+            let mut page = self.store.at_one_moment(|rows| rows.lease_keys(lease, from, 1))?;
+            Ok(page.keys.pop())
         };
         let granted_or_denied =
             self.report_fault(self.status.auth().check(caller, request, &first_key))?;

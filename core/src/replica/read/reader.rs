@@ -22,6 +22,7 @@ use metastore_domain::lease::Leases;
 use metastore_domain::mvcc::{Writer, compact, range};
 use metastore_domain::quota::{Growth, Prefixes, growth_in};
 use metastore_domain::txn::{Context, compare, evaluate};
+use metastore_domain::view::LeaseKeysPage;
 use metastore_domain::{Command, Fault, Overlay, Rejection, Version, View};
 
 use super::page_counts::PageCounts;
@@ -227,7 +228,8 @@ impl Reader {
     ) -> Result<(), Fault> {
         self.report_fault(self.store.at_one_moment(|rows| {
             loop {
-                let (keys, has_more) = rows.lease_keys(lease, &from, LEASE_KEYS_AT_ONCE)?;
+                let LeaseKeysPage { keys, has_more } =
+                    rows.lease_keys(lease, &from, LEASE_KEYS_AT_ONCE)?;
                 let has_stopped = keys.iter().try_for_each(&mut visit).is_break();
                 if has_stopped || !has_more {
                     return Ok(());

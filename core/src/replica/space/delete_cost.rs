@@ -8,7 +8,7 @@ use bytes::Bytes;
 use metastore_domain::command::{Command, KeyChange, Operation, Txn};
 use metastore_domain::kv::key::successor;
 use metastore_domain::mvcc::end_bytes;
-use metastore_domain::view::Detail;
+use metastore_domain::view::{Detail, LeaseKeysPage};
 use metastore_domain::{Fault, KeyRange, View};
 
 use crate::store::Store;
@@ -122,7 +122,7 @@ pub(crate) fn of_lease(
     let mut from = Bytes::new();
     loop {
         before_read();
-        let (keys, has_more) =
+        let LeaseKeysPage { keys, has_more } =
             store.at_one_moment(|rows| rows.lease_keys(id, &from, KEYS_AT_ONCE))?;
         let fetched = store.prefetch(keys.clone())?;
         let rows = store.newest().with_prefetched(&fetched);

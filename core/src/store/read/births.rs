@@ -64,8 +64,15 @@ pub(super) fn net_created_between(
     Ok(net_created.unwrap_or_default())
 }
 
-/// The number of keys that were deleted in these revisions.
-pub(in crate::store) fn deletes(reads: &dyn Reads, revisions: Range<i64>) -> Result<u64, Fault> {
+/// Counts the keys that were deleted in these revisions.
+///
+/// A malformed row is not counted, and is not reported as damage. That is harmless because the
+/// result only feeds the metric of compacted keys, and the rows are about to be dropped. In
+/// contrast, [`net_created_from`] must fail on such a row, because clients receive its result.
+pub(in crate::store) fn count_deletes(
+    reads: &dyn Reads,
+    revisions: Range<i64>,
+) -> Result<u64, Fault> {
     if revisions.is_empty() {
         return Ok(0);
     }

@@ -23,7 +23,7 @@ use super::births::net_created_between;
 use super::chunks::{Chunk, Chunks, Place};
 use super::column_gaps::ColumnGaps;
 use super::deleted::gaps::Gaps;
-use super::deleted::live::Live;
+use super::deleted::live::CursorSource;
 use crate::disk::faults::damaged;
 use crate::store::batch::Batch;
 use crate::store::codec::{self, encode_number, row_of_latest};
@@ -123,9 +123,9 @@ impl Counts {
         self.gaps.settle(reads, revision)
     }
 
-    /// Returns a reader of the existing keys that skips the gaps.
-    fn live<'r>(&'r self, reads: &'r dyn Reads) -> Live<'r> {
-        Live { reads, column: Column::Latest, gaps: Some(self.gaps()) }
+    /// Returns the source of cursors on the column `latest` that skip the gaps.
+    fn latest_cursors<'r>(&'r self, reads: &'r dyn Reads) -> CursorSource<'r> {
+        CursorSource { reads, column: Column::Latest, gaps: Some(self.gaps()) }
     }
 
     /// Records in `changes` how a mutation changes the key counts, and updates the gaps. `reads`
@@ -181,12 +181,12 @@ impl Counts {
         revision: i64,
         newest: &dyn Reads,
     ) -> Result<i64, Fault> {
-        let live = self.live(reads);
+        let cursors = self.latest_cursors(reads);
         let divided = self.counted.read().divide(range);
-        let Some(divided) = divided else { return count_live(live, range) };
+        let Some(divided) = divided else { return count_live(cursors, range) };
         let mut count = divided.keys_in_whole_chunks;
         for end in &divided.partial_ends {
-            count += count_live(live, end)?;
+            count += count_live(cursors, end)?;
         }
         if divided.revision <= revision {
             // The numbers may be older than the reader, so add the changes that they lack.
@@ -197,7 +197,7 @@ impl Counts {
                 net_created_between(newest, &divided.whole_chunks, revision, divided.revision)?;
             if StateRow::read(newest)?.compacted > revision {
                 // A compaction may have removed rows of `births` that the difference needs.
-                return count_live(live, range);
+                return count_live(cursors, range);
             }
         }
         Ok(count)
@@ -215,7 +215,7 @@ impl Counts {
             let large = self.counted.write().chunks.find_large();
             let Some((place, range)) = large else { return Ok(()) };
             let mut parts = vec![Chunk { start: range.start().as_ref().into(), keys: 0 }];
-            visit_live(self.live(reads), &range, &mut |key| match parts.last_mut() {
+            visit_live(self.latest_cursors(reads), &range, &mut |key| match parts.last_mut() {
                 Some(last) if last.keys < CHUNK_KEYS => last.keys += 1,
                 _ => parts.push(Chunk { start: key.into(), keys: 1 }),
             })?;
@@ -253,19 +253,23 @@ pub(crate) fn write_chunks(engine: &dyn Engine) -> Result<i64, Fault> {
     Ok(total)
 }
 
-fn count_live(live: Live<'_>, range: &KeyRange) -> Result<i64, Fault> {
+fn count_live(cursors: CursorSource<'_>, range: &KeyRange) -> Result<i64, Fault> {
     let mut count = 0;
-    visit_live(live, range, &mut |_key| count += 1)?;
+    visit_live(cursors, range, &mut |_key| count += 1)?;
     Ok(count)
 }
 
-fn visit_live(live: Live<'_>, range: &KeyRange, visit: &mut dyn FnMut(&[u8])) -> Result<(), Fault> {
+fn visit_live(
+    cursors: CursorSource<'_>,
+    range: &KeyRange,
+    visit: &mut dyn FnMut(&[u8]),
+) -> Result<(), Fault> {
     if range.is_empty() {
         return Ok(());
     }
     // The cursor requires a range with an end, so a single key is converted to one.
     let single = range.as_single().map(|key| KeyRange::spanning(key.clone(), key));
-    let mut cursor = live.cursor(Order::Ascending, single.as_ref().unwrap_or(range))?;
+    let mut cursor = cursors.cursor(Order::Ascending, single.as_ref().unwrap_or(range))?;
     while let Some((key, row)) = cursor.row() {
         visit(row_of_latest(key, row)?.key);
         cursor.advance()?;

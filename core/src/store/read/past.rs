@@ -22,7 +22,7 @@ use std::ops::ControlFlow;
 
 use metastore_domain::{Fault, KeyRange, Order, Revision};
 
-use super::deleted::live::Live;
+use super::deleted::live::CursorSource;
 use super::deleted::recent;
 use super::fetch::Fetcher;
 use crate::store::codec::{self, POSITION_LEN, row_of_latest};
@@ -37,15 +37,16 @@ const STEPS_BEFORE_CURSOR: usize = 16;
 /// Passes to `fetcher` the versions that the keys of `range` had before the position `before`.
 /// `newest_revision` is the newest visible revision. `range` must not be a single key.
 pub(super) fn scan_before(
-    live: Live<'_>,
+    latest_cursors: CursorSource<'_>,
     order: Order,
     range: &KeyRange,
     before: Revision,
     newest_revision: i64,
     fetcher: &mut Fetcher<'_>,
 ) -> Result<(), Fault> {
-    let mut latest = live.cursor(order, range)?;
-    let mut history = HistoryKeys::new(live.reads, order, range, before, newest_revision)?;
+    let mut latest = latest_cursors.cursor(order, range)?;
+    let mut history =
+        HistoryKeys::new(latest_cursors.reads, order, range, before, newest_revision)?;
     let mut flow = ControlFlow::Continue(());
     while flow.is_continue() {
         let history_key = history.key.as_deref();

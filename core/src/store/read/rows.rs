@@ -1,23 +1,31 @@
 //! Reads versions of keys, ranges, counts and events from the store's rows, for the state machine
 //! and for clients' reads.
 //!
-//! A *position* is the main revision and the sub revision of a change. A change *ends* the version
-//! that it overwrites or deletes. The column `latest` contains the live versions, `events` contains
-//! each change with the version that it ended, and `history` indexes the ended versions by key. A
-//! large value is stored separately in `values`; a version that includes its value is *whole*.
+//! A *revision* numbers a transaction, and is an `i64`. A *position* identifies one change within a
+//! transaction. Despite its name, the type [`Revision`] is a position: `main` is the revision, and
+//! `sub` numbers the change. An [`At`] selects the state to read: the newest one, or the one before
+//! a position.
+//!
+//! A version is *live* until a change *ends* it by overwriting or deleting it. It is then *dead*.
+//!
+//! * The column `latest` contains the live versions.
+//! * `events` contains each change, with the version that it ended and a running total of all dead
+//!   versions so far ([`DeadTotals`]).
+//! * `history` indexes the dead versions by key.
+//! * `values` contains the large values. A version that includes its value is *whole*.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use metastore_domain::mvcc::DeadTotals;
-use metastore_domain::view::{Detail, Visit};
+use metastore_domain::view::{Detail, LeaseKeysPage, Visit};
 use metastore_domain::{
     At, Fault, KeyRange, KeyValue, Order, Revision, RowRef, Timeline, Version, View,
 };
 
 use super::births::net_created_from;
 use super::counts::Counts;
-use super::deleted::live::Live;
+use super::deleted::live::CursorSource;
 use super::fetch::{self, Fetcher};
 use super::past::{Lifetime, scan_before};
 use super::prefetch::Prefetched;
@@ -96,9 +104,9 @@ impl<'r> Rows<'r> {
         }
     }
 
-    /// The version that the change at `at` ended.
-    pub fn version_ended_by(&self, at: Revision) -> Result<Option<Version>, Fault> {
-        let key = encode_position(at);
+    /// The version that the change at `position` ended.
+    pub fn version_ended_by(&self, position: Revision) -> Result<Option<Version>, Fault> {
+        let key = encode_position(position);
         let Some(row) = self.reads.get(Column::Events, &key)? else {
             return Ok(None);
         };
@@ -106,15 +114,15 @@ impl<'r> Rows<'r> {
         event.ok_or_else(|| codec::damaged_row(Column::Events, &key))?.ended()
     }
 
-    /// The version of `key` that the change at `at` wrote.
-    pub fn written_at(&self, key: &[u8], at: Revision) -> Result<Option<Version>, Fault> {
-        if let Some(live) = self.live(key)?.filter(|version| version.modified == at) {
+    /// The version of `key` that the change at `position` wrote.
+    pub fn written_at(&self, key: &[u8], position: Revision) -> Result<Option<Version>, Fault> {
+        if let Some(live) = self.live(key)?.filter(|version| version.modified == position) {
             return Ok(Some(live));
         }
-        // The change at `at` itself has ended the previous version, so the search begins after it.
-        let next_position = Revision::new(at.main, at.sub + 1);
+        // That change itself has ended the previous version, so the search begins after it.
+        let next_position = Revision::new(position.main, position.sub + 1);
         match self.first_ended(key, next_position)? {
-            Some(Lifetime { made_at, ended_at }) if made_at == at => {
+            Some(Lifetime { made_at, ended_at }) if made_at == position => {
                 self.version_ended_by(ended_at)
             }
             _ => Ok(None),
@@ -152,9 +160,10 @@ impl<'r> Rows<'r> {
         let mut fetcher = Fetcher::new(self.reads, detail, visit);
         let mut cursor = self.reads.cursor(Column::Events, &encode_position(first), None)?;
         for offset in 0..count {
-            let at = encode_position(Revision::new(first.main, first.sub + offset));
-            let damaged = || codec::damaged_row(Column::Events, &at);
-            let (key, row) = cursor.row().filter(|(key, _)| *key == at).ok_or_else(damaged)?;
+            let expected_key = encode_position(Revision::new(first.main, first.sub + offset));
+            let damaged = || codec::damaged_row(Column::Events, &expected_key);
+            let (key, row) =
+                cursor.row().filter(|(key, _)| *key == expected_key).ok_or_else(damaged)?;
             let event = codec::decode_event(key, row).ok_or_else(damaged)?;
             let ended = codec::decode_row(event.key, event.ended).ok_or_else(damaged)?;
             if fetcher.add(ended).is_break() {
@@ -204,18 +213,18 @@ impl<'r> Rows<'r> {
         visit_events(cursor, &mut |event, _row_bytes| Ok(visit(event)))
     }
 
-    /// Like [`Self::events`], but it stops after the revision `last`, which must be visible. It
-    /// adds nothing to the cache, so it suits reading much of the history once.
+    /// Like [`Self::events`], but it stops after `last_revision`, which must be visible. It adds
+    /// nothing to the cache, so it suits reading much of the history once.
     pub(super) fn scan_events(
         &self,
         from: Revision,
-        last: i64,
+        last_revision: i64,
         visit: VisitEvent<'_>,
     ) -> Result<(), Fault> {
-        if from.main > last {
+        if from.main > last_revision {
             return Ok(());
         }
-        let end = encode_position(Revision::start_of(last + 1));
+        let end = encode_position(Revision::start_of(last_revision + 1));
         visit_events(self.reads.scan(Column::Events, &encode_position(from), Some(&end))?, visit)
     }
 
@@ -229,9 +238,10 @@ impl<'r> Rows<'r> {
         Ok(count)
     }
 
-    fn live_rows(&self) -> Live<'r> {
+    /// Returns the source of cursors on the column `latest`.
+    fn latest_cursors(&self) -> CursorSource<'r> {
         let gaps = self.counts.map(|source| source.counts.gaps());
-        Live { reads: self.reads, column: Column::Latest, gaps }
+        CursorSource { reads: self.reads, column: Column::Latest, gaps }
     }
 
     fn scan_newest(
@@ -240,7 +250,7 @@ impl<'r> Rows<'r> {
         range: &KeyRange,
         fetcher: &mut Fetcher<'_>,
     ) -> Result<(), Fault> {
-        let mut cursor = self.live_rows().cursor(order, range)?;
+        let mut cursor = self.latest_cursors().cursor(order, range)?;
         while let Some((key, row)) = cursor.row() {
             if fetcher.add(row_of_latest(key, row)?).is_break() {
                 break;
@@ -262,7 +272,7 @@ impl<'r> Rows<'r> {
         if before.main > newest_revision {
             return self.scan_newest(order, range, fetcher);
         }
-        scan_before(self.live_rows(), order, range, before, newest_revision, fetcher)
+        scan_before(self.latest_cursors(), order, range, before, newest_revision, fetcher)
     }
 }
 
@@ -301,12 +311,7 @@ impl View for Rows<'_> {
         self.scan_at(Order::Ascending, range, At::Now, detail, visit)
     }
 
-    fn lease_keys(
-        &self,
-        lease: i64,
-        from: &[u8],
-        most: usize,
-    ) -> Result<(Vec<Bytes>, bool), Fault> {
+    fn lease_keys(&self, lease: i64, from: &[u8], most: usize) -> Result<LeaseKeysPage, Fault> {
         let start = codec::lease_key(lease, from);
         let lease_prefix = codec::encode_number(lease);
         let mut keys = Vec::new();
@@ -318,8 +323,8 @@ impl View for Rows<'_> {
         let end = next_prefix.map(|prefix| Bytes::copy_from_slice(&prefix));
         let range = KeyRange::between(start.into(), end);
         let gaps = self.counts.map(|source| source.counts.lease_gaps());
-        let live = Live { reads: self.reads, column: Column::LeaseKeys, gaps };
-        let mut cursor = live.cursor(Order::Ascending, &range)?;
+        let cursors = CursorSource { reads: self.reads, column: Column::LeaseKeys, gaps };
+        let mut cursor = cursors.cursor(Order::Ascending, &range)?;
         while let Some(key) = cursor.row().and_then(|(key, _)| key.strip_prefix(&lease_prefix)) {
             if keys.len() == most || bytes > KEY_BYTES_MAX {
                 has_more = true;
@@ -329,13 +334,14 @@ impl View for Rows<'_> {
             keys.push(Bytes::copy_from_slice(key));
             cursor.advance()?;
         }
-        Ok((keys, has_more))
+        Ok(LeaseKeysPage { keys, has_more })
     }
 
     fn dead_until(&self, revision: i64) -> Result<DeadTotals, Fault> {
+        // The totals are running totals, so only the last event up to `revision` is read.
         let end = encode_position(Revision::start_of(revision + 1));
-        let last = self.reads.cursor_in(Order::Descending, Column::Events, &[], Some(&end))?;
-        let Some((key, row)) = last.row() else {
+        let backwards = self.reads.cursor_in(Order::Descending, Column::Events, &[], Some(&end))?;
+        let Some((key, row)) = backwards.row() else {
             return Ok(DeadTotals::default());
         };
         let event = codec::decode_event(key, row);

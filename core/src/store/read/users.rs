@@ -1,4 +1,7 @@
 //! Reads users, roles and tokens from the column `meta`.
+//!
+//! The *tables* are the users, the roles and one more row, the *switch* ([`Row::Switch`]). The
+//! switch records whether authentication is enabled, and counts the changes of the tables.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use metastore_domain::command::TokenHash;
 use metastore_domain::machine::level::LEVEL_AUTH;
 
 use crate::disk::faults::damaged;
-use crate::store::auth::{TABLES, TOKEN, TOKENS, decode, decode_token};
+use crate::store::auth::{TABLES_RANGE, TOKEN_PREFIX, TOKEN_RANGE, decode, decode_token};
 use crate::store::codec::damaged_row;
 use crate::store::columns::{Column, META_HAS_USERS};
 use crate::store::engine::Reads;
@@ -19,37 +22,48 @@ use crate::store::engine::Reads;
 /// Missing or contradictory rows are reported as damage. If a member concluded from them that
 /// authentication is disabled, it would serve every key to every client.
 pub(crate) fn recover(reads: &dyn Reads, level: u32) -> Result<Auth, Fault> {
-    let tables = Tables::restore(&read_all(reads, TABLES)?);
-    // A cluster that has ever had users or roles is at `LEVEL_AUTH`, or has a marker row.
-    let has_users = level == LEVEL_AUTH || reads.get(Column::Meta, META_HAS_USERS)?.is_some();
-    if !tables.satisfies_invariants() || tables.is_used() != has_users {
+    let tables = Tables::restore(&read_all(reads, TABLES_RANGE)?);
+    let expects_users = has_ever_had_users(reads, level)?;
+    if !tables.satisfies_invariants() || tables.is_used() != expects_users {
         return Err(
             damaged("the data in column meta: users and roles are incomplete").into_damaged_rows()
         );
     }
-    Ok(Auth { tables: Arc::new(tables), tokens: Tokens::restore(&read_all(reads, TOKENS)?) })
+    Ok(Auth { tables: Arc::new(tables), tokens: Tokens::restore(&read_all(reads, TOKEN_RANGE)?) })
+}
+
+/// Whether the cluster has ever had a user or a role, according to evidence outside the tables.
+fn has_ever_had_users(reads: &dyn Reads, level: u32) -> Result<bool, Fault> {
+    // Only a user or a role brings a cluster to exactly this level, so it is evidence even in data
+    // of an earlier release, which wrote no marker row. A higher level proves nothing: a standby,
+    // for example, reaches it without any user.
+    if level == LEVEL_AUTH {
+        return Ok(true);
+    }
+    Ok(reads.get(Column::Meta, META_HAS_USERS)?.is_some())
 }
 
 /// Looks up the simple token with this hash.
 pub fn token(reads: &dyn Reads, hash: &TokenHash) -> Result<Option<Token>, Fault> {
-    let row = reads.get(Column::Meta, &[TOKEN, hash].concat())?;
-    row.map(|row| decode_token(&row).ok_or_else(|| damaged_row(Column::Meta, TOKEN))).transpose()
+    let row = reads.get(Column::Meta, &[TOKEN_PREFIX, hash].concat())?;
+    row.map(|row| decode_token(&row).ok_or_else(|| damaged_row(Column::Meta, TOKEN_PREFIX)))
+        .transpose()
 }
 
 /// A summary by which the users and roles of two stores are compared. Both numbers are 0 if the
 /// store has no such rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Digest {
-    /// The number of changes of users and roles.
+    /// The number of changes of the tables, as the switch counts them.
     pub changes: u64,
-    /// A checksum of the rows of users and roles.
+    /// A checksum of the rows of the tables.
     pub sum: u32,
 }
 
 pub fn digest(reads: &dyn Reads) -> Result<Digest, Fault> {
     let mut changes = 0;
     let mut sum = 0;
-    for row in read_all(reads, TABLES)? {
+    for row in read_all(reads, TABLES_RANGE)? {
         row.feed(&mut |field| sum = crc32c::crc32c_append(sum, field));
         if let Row::Switch(switch) = row {
             changes = switch.changes;

@@ -92,7 +92,7 @@ fn visit_auth(
     reads: &dyn Reads,
     visit: &mut dyn FnMut(Row) -> Result<(), WriteError>,
 ) -> Result<(), WriteError> {
-    let keys = auth::TABLES;
+    let keys = auth::TABLES_RANGE;
     let damaged = || -> Fault { damaged_row(Column::Meta, keys.start) };
     let mut cursor = reads.cursor(Column::Meta, keys.start, Some(keys.end))?;
     while let Some((key, value)) = cursor.row() {

@@ -14,16 +14,16 @@ use crate::store::columns::Column;
 use crate::store::engine::{Cursor, Reads};
 use crate::store::state::StateRow;
 
-/// The live rows of a column. If `gaps` is set, `reads` must be a RocksDB snapshot, or belong to
+/// Opens cursors on a column. If `gaps` is set, `reads` must be a RocksDB snapshot, or belong to
 /// the thread that writes.
 #[derive(Clone, Copy)]
-pub(in crate::store::read) struct Live<'r> {
+pub(in crate::store::read) struct CursorSource<'r> {
     pub reads: &'r dyn Reads,
     pub column: Column,
     pub gaps: Option<&'r Gaps>,
 }
 
-impl<'r> Live<'r> {
+impl<'r> CursorSource<'r> {
     /// Opens a cursor over the rows of `range`, which must not be a single key.
     pub(in crate::store::read) fn cursor(
         self,
@@ -40,7 +40,7 @@ impl<'r> Live<'r> {
         };
         let revision = StateRow::read(reads)?.revision;
         let mut pieces = Pieces {
-            live: self,
+            source: self,
             gaps,
             revision,
             order,
@@ -60,9 +60,9 @@ impl<'r> Live<'r> {
 
 /// A cursor that reads the pieces of a range one after the other.
 struct Pieces<'r> {
-    live: Live<'r>,
+    source: CursorSource<'r>,
     gaps: &'r Gaps,
-    /// The newest revision of `live`.
+    /// The newest revision of `source`.
     revision: i64,
     order: Order,
     range: KeyRange,
@@ -103,12 +103,12 @@ impl Pieces<'_> {
     /// under a range tombstone, regardless of its bound. A descending cursor therefore excludes the
     /// lowest row of the piece, and that row is read with a forward cursor.
     fn open_piece(&mut self, piece: &KeyRange) -> Result<(), Fault> {
-        let forward = self.live.open(Order::Ascending, piece)?;
+        let forward = self.source.open(Order::Ascending, piece)?;
         if self.order == Order::Ascending {
             self.piece = Some(forward);
         } else if let Some(next) = forward.row().map(|(lowest, _)| successor(lowest)) {
             let above = part_from(piece, &next);
-            self.piece = above.map(|it| self.live.open(Order::Descending, &it)).transpose()?;
+            self.piece = above.map(|it| self.source.open(Order::Descending, &it)).transpose()?;
             self.lowest = Some(forward);
         }
         Ok(())

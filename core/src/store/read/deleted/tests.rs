@@ -266,7 +266,7 @@ fn more_deletes_than_borders_can_mark_leave_a_gap_and_hide_no_key() {
 }
 
 fn lease_keys(store: &Store, lease: i64) -> Vec<Bytes> {
-    store.at_one_moment(|rows| rows.lease_keys(lease, &[], usize::MAX)).unwrap().0
+    store.at_one_moment(|rows| rows.lease_keys(lease, &[], usize::MAX)).unwrap().keys
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn gaps_hide_no_key_of_a_lease_whatever_is_attached_or_detached() {
         if random.random_bool(0.5) {
             fixture.write();
         }
-        let (without_gaps, _) = fixture.store.newest().lease_keys(lease, &[], usize::MAX).unwrap();
+        let without_gaps = fixture.store.newest().lease_keys(lease, &[], usize::MAX).unwrap().keys;
         assert_eq!(lease_keys(&fixture.store, lease), without_gaps, "seed {seed}");
     }
 }

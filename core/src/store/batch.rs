@@ -201,9 +201,7 @@ impl Batch {
                 let revision = encode_number(*revision);
                 self.put(Column::Marks, &[&time], &[&revision]);
             }
-            Mutation::Unmark { unix_ms } => {
-                self.delete(Column::Marks, &[&encode_number(*unix_ms)]);
-            }
+            Mutation::Unmark { unix_ms } => self.delete(Column::Marks, &[&encode_number(*unix_ms)]),
             Mutation::Auth(row) => self.add_auth(row),
             Mutation::SetStandby(Some(role)) => {
                 self.put(Column::Meta, &[META_STANDBY], &[&role::encode_standby(role)]);

@@ -298,29 +298,31 @@ fn delete_options(pod: &objects::Pod) -> Value {
 
 fn describe_wait(wait: &Wait) -> String {
     let until = match wait {
-        Wait::Created(pod) => {
+        Wait::Creation(pod) => {
             format!("the pod {pod} is created; if this lasts, read the events of the StatefulSet")
         }
-        Wait::Terminated(pod) => format!(
+        Wait::Termination(pod) => format!(
             "the pod {pod} has terminated; if its node is lost, see docs/operations/recovery.md"
         ),
-        Wait::Spared(pod) => format!(
+        Wait::EndOfPreStopHook(pod) => format!(
             "the quorum can spare the pod {pod}, which is deleted and keeps voting for a limited \
              time; bring back the members that are down"
         ),
-        Wait::Deleted(pod) => format!("the StatefulSet controller has deleted the pod {pod}"),
-        Wait::Available(pod) => format!(
+        Wait::Deletion(pod) => format!("the StatefulSet controller has deleted the pod {pod}"),
+        Wait::Availability(pod) => format!(
             "the pod {pod}, which has the new template, is available; if this lasts, read its \
              events and its log, and roll back at once: any other pod that is recreated gets the \
              same template"
         ),
-        Wait::Recovers(pod) => format!("the pod {pod} has had time to find a leader"),
-        Wait::Leader(pod) => format!("the leader reports whether it needs the pod {pod}"),
-        Wait::Quorum(pod) => {
+        Wait::Recovery(pod) => format!("the pod {pod} has had time to find a leader"),
+        Wait::LeaderReport(pod) => format!("the leader reports whether it needs the pod {pod}"),
+        Wait::QuorumWithout(pod) => {
             format!("the quorum can spare the pod {pod}; bring back the members that are down")
         }
-        Wait::Observed(pod) => format!("it has observed the ready pod {pod} for a few seconds"),
-        Wait::OnlyCopy(pod) => format!(
+        Wait::EndOfObservation(pod) => {
+            format!("it has observed the ready pod {pod} for a few seconds")
+        }
+        Wait::CopyOfData(pod) => format!(
             "a quorum has a copy of the data of {pod}, which has no persistent volume; to give up \
              that data, run: kubectl delete pod {pod}"
         ),

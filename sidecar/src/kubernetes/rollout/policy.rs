@@ -7,8 +7,12 @@
 //! | an outdated pod | is replaced when |
 //! |---|---|
 //! | in which core has never started | at once |
-//! | that is not ready | the new template has shown that it starts, and no quorum depends on the pod |
-//! | that is ready | it has been observed for a few seconds, all updated pods are available, and the other voters are a quorum; an impaired follower first, and the leader last |
+//! | that has kept exiting for [`CRASH_LOOP_TIMEOUT`] | no quorum depends on it |
+//! | that is not ready for another reason | no quorum depends on it, and an updated pod (if there is any) has shown that the new template starts; without a quorum, a running pod with data first gets [`RECOVERY_GRACE`] to recover |
+//! | that is ready | it has been observed for [`OBSERVED_MIN`], all updated pods are available, and the other voters are a quorum; an impaired follower first, and the leader last |
+//! | that is ready and the only member, while the updated pods run without joining it | it has been observed for [`OBSERVED_MIN`], with either update strategy |
+//!
+//! Except in the first two rows, a pod also waits until the previous replacement has been created.
 //!
 //! With the strategy `RollingUpdate`, the StatefulSet controller replaces the ready pods, and each
 //! waits in its preStop hook until the quorum can spare it.
@@ -108,32 +112,33 @@ pub(super) enum RolloutStep {
     Wait(Wait),
 }
 
-/// What the rollout is waiting for. Each variant contains the name of a pod. The methods named
-/// `*_blocker` return a `Wait` if their condition holds up the rollout, and otherwise `None`.
+/// What the rollout is waiting for. Each variant names what is still to come, and contains the name
+/// of a pod. The methods named `*_blocker` return a `Wait` if their condition holds up the rollout,
+/// and otherwise `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Wait {
     /// For the missing pod to be created.
-    Created(String),
+    Creation(String),
     /// For the pod to finish terminating.
-    Terminated(String),
+    Termination(String),
     /// For the pod's preStop hook to end. The pod is already deleted, but keeps voting until the
     /// quorum can spare it.
-    Spared(String),
+    EndOfPreStopHook(String),
     /// For the StatefulSet controller to delete the pod.
-    Deleted(String),
+    Deletion(String),
     /// For the updated pod to become available.
-    Available(String),
+    Availability(String),
     /// For the outdated pod, which is not ready, to recover by itself.
-    Recovers(String),
+    Recovery(String),
     /// For a leader's report. Some pods are ready, so there may be a leader that needs this pod's
     /// vote.
-    Leader(String),
-    /// For the quorum to be able to spare the pod, which is not deleted yet.
-    Quorum(String),
+    LeaderReport(String),
+    /// For the other voters to be a quorum without the pod, which is not deleted yet.
+    QuorumWithout(String),
     /// For the pod to have been ready for [`OBSERVED_MIN`].
-    Observed(String),
+    EndOfObservation(String),
     /// For a quorum to have a copy of the data that deleting the pod would destroy.
-    OnlyCopy(String),
+    CopyOfData(String),
 }
 
 /// Returns the next step. Outdated pods that are not ready are replaced first, and ready pods only
@@ -148,8 +153,8 @@ pub(super) fn next(set: &StatefulSetState) -> RolloutStep {
 
     // An impaired follower goes first: the quorum may need every other pod, and a restart may
     // repair the follower. The leader goes last. In the key, `false` sorts first.
-    let is_impaired = |pod: &Pod| set.leader_report().is_some_and(|it| it.finds_impaired(pod));
-    match set.outdated().min_by_key(|pod| (pod.leader_term().is_some(), !is_impaired(pod))) {
+    let order = |pod: &&Pod| (pod.leader_term().is_some(), !set.leader_finds_impaired(pod));
+    match set.outdated().min_by_key(order) {
         Some(pod) => replace_ready(set, pod),
         None => complete_or_wait(set),
     }
@@ -172,35 +177,40 @@ fn replace_unready(set: &StatefulSetState) -> Option<RolloutStep> {
 /// The step if `pod`, which is outdated and ready, is the next one to be replaced.
 fn replace_ready(set: &StatefulSetState, pod: &Pod) -> RolloutStep {
     // If the pod keeps the updated pods from joining, waiting for them would never end.
-    let blocks_others = set.blocks_others(pod);
-    if !blocks_others {
+    let may_block_joins = set.may_block_joins(pod);
+    if !may_block_joins {
         if let Some(wait) = set.availability_blocker(set.min_ready) {
             return RolloutStep::Wait(wait);
         }
         if set.is_rolling {
             // The StatefulSet controller deletes the ready pods itself, the highest ordinal first.
             let highest = set.outdated().next().unwrap_or(pod);
-            return RolloutStep::Wait(Wait::Deleted(highest.name.clone()));
+            return RolloutStep::Wait(Wait::Deletion(highest.name.clone()));
         }
     }
 
-    let is_impaired =
-        |other: &Pod| set.impairment_report_for(pod).is_some_and(|it| it.finds_impaired(other));
-    if let Some(wait) = set.quorum_blocker(pod, |other| other.is_ready && !is_impaired(other)) {
+    let impairment_report = set.impairment_report_for(pod);
+    let is_reliable = |other: &Pod| {
+        other.is_ready && !impairment_report.is_some_and(|it| it.finds_impaired(other))
+    };
+    if let Some(wait) = set.quorum_or_data_loss_blocker(pod, is_reliable) {
         return RolloutStep::Wait(wait);
     }
     if pod.readiness_unchanged_for < OBSERVED_MIN {
-        return RolloutStep::Wait(Wait::Observed(pod.name.clone()));
+        return RolloutStep::Wait(Wait::EndOfObservation(pod.name.clone()));
     }
-    let why =
-        if blocks_others { "the other pods cannot join it" } else { "the quorum does not need it" };
+    let why = if may_block_joins {
+        "the other pods cannot join it"
+    } else {
+        "the quorum does not need it"
+    };
     RolloutStep::Replace { pod: pod.name.clone(), why }
 }
 
 /// The step if no pod is left to replace.
 fn complete_or_wait(set: &StatefulSetState) -> RolloutStep {
     if let Some(pod) = set.pods.iter().find(|pod| pod.is_terminating()) {
-        return RolloutStep::Wait(Wait::Terminated(pod.name.clone()));
+        return RolloutStep::Wait(Wait::Termination(pod.name.clone()));
     }
     match set.readiness_blocker() {
         Some(wait) => RolloutStep::Wait(wait),
@@ -245,12 +255,18 @@ impl StatefulSetState {
         reports.filter(|it| it.leader_term.is_some()).max_by_key(|it| it.leader_term)
     }
 
+    fn leader_finds_impaired(&self, pod: &Pod) -> bool {
+        self.leader_report().is_some_and(|it| it.finds_impaired(pod))
+    }
+
     /// Chooses the report that says which other voters are impaired when `pod` is to be stopped.
     ///
-    /// This is normally the pod's own report, but the leader's report is used in two cases. If the
-    /// leader finds the pod impaired, the pod's own broken connections may make the others look
-    /// impaired. A leader of an older release reports no impairments, so it cannot confirm that the
-    /// pod is sound.
+    /// This is normally the pod's own report, but the leader's report is used in two cases:
+    ///
+    /// * The leader finds the pod impaired. The pod's own broken connections may then make the
+    ///   others look impaired.
+    /// * The leader runs an older release, whose reports omit impairments. The first case would
+    ///   then go unnoticed, so every voter counts as sound.
     fn impairment_report_for<'s>(&'s self, pod: &'s Pod) -> Option<&'s Report> {
         match self.leader_report() {
             Some(leader) if leader.impaired.is_none() || leader.finds_impaired(pod) => Some(leader),
@@ -298,9 +314,9 @@ impl StatefulSetState {
         if let Some(pod) =
             self.pods.iter().filter(is_stopping).find(|pod| !self.is_held_by_hook(pod))
         {
-            return Some(Wait::Terminated(pod.name.clone()));
+            return Some(Wait::Termination(pod.name.clone()));
         }
-        self.missing.first().cloned().map(Wait::Created)
+        self.missing.first().cloned().map(Wait::Creation)
     }
 
     /// Returns a wait if a preStop hook holds up a `RollingUpdate`. If an updated pod is not ready,
@@ -310,7 +326,7 @@ impl StatefulSetState {
             return None;
         }
         let held = self.pods.iter().find(|pod| self.is_held_by_hook(pod))?;
-        Some(self.readiness_blocker().unwrap_or_else(|| Wait::Spared(held.name.clone())))
+        Some(self.readiness_blocker().unwrap_or_else(|| Wait::EndOfPreStopHook(held.name.clone())))
     }
 
     /// Returns a wait for an updated pod that is not ready, if there is one.
@@ -322,17 +338,22 @@ impl StatefulSetState {
     fn availability_blocker(&self, min_ready: Duration) -> Option<Wait> {
         let pod =
             self.updated().find(|pod| !pod.is_ready || pod.readiness_unchanged_for < min_ready)?;
-        Some(Wait::Available(pod.name.clone()))
+        Some(Wait::Availability(pod.name.clone()))
     }
 
-    /// Returns a wait if the cluster cannot spare `pod`. Another voter counts towards the remaining
-    /// quorum only if `is_reliable` accepts it.
-    fn quorum_blocker(&self, pod: &Pod, is_reliable: impl Fn(&Pod) -> bool) -> Option<Wait> {
+    /// Returns a wait if deleting `pod` could cost the cluster its quorum, or destroy the only copy
+    /// of some data. Another voter counts towards the remaining quorum only if `is_reliable`
+    /// accepts it.
+    fn quorum_or_data_loss_blocker(
+        &self,
+        pod: &Pod,
+        is_reliable: impl Fn(&Pod) -> bool,
+    ) -> Option<Wait> {
         let name = pod.name.clone();
         let may_have_unseen_leader =
             self.leader_report().is_none() && self.pods.iter().any(|it| it.is_ready);
         if may_have_unseen_leader && self.leaderless_for < LEADER_REPORT_TIMEOUT {
-            return Some(Wait::Leader(name));
+            return Some(Wait::LeaderReport(name));
         }
 
         let remaining_voters = self.count_voters_besides(pod, is_reliable);
@@ -345,12 +366,12 @@ impl StatefulSetState {
         let voters = self.voter_count();
         let is_small_and_complete = voters <= 2 && remaining_voters + 1 >= voters;
         if self.is_active_voter(pod) && !is_small_and_complete {
-            return Some(Wait::Quorum(name));
+            return Some(Wait::QuorumWithout(name));
         }
 
         // The other voters are no quorum, so they may lack some of this pod's data.
         let would_lose_data = !pod.has_claim && !pod.is_empty();
-        would_lose_data.then_some(Wait::OnlyCopy(name))
+        would_lose_data.then_some(Wait::CopyOfData(name))
     }
 
     /// Counts the active voters, other than `pod`, that `is_reliable` accepts.
@@ -367,14 +388,21 @@ impl StatefulSetState {
         2 * voters > self.voter_count()
     }
 
-    /// Returns a wait if `pod`, which is outdated and not ready, must not be replaced yet.
+    /// Returns a wait if `pod`, which is outdated and not ready, must not be replaced yet. The
+    /// order of the rules is their precedence, and the first one that applies decides:
+    ///
+    /// 1. A pod in which core has never started is replaced, because it has nothing to lose.
+    /// 2. A pod is kept if the quorum or the data depends on it, however broken it is.
+    /// 3. A pod that keeps exiting is replaced after [`CRASH_LOOP_TIMEOUT`].
+    /// 4. Any other pod waits for a replacement in progress, then for the new template to start,
+    ///    and then for its own recovery.
     fn unready_pod_blocker(&self, pod: &Pod) -> Option<Wait> {
         if !pod.has_started {
             return None;
         }
         // An updated pod counts towards the quorum only once it has shown that it keeps running.
         let is_reliable = |other: &Pod| !other.is_updated || other.is_stable();
-        if let Some(wait) = self.quorum_blocker(pod, is_reliable) {
+        if let Some(wait) = self.quorum_or_data_loss_blocker(pod, is_reliable) {
             return Some(wait);
         }
         let keeps_exiting =
@@ -382,27 +410,37 @@ impl StatefulSetState {
         if keeps_exiting {
             return None;
         }
-        if let Some(wait) = self.replacement_blocker() {
-            return Some(wait);
+        self.replacement_blocker()
+            .or_else(|| self.unproven_template_blocker())
+            .or_else(|| self.recovery_blocker(pod))
+    }
+
+    /// Returns a wait if there are updated pods but none is stable, so that a faulty template does
+    /// not spread.
+    fn unproven_template_blocker(&self) -> Option<Wait> {
+        if self.updated().any(Pod::is_stable) {
+            return None;
         }
-        // Wait until an updated pod is stable, so that a faulty template does not spread.
-        if !self.updated().any(Pod::is_stable)
-            && let Some(unproven) = self.updated().next()
-        {
-            return Some(Wait::Available(unproven.name.clone()));
-        }
+        self.updated().next().map(|unproven| Wait::Availability(unproven.name.clone()))
+    }
+
+    /// Returns a wait if `pod` may be unready only because an election is in progress.
+    fn recovery_blocker(&self, pod: &Pod) -> Option<Wait> {
         let active_voters = self.pods.iter().filter(|it| self.is_active_voter(it)).count();
         let has_quorum = self.is_quorum(active_voters);
         let may_recover = !has_quorum
             && pod.is_running_with_data()
             && pod.readiness_unchanged_for < RECOVERY_GRACE;
-        may_recover.then(|| Wait::Recovers(pod.name.clone()))
+        may_recover.then(|| Wait::Recovery(pod.name.clone()))
     }
 
     /// Whether `pod` is the only member, and all updated pods run but remain without data. They may
     /// be unable to join until `pod` is replaced, for example because it has no peer port or a
     /// wrong peer URL.
-    fn blocks_others(&self, pod: &Pod) -> bool {
+    ///
+    /// This is also true if no pod is updated, as in a StatefulSet of one replica. This controller
+    /// then replaces the only member itself, even with the strategy `RollingUpdate`.
+    fn may_block_joins(&self, pod: &Pod) -> bool {
         let is_alone =
             pod.leader_term().is_some() && self.leader_report().is_some_and(|it| it.members == 1);
         is_alone && self.updated().all(|other| other.is_stable() && other.is_empty())

@@ -60,9 +60,7 @@ fn shown(set: &StatefulSetState) -> String {
     match next(set) {
         RolloutStep::Complete => "complete".to_owned(),
         RolloutStep::Replace { pod, .. } => format!("replace {pod}"),
-        RolloutStep::Wait(wait) => {
-            format!("{wait:?}").to_lowercase().replace("(\"", " ").replace("\")", "")
-        }
+        RolloutStep::Wait(wait) => format!("{wait:?}").replace("(\"", " ").replace("\")", ""),
     }
 }
 
@@ -75,13 +73,13 @@ fn check(cases: &[(&str, &str)]) {
 #[test]
 fn with_rolling_update_only_broken_pods_are_replaced() {
     for (words, expected) in [
-        ("f l f", "deleted 2"),
-        ("l f F!", "available 2"),
-        ("c l t!", "terminated 2"),
+        ("f l f", "Deletion 2"),
+        ("l f F!", "Availability 2"),
+        ("c l t!", "Termination 2"),
         ("c l t", "replace 0"),
         ("p l t!", "replace 0"),
-        ("C l t", "available 0"),
-        ("F l t", "spared 2"),
+        ("C l t", "Availability 0"),
+        ("F l t", "EndOfPreStopHook 2"),
         ("l E E", "replace 0"),
         ("F L F", "complete"),
     ] {
@@ -97,20 +95,20 @@ fn with_rolling_update_only_broken_pods_are_replaced() {
 fn followers_go_one_at_a_time_and_the_leader_last() {
     check(&[
         ("f f l", "replace 1"),
-        ("f t! l", "terminated 1"),
-        ("f - l", "created 1"),
-        ("f B! l", "available 1"),
-        ("f F! l", "available 1"),
+        ("f t! l", "Termination 1"),
+        ("f - l", "Creation 1"),
+        ("f B! l", "Availability 1"),
+        ("f F! l", "Availability 1"),
         ("f F l", "replace 0"),
         ("F F l", "replace 2"),
-        ("F L B", "available 2"),
+        ("F L B", "Availability 2"),
         ("F L F!", "complete"),
     ]);
 }
 
 #[test]
 fn a_voter_that_is_stalled_or_unlinked_does_not_count_although_it_is_ready() {
-    let rows = [("F F l", "quorum 2"), ("F F l F F", "replace 2"), ("f f l", "replace 0")];
+    let rows = [("F F l", "QuorumWithout 2"), ("F F l F F", "replace 2"), ("f f l", "replace 0")];
     for (words, expected) in rows {
         let mut set = set(words);
         set.pods[2].report.as_mut().unwrap().impaired = Some(vec!["0".to_owned()]);
@@ -121,11 +119,11 @@ fn a_voter_that_is_stalled_or_unlinked_does_not_count_although_it_is_ready() {
 #[test]
 fn a_follower_relies_on_its_own_report_unless_the_leader_finds_it_impaired() {
     let rows: [(&str, &[&[&str]], &str); 5] = [
-        ("l F f", &[&["1"], &[], &["1"]], "quorum 2"),
+        ("l F f", &[&["1"], &[], &["1"]], "QuorumWithout 2"),
         // Pod 1 cannot connect to the leader.
-        ("l F f", &[&[], &[], &["1"]], "quorum 2"),
+        ("l F f", &[&[], &[], &["1"]], "QuorumWithout 2"),
         // The leader's disk hangs.
-        ("l F f", &[&[], &["0"], &["0"]], "quorum 2"),
+        ("l F f", &[&[], &["0"], &["0"]], "QuorumWithout 2"),
         // The broken link leads to the pod that is replaced.
         ("l F f", &[&["1"], &["2"], &[]], "replace 2"),
         // Pod 1 reaches only the leader.
@@ -153,36 +151,40 @@ fn no_voter_is_impaired_while_a_member_of_an_older_release_leads() {
 
 #[test]
 fn a_rollout_first_gives_the_members_time_to_notice_a_fault() {
-    check(&[("l! f! f!", "observed 2"), ("l c! f", "replace 1"), ("l! p! f!", "replace 1")]);
+    check(&[
+        ("l! f! f!", "EndOfObservation 2"),
+        ("l c! f", "replace 1"),
+        ("l! p! f!", "replace 1"),
+    ]);
 }
 
 #[test]
 fn a_ready_voter_goes_only_while_the_quorum_can_spare_it() {
     check(&[
         ("c f l", "replace 0"),
-        ("C f l", "available 0"),
-        ("t f l", "quorum 1"),
+        ("C f l", "Availability 0"),
+        ("t f l", "QuorumWithout 1"),
         ("t f f f l", "replace 3"),
-        ("t t f f l", "quorum 3"),
-        ("t F F F L", "terminated 0"),
-        ("C b l", "quorum 1"),
+        ("t t f f l", "QuorumWithout 3"),
+        ("t F F F L", "Termination 0"),
+        ("C b l", "QuorumWithout 1"),
         ("f b l", "replace 1"),
         ("f l", "replace 0"),
-        ("t l", "quorum 1"),
+        ("t l", "QuorumWithout 1"),
     ]);
 }
 
 #[test]
 fn a_wrong_template_stops_at_the_first_pod() {
     check(&[
-        ("l f P", "available 2"),
-        ("l f X", "available 2"),
-        ("l f C", "available 2"),
+        ("l f P", "Availability 2"),
+        ("l f X", "Availability 2"),
+        ("l f C", "Availability 2"),
         // An election makes the others unready for a moment.
-        ("c! c! C", "recovers 1"),
-        ("c c X", "available 2"),
-        ("c x! X", "available 2"),
-        ("l X X", "available 1"),
+        ("c! c! C", "Recovery 1"),
+        ("c c X", "Availability 2"),
+        ("c x! X", "Availability 2"),
+        ("l X X", "Availability 1"),
     ]);
 }
 
@@ -192,14 +194,14 @@ fn a_corrected_template_reaches_every_broken_pod() {
         ("p! p! p!", "replace 2"),
         ("p! p! t!", "replace 1"),
         ("p p c", "replace 1"),
-        ("P! P! c", "available 0"),
+        ("P! P! c", "Availability 0"),
         ("x! x! c", "replace 1"),
         ("x! C c", "replace 0"),
         ("P x c", "replace 1"),
         ("c c c", "replace 2"),
-        ("c c t!", "leader 1"),
-        ("c c -", "created 2"),
-        ("c c C!", "available 2"),
+        ("c c t!", "LeaderReport 1"),
+        ("c c -", "Creation 2"),
+        ("c c C!", "Availability 2"),
         ("c c C", "replace 1"),
         ("e! e! e!", "replace 2"),
         // The rollback of a wrong template.
@@ -209,15 +211,15 @@ fn a_corrected_template_reaches_every_broken_pod() {
 
 #[test]
 fn the_only_member_goes_when_the_others_cannot_join_it() {
-    check(&[("l e e", "replace 2"), ("l E E!", "available 1"), ("l E E", "replace 0")]);
+    check(&[("l e e", "replace 2"), ("l E E!", "Availability 1"), ("l E E", "replace 0")]);
 }
 
 #[test]
 fn the_only_copy_of_the_data_is_never_deleted() {
     check(&[
-        ("x0 x0 c0", "onlycopy 1"),
-        ("l0 E0 E0", "onlycopy 0"),
-        ("f0 l0", "onlycopy 0"),
+        ("x0 x0 c0", "CopyOfData 1"),
+        ("l0 E0 E0", "CopyOfData 0"),
+        ("f0 l0", "CopyOfData 0"),
         ("p0 p0 c0", "replace 1"),
         ("e0 e0 e0", "replace 2"),
         ("x0 f0 l0", "replace 0"),
@@ -229,16 +231,17 @@ fn the_only_copy_of_the_data_is_never_deleted() {
 fn a_ready_pod_that_does_not_answer_is_no_voter_to_rely_on() {
     let mut set = set("f f l");
     set.pods[0].report = None;
-    assert_eq!(shown(&set), "quorum 1");
+    assert_eq!(shown(&set), "QuorumWithout 1");
 }
 
 #[test]
 fn readiness_decides_if_no_sidecar_answers() {
-    for (words, expected) in [("l f f", "replace 2"), ("c l f", "replace 0"), ("t l f", "quorum 2")]
+    for (words, expected) in
+        [("l f f", "replace 2"), ("c l f", "replace 0"), ("t l f", "QuorumWithout 2")]
     {
         let mut set = set(words);
         set.pods.iter_mut().for_each(|pod| pod.report = None);
-        assert!(shown(&set).starts_with("leader"), "{words}");
+        assert!(shown(&set).starts_with("LeaderReport"), "{words}");
         set.leaderless_for = LONG;
         assert_eq!(shown(&set), expected, "{words}");
     }
@@ -246,7 +249,8 @@ fn readiness_decides_if_no_sidecar_answers() {
 
 #[test]
 fn one_missed_report_of_the_leader_deletes_no_voter() {
-    for (words, expected) in [("f f l", "leader 2"), ("C b l", "leader 1"), ("p f l", "replace 0")]
+    for (words, expected) in
+        [("f f l", "LeaderReport 2"), ("C b l", "LeaderReport 1"), ("p f l", "replace 0")]
     {
         let mut set = set(words);
         set.pods[2].report = None;

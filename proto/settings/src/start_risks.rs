@@ -24,7 +24,7 @@ pub(crate) fn record(
 ) -> Vec<Warning> {
     settings.suspects = Suspects {
         findings: take_suspicious_findings(given, settings, invalid),
-        is_data_dir_unknown: is_data_dir_unknown(given),
+        is_data_dir_setting_invalid: is_data_dir_setting_invalid(given),
         legacy_data_dir: legacy_data_dir(given, settings),
         other_data_dir: other_data_dir(given, known),
         ..Suspects::default()
@@ -100,7 +100,7 @@ fn legacy_data_dir(given: &Given, settings: &Settings) -> Option<PathBuf> {
     let data_dir = effective_data_dir(settings);
     let source = data_dir.map_or(ValueSource::Default, |it| it.source);
     let has_etcd_spelling = data_dir.is_some_and(|it| it.written.is_some());
-    let is_unknown = is_data_dir_unknown(given);
+    let is_unknown = is_data_dir_setting_invalid(given);
     let depends_on_file = match source {
         // The process environment overrides the settings file.
         ValueSource::Process => false,
@@ -147,7 +147,7 @@ fn data_dir_before_upgrade<'k>(given: &Given, known: &'k EffectiveValues) -> Opt
 }
 
 /// Whether the value of the data directory could not be read.
-fn is_data_dir_unknown(given: &Given) -> bool {
+fn is_data_dir_setting_invalid(given: &Given) -> bool {
     given.settings_file.reported_invalid.contains(&DATA_DIR)
 }
 

@@ -140,7 +140,12 @@ async fn a_store_of_an_old_misreading_is_named() {
         site.assert_refused(&[&named, "move "]).await;
         // The line is corrected, and the store is still where it was.
         site.write("METASTORE_DATA_DIR=ROOT/srv/store");
-        site.assert_refused(&[&named, "they mean 'ROOT/srv/store'", "move the store there"]).await;
+        site.assert_refused(&[
+            &named,
+            "the settings mean 'ROOT/srv/store'",
+            "move the store there",
+        ])
+        .await;
         site.write(&format!("METASTORE_DATA_DIR='{misread}'"));
         assert_serves_the_store(&site).await;
         move_store(&site, misread, "moved");

@@ -35,41 +35,47 @@ pub fn data_dir_errors(settings: &Settings) -> Vec<ConfigError> {
 
 /// Returns the errors which show that the data directory is not the one that the operator means.
 fn location_errors(settings: &Settings) -> Vec<ConfigError> {
-    let suspects = &settings.suspects;
+    if settings.suspects.is_data_dir_setting_invalid {
+        // There is no directory to compare with, but the invalid line may have misplaced a store.
+        let misplaced = find_store_at_literal_path(settings);
+        return misplaced.iter().map(|found| misplaced_store_error(found, None)).collect();
+    }
+
+    let meant = settings.member.absolute_data_dir();
+    let misplaced = find_store_at_literal_path(settings).filter(|path| !is_same(path, &meant));
+    if would_create_store(&meant) {
+        new_store_errors(settings, &meant, misplaced)
+    } else {
+        misplaced.iter().map(|found| misplaced_store_error(found, Some(&meant))).collect()
+    }
+}
+
+/// Returns the reasons not to create an empty store in `meant`: first an existing store in another
+/// directory, and then the suspicious settings. `known_misplaced` is the misplaced store that the
+/// settings file reveals, if any.
+fn new_store_errors(
+    settings: &Settings,
+    meant: &Path,
+    known_misplaced: Option<PathBuf>,
+) -> Vec<ConfigError> {
     // If the working directory is unknown, the empty path makes the searches in it find nothing.
     let working_dir = std::env::current_dir().unwrap_or_default();
-    let meant = settings.member.absolute_data_dir();
-    let legacy_store = find_legacy_store(settings);
-    if suspects.is_data_dir_unknown {
-        return match legacy_store {
-            Some(found) => vec![misplaced_store_error(&found, None)],
-            None => Vec::new(),
-        };
-    }
-
-    // If this user may not read the directory, it does not count as empty. Core checks it again.
-    let is_empty = meant.join(Name::Identity).try_exists().is_ok_and(|exists| !exists);
-    let mut misplaced = legacy_store.filter(|path| !is_same(path, &meant));
-    if misplaced.is_none() && is_empty {
-        misplaced = search_misplaced_store(&working_dir, &meant);
-    }
 
     let mut errors = Vec::new();
-    if let Some(found) = misplaced {
-        errors.push(misplaced_store_error(&found, Some(&meant)));
-    } else if is_empty && let Some(found) = find_store_at_other_default(settings) {
-        errors.push(other_default_error(settings, &found, &meant));
+    if let Some(found) = known_misplaced.or_else(|| search_misplaced_store(&working_dir, meant)) {
+        errors.push(misplaced_store_error(&found, Some(meant)));
+    } else if let Some(found) = find_store_at_other_default(settings) {
+        errors.push(other_default_error(settings, &found, meant));
     }
-    if is_empty {
-        errors.extend(suspects.findings.iter().map(|finding| empty_store_error(finding, &meant)));
-        errors.extend(suspicious_name_error(settings, &working_dir, &meant));
-    }
+    errors.extend(settings.suspects.findings.iter().map(|it| empty_store_error(it, meant)));
+    errors.extend(suspicious_name_error(settings, &working_dir, meant));
     errors
 }
 
-/// Returns the directory that older releases derive from the current settings file, if that
-/// directory contains a store.
-fn find_legacy_store(settings: &Settings) -> Option<PathBuf> {
+/// Returns the directory that the current settings file names when it is read literally, as older
+/// releases did, if it contains a store. That store is misplaced unless the operator means the same
+/// directory.
+fn find_store_at_literal_path(settings: &Settings) -> Option<PathBuf> {
     let directory = absolute(settings.suspects.legacy_data_dir.as_deref()?);
     has_store(&directory).then_some(directory)
 }
@@ -132,6 +138,12 @@ fn has_store(directory: &Path) -> bool {
     directory.join(Name::Identity).exists()
 }
 
+/// Whether `directory` is known to contain no store. If this user may not read the directory, both
+/// this and [`has_store`] are false, and core checks the directory again.
+fn would_create_store(directory: &Path) -> bool {
+    directory.join(Name::Identity).try_exists().is_ok_and(|exists| !exists)
+}
+
 /// Whether both paths exist and lead to the same file after symbolic links are resolved.
 pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
@@ -173,27 +185,22 @@ fn directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 /// Builds the error for the misplaced store in `found`. `meant` is the configured data directory,
 /// or `None` if the line that sets it is invalid.
 fn misplaced_store_error(found: &Path, meant: Option<&Path>) -> ConfigError {
-    let reason = format!(
-        "an older release misread the settings, and created a store in {}",
-        quoted_path(found)
-    );
-    let keep = format!("to use it where it is, write {DATA_DIR}={}", quoted_path(found));
-    let (reason, remedy) = match meant {
-        None => {
-            (reason, format!("move it to the directory that you mean, and write that path; {keep}"))
-        }
-        Some(meant) if has_store(meant) => (
-            format!("{reason}; they mean {}, which has another store", quoted_path(meant)),
-            format!("{keep}; to use the other one, move the first away"),
-        ),
-        Some(meant) => (
-            format!(
-                "{reason}; they mean {}, where core would create an empty one",
-                quoted_path(meant)
-            ),
-            format!("move the store there; {keep}"),
-        ),
+    let found = quoted_path(found);
+    let cause = format!("an older release misread the settings, and created a store in {found}");
+    let keep = format!("to use it where it is, write {DATA_DIR}={found}");
+    let Some(meant) = meant else {
+        let remedy = format!("move it to the directory that you mean, and write that path; {keep}");
+        return ConfigError::of_name(DATA_DIR, cause, remedy);
     };
+
+    let conflict = format!("{cause}; the settings mean {}", quoted_path(meant));
+    if has_store(meant) {
+        let reason = format!("{conflict}, which has another store");
+        let remedy = format!("{keep}; to use the other one, move the first away");
+        return ConfigError::of_name(DATA_DIR, reason, remedy);
+    }
+    let reason = format!("{conflict}, where core would create an empty one");
+    let remedy = format!("move the store there; {keep}");
     ConfigError::of_name(DATA_DIR, reason, remedy)
 }
 

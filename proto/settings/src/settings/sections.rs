@@ -107,7 +107,7 @@ pub struct Suspects {
     /// The data directory that older releases read from the same settings file, if it differs.
     pub(crate) legacy_data_dir: Option<PathBuf>,
     /// The setting for the data directory is invalid, so the intended directory is unknown.
-    pub(crate) is_data_dir_unknown: bool,
+    pub(crate) is_data_dir_setting_invalid: bool,
     /// The directory that would be used with the other set of defaults: metastore's if etcd's apply
     /// now, and the reverse. If it contains a store and the data directory is empty, the operator
     /// probably means that store.

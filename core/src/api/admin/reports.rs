@@ -21,7 +21,7 @@ pub(super) fn add_clients(context: &Context, report: &mut pb::ObserveResponse) {
     let rule = |rule: RuleUse| pb::RateRule {
         rule: rule.name,
         is_trial: rule.is_trial,
-        admitted: rule.counts.admitted,
+        admitted: rule.counts.within_limit,
         delayed: rule.counts.delayed,
         refused: rule.counts.refused,
         used: u32::try_from(rule.used).unwrap_or(u32::MAX),

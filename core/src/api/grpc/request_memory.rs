@@ -46,7 +46,7 @@ impl RequestMemory {
             None
         } else {
             // The wait consumes a second empty share, which later replaces `granted`.
-            let wait = timeout(WAIT_MAX, granted.another().wait_for(len, Turn::Begins));
+            let wait = timeout(WAIT_MAX, granted.empty_like().wait_for(len, Turn::Begins));
             Some(wait.map(|outcome| outcome.ok().flatten()).boxed())
         };
         let incoming = share.of_kind(MemoryKind::EarlyRequestBytes).for_message(len);

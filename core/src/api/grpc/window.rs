@@ -103,7 +103,7 @@ impl Windows {
     }
 
     /// Whether the budget is charged in advance for what the windows admit.
-    pub fn are_charged(&self) -> bool {
+    pub fn are_charged_in_advance(&self) -> bool {
         self.state.lock().memory.bytes() > 0
     }
 

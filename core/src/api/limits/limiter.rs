@@ -9,7 +9,11 @@
 //! the time by which all charges are paid off, and a charge moves it into the future. A call is
 //! within the limit while that time is less than one burst ahead of the present.
 //!
-//! A per-client rule keeps that state in one slot for each client, which the client's
+//! A call beyond the limit is delayed or refused. The caller decides which, by the *longest wait*
+//! that it allows. A *trial rule*, with which an operator tries out a limit, is charged and counted
+//! like any other, but the caller lets every call start at once.
+//!
+//! A per-client rule keeps its state in one slot for each client, which the client's
 //! [`slot_index`](super::Client::slot_index) selects. A rule for all clients has a single slot.
 
 use std::cell::Cell;
@@ -33,8 +37,9 @@ use crate::clock;
 const CELL_BYTES: u64 = 1 << 10;
 
 /// A rule for all clients is *contended* for this time after two different clients have exceeded
-/// it. No single client may then fill the whole wait (see [`Rate::take`]). The time is long, so
-/// that this protection still applies at the next call of a client that calls rarely.
+/// it. One client's waiting calls may then take up only half of the longest wait (see
+/// [`Rate::wait_with_penalty`]). The time is long, so that this protection still applies at the
+/// next call of a client that calls rarely.
 const CONTENDED_FOR: Duration = Duration::from_secs(3600);
 
 /// No client has this slot index.
@@ -50,21 +55,35 @@ pub(super) fn from_monotonic_us(monotonic_us: i64) -> Duration {
     Duration::from_micros(monotonic_us.unsigned_abs())
 }
 
+/// The clock that `governor` reads. All rules of a call must be checked at the same instant, but
+/// `governor` takes no time as an argument. This clock therefore returns the time that the current
+/// thread has last set with [`Self::set`].
+///
+/// `governor` also reads the clock when a limiter is created, and stores all times relative to that
+/// reading. The reading must be 0, because this file compares the stored times with [`now`].
+#[derive(Debug, Clone, Copy)]
+struct ManualClock;
+
 thread_local! {
-    /// The time of the check that this thread makes, since the start of the process.
-    static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static MANUAL_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// The clock that `governor` reads. It returns [`NOW`] instead of the real time, so that all rules
-/// of a call are checked at the same instant.
-#[derive(Debug, Clone, Copy)]
-struct TimeOfCheck;
+impl ManualClock {
+    fn starting_at_zero() -> Self {
+        Self::set(Duration::ZERO);
+        Self
+    }
 
-impl Clock for TimeOfCheck {
+    fn set(time: Duration) {
+        MANUAL_TIME.set(time);
+    }
+}
+
+impl Clock for ManualClock {
     type Instant = Duration;
 
     fn now(&self) -> Duration {
-        NOW.get()
+        MANUAL_TIME.get()
     }
 }
 
@@ -80,7 +99,8 @@ pub(super) enum Verdict {
 /// What a rule has counted since it took effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    pub admitted: u64,
+    /// The calls that were within the limit. The metrics and reports call them `admitted`.
+    pub within_limit: u64,
     pub delayed: u64,
     pub refused: u64,
 }
@@ -91,7 +111,7 @@ pub(super) struct Rate {
     pub rule: RateRule,
     /// The text of the rule, as in the settings.
     pub name: String,
-    limiter: RateLimiter<usize, Slots, TimeOfCheck, NoOpMiddleware<Duration>>,
+    limiter: RateLimiter<usize, Slots, ManualClock, NoOpMiddleware<Duration>>,
     /// The same slots as in `limiter`.
     slots: Slots,
     waiters: Waiters,
@@ -99,8 +119,8 @@ pub(super) struct Rate {
     unit_nanos: f64,
     /// The cost of one cell, which [`Self::take`] charges for each call.
     cell_nanos: u64,
-    /// The highest number of admitted calls that [`Self::counts`] has returned.
-    admitted_reported: AtomicU64,
+    /// The highest [`Counts::within_limit`] that [`Self::counts`] has returned.
+    within_limit_reported: AtomicU64,
     /// The use at the last measurement, in thousandths of the rate.
     used_thousandths: AtomicU64,
 }
@@ -119,16 +139,14 @@ impl Rate {
         // Only a rule for all clients needs to tell the waiting calls of each client apart.
         let waiters = Waiters::new(if rule.per_client { 0 } else { CLIENT_SLOTS });
 
-        // The limiter takes the present time of its clock as its origin. That origin must be 0.
-        NOW.set(Duration::ZERO);
         Self {
             name: rule.to_string(),
-            limiter: RateLimiter::new(quota, slots.clone(), TimeOfCheck),
+            limiter: RateLimiter::new(quota, slots.clone(), ManualClock::starting_at_zero()),
             slots,
             waiters,
             unit_nanos,
             cell_nanos: (units_per_cell as f64 * unit_nanos) as u64,
-            admitted_reported: AtomicU64::new(0),
+            within_limit_reported: AtomicU64::new(0),
             used_thousandths: AtomicU64::new(0),
             rule,
         }
@@ -139,18 +157,14 @@ impl Rate {
     }
 
     /// Charges a call of this client. If the call exceeds the limit, `may_wait` decides whether it
-    /// is delayed or refused.
-    ///
-    /// While the rule is contended, the cost of the client's own waiting calls is added to the wait
-    /// that `may_wait` sees, although the wait already includes that cost. So one client fills at
-    /// most half of the longest wait, and the calls of the other clients are still admitted.
+    /// is delayed or refused, given the time from [`Self::wait_with_penalty`].
     pub(super) fn take(
         &self,
         slot_index: usize,
         now: Duration,
         may_wait: &mut impl FnMut(Duration) -> bool,
     ) -> Verdict {
-        NOW.set(now);
+        ManualClock::set(now);
         let slot = self.slots.get(slot_index);
         // This write comes first, to own the cache line. The limiter reads the slot and then writes
         // it, which would otherwise transfer the line from another core twice.
@@ -161,9 +175,7 @@ impl Rate {
         };
 
         self.waiters.note_over_limit(slot_index, now);
-        let own_calls = self.waiters.own_calls_if_contended(slot_index, now);
-        let own_cost = Duration::from_nanos(self.cell_nanos.saturating_mul(own_calls));
-        if !may_wait(wait.saturating_add(own_cost)) {
+        if !may_wait(self.wait_with_penalty(wait, slot_index, now)) {
             slot.refused.fetch_add(1, Relaxed);
             return Verdict::Refused { again_after: wait };
         }
@@ -173,6 +185,19 @@ impl Rate {
         slot.charge(self.cell_nanos, now);
         slot.delayed.fetch_add(1, Relaxed);
         Verdict::Accepted { wait }
+    }
+
+    /// The time that is compared with the longest wait. While the rule is contended, this is `wait`
+    /// plus the cost of the client's own waiting calls. Otherwise it is just `wait`.
+    ///
+    /// `wait` already includes that cost, so the result is at least about twice the cost. It thus
+    /// reaches the longest wait when the client's calls take up half of it. For example, let the
+    /// longest wait be 1 s, and let one client's waiting calls cost 600 ms. Its next call counts as
+    /// waiting 1.2 s and is refused, but another client's call counts as 600 ms and is accepted.
+    fn wait_with_penalty(&self, wait: Duration, slot_index: usize, now: Duration) -> Duration {
+        let own_calls = self.waiters.own_calls_if_contended(slot_index, now);
+        let own_cost = Duration::from_nanos(self.cell_nanos.saturating_mul(own_calls));
+        wait.saturating_add(own_cost)
     }
 
     /// Reverts the charge and the counts of [`Self::take`], because another rule has refused the
@@ -257,11 +282,11 @@ impl Rate {
             delayed += slot.delayed.load(Relaxed);
             refused += slot.refused.load(Relaxed);
         }
-        let admitted = calls.saturating_sub(delayed + refused);
-        // A call that is being refused looks admitted for a moment. The number that is reported
-        // must not go down.
-        let reported = self.admitted_reported.fetch_max(admitted, Relaxed);
-        Counts { admitted: admitted.max(reported), delayed, refused }
+        let within_limit = calls.saturating_sub(delayed + refused);
+        // A call that is being refused appears to be within the limit for a moment. The number that
+        // is reported must not go down.
+        let reported = self.within_limit_reported.fetch_max(within_limit, Relaxed);
+        Counts { within_limit: within_limit.max(reported), delayed, refused }
     }
 
     /// Measures how much of the rate the busiest client has used since the last measurement, which
@@ -282,7 +307,7 @@ impl Rate {
 }
 
 /// Counts each client's waiting calls under a rule that applies to all clients together. The counts
-/// stay 0 for a trial rule, which only counts calls and never delays them.
+/// stay 0 for a trial rule, because no call waits for it.
 #[derive(Debug)]
 struct Waiters {
     /// Indexed by the client's slot index. This is empty for a per-client rule, which is never
@@ -333,7 +358,7 @@ struct Slot {
     /// `governor`'s state: the time at which all charges are paid off, and the full burst is
     /// available again.
     paid_off_nanos: AtomicU64,
-    /// All calls. The calls admitted at once are `calls - delayed - refused`: another counter would
+    /// All calls. The calls within the limit are `calls - delayed - refused`: another counter would
     /// slow down every call.
     calls: AtomicU64,
     delayed: AtomicU64,
@@ -449,7 +474,7 @@ mod tests {
         assert_eq!(first[12..], [Some(1000), None], "one would wait longer than a second");
         assert_eq!(take(START + SECOND), Some(100), "a refused call has taken nothing");
         assert_eq!(take(START + 10 * SECOND), Some(0));
-        let counts = Counts { admitted: 4, delayed: 11, refused: 1 };
+        let counts = Counts { within_limit: 4, delayed: 11, refused: 1 };
         assert_eq!(rate.counts(), counts);
     }
 
@@ -489,11 +514,11 @@ mod tests {
     fn one_client_fills_at_most_half_of_the_wait_for_a_shared_rule() {
         let rate = rate("Put=10/1");
         let waits = |slot_index| {
-            let is_admitted = take(&rate, slot_index, START, SECOND).is_some();
-            if is_admitted {
+            let is_accepted = take(&rate, slot_index, START, SECOND).is_some();
+            if is_accepted {
                 rate.wait_begins(slot_index);
             }
-            is_admitted
+            is_accepted
         };
         assert_eq!(take(&rate, 1, START, SECOND), Some(Duration::ZERO));
         assert_eq!((0..100).filter(|_| waits(1)).count(), 10, "alone it has all of the second");

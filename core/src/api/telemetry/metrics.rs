@@ -195,7 +195,7 @@ impl Metrics {
         for RuleUse { name, is_trial, counts, .. } in rates.uses() {
             let trial = is_trial.to_string();
             let outcomes = [
-                ("admitted", counts.admitted),
+                ("admitted", counts.within_limit),
                 ("delayed", counts.delayed),
                 ("refused", counts.refused),
             ];

@@ -32,7 +32,7 @@ pub(super) static READERS: LazyLock<ReadPool> = LazyLock::new(|| ReadPool::new(R
 pub(super) const READERS_MAX: usize = 4;
 
 /// Bytes, and their share of the budget.
-type Part = (Bytes, Option<Share>);
+pub(super) type Part = (Bytes, Option<Share>);
 
 pub(super) type LaterParts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + Send>>;
 
@@ -121,7 +121,7 @@ impl Remainder {
     /// Reserves the memory for reading the next part ahead. Returns `None` if there is no next
     /// part, or if the memory is not available without waiting.
     fn try_reserve_ahead(&self) -> Option<Share> {
-        let mut share = self.empty_share.as_ref().filter(|it| it.is_ample())?.another();
+        let mut share = self.empty_share.as_ref().filter(|it| it.is_ample())?.empty_like();
         if self.remaining_len == 0 {
             return None;
         }
@@ -148,7 +148,7 @@ impl Remainder {
             self.turn_began = None;
         }
         let turn = if self.turn_began.is_some() { Turn::Continues } else { Turn::Begins };
-        let share = memory.another().wait_for(self.charge_for(bytes), turn).await;
+        let share = memory.empty_like().wait_for(self.charge_for(bytes), turn).await;
         self.turn_began.get_or_insert_with(Instant::now);
         // `TIMED_OUT`, so that the client does not retry: this may be the response to an applied
         // write.
@@ -196,7 +196,7 @@ mod tests {
         let (note, noted) = mpsc::sync_channel(16);
         let next = Box::new(move |bytes| Ok(note.send(bytes).ok().map(|()| Bytes::from("a"))));
         let mut parts =
-            read(DeferredParts { len: 1 << 30, longest: 0, next }, Some(held[0].another()));
+            read(DeferredParts { len: 1 << 30, longest: 0, next }, Some(held[0].empty_like()));
         for _ in 0..10 {
             parts.next().await.unwrap().unwrap();
         }

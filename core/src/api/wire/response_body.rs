@@ -1,11 +1,14 @@
 //! The body of a response: gRPC messages, then the trailer `grpc-status`.
 //!
 //! tonic would copy every message into a buffer. Here only short messages are copied, several into
-//! one frame, and the parts of a long message are sent without copying. A [`Share`] is a message's
-//! charge against the memory budget for clients.
+//! one frame, and the parts of a long message are sent without copying.
 //!
 //! The parts of an [`EncodedResponse`] are sent in this order: `head`, `body` and `rest`, which are
 //! in memory, and then `later`, which is read from the store as the client receives it.
+//!
+//! A part that is in memory counts against the memory budget for clients through a [`Share`], until
+//! that share is dropped. If the budget has no room for a `later` part, the part waits for its
+//! share in the budget's queue, together with those of other responses.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -19,7 +22,7 @@ use http::{HeaderMap, HeaderValue};
 use http_body::{Body, Frame};
 use tonic::{Code, Status};
 
-use super::later_parts::{self, LaterParts};
+use super::later_parts::{self, LaterParts, Part};
 use super::response::EncodedResponse;
 use crate::api::limits::{Share, guarded};
 use crate::rpc::PREFIX_LEN;
@@ -36,8 +39,8 @@ const JOINED_BYTES: usize = 4 << 10;
 
 thread_local! {
     /// A reusable buffer in which the short messages of a frame are collected. Growing a new buffer
-    /// for each frame would copy it several times, and use up to twice the memory that is charged
-    /// for it.
+    /// for each frame would copy it several times, and use up to twice the memory that the budget
+    /// counts for it.
     static JOINED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -49,18 +52,20 @@ pub type OnSent = Box<dyn Fn(usize, usize) + Send>;
 
 type PolledFrame = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
-/// One message that is being sent.
+/// One message that is being sent. The first four fields contain its unsent bytes, in order.
 struct Parts {
-    /// The unsent remainder of the current part.
-    current: Bytes,
-    /// The charge for the current part.
-    charge: Option<Arc<Share>>,
-    /// The gRPC prefix with the message's head and, if it is short, its body.
-    first: Option<Bytes>,
-    /// The further parts that are already in memory.
-    held: IntoIter<Bytes>,
-    /// The parts that are read from the store on demand.
+    /// The remainder of the part that is being cut into frames. It came from one of the next three
+    /// fields.
+    unsent_of_part: Bytes,
+    /// The gRPC prefix and the response's `head`. A short `body` is appended here too.
+    prefix_and_head: Option<Bytes>,
+    /// The response's `body`, unless it is short, and its `rest`.
+    body_and_rest: IntoIter<Bytes>,
+    /// The response's `later`, which is read from the store on demand.
     later: Option<LaterParts>,
+    /// The share that covers the part being sent. The response's own share covers everything before
+    /// `later`, and each part of `later` comes with a new one.
+    share: Option<Arc<Share>>,
 }
 
 impl Parts {
@@ -69,65 +74,77 @@ impl Parts {
             let text = "metastore: the response is longer than 4 GiB; ask for fewer keys";
             return Err(Status::out_of_range(text));
         };
-        let EncodedResponse { head, body, rest, later, memory } = response;
+        let EncodedResponse { head, body, rest, later, memory: share } = response;
         let copies_body = body.len() <= COPIED_MAX;
         let copied_len = if copies_body { body.len() } else { 0 };
-        let mut first = BytesMut::with_capacity(PREFIX_LEN + head.len() + copied_len);
-        put_prefix(&mut first, len);
-        first.put_slice(&head);
-        let mut held = Vec::new();
+        let mut prefix_and_head = BytesMut::with_capacity(PREFIX_LEN + head.len() + copied_len);
+        put_prefix(&mut prefix_and_head, len);
+        prefix_and_head.put_slice(&head);
+        let mut body_and_rest = Vec::new();
         if copies_body {
-            first.put_slice(&body);
+            prefix_and_head.put_slice(&body);
         } else {
-            held.reserve_exact(1 + rest.len());
-            held.push(body);
+            body_and_rest.reserve_exact(1 + rest.len());
+            body_and_rest.push(body);
         }
-        held.extend(rest);
-        // The later parts are charged to the same client, beginning with an empty share.
-        let empty_share = memory.as_ref().map(Share::another);
+        body_and_rest.extend(rest);
+        // The shares of the later parts belong to the same client as the response's share.
+        let empty_share = share.as_ref().map(Share::empty_like);
         let later = later.map(|later| later_parts::read(later, empty_share));
-        let first = Some(first.freeze());
-        let held = held.into_iter();
-        // Most responses are short and have no share.
-        let charge = memory.filter(|share| share.bytes() > 0).map(Arc::new);
-        Ok(Self { current: Bytes::new(), charge, first, held, later })
+        Ok(Self {
+            unsent_of_part: Bytes::new(),
+            prefix_and_head: Some(prefix_and_head.freeze()),
+            body_and_rest: body_and_rest.into_iter(),
+            later,
+            // Most responses are short and have no share.
+            share: share.filter(|share| share.bytes() > 0).map(Arc::new),
+        })
     }
 
     /// Removes and returns the next part that need not be read from the store.
     fn take_part_in_memory(&mut self) -> Option<Bytes> {
-        match self.first.take() {
-            Some(first) => Some(first),
-            None => self.held.next(),
-        }
+        self.prefix_and_head.take().or_else(|| self.body_and_rest.next())
+    }
+
+    /// Polls the next part of `later`, and then releases the share of what was sent before it.
+    ///
+    /// The order matters. If the budget has no room, polling puts the part into the budget's queue.
+    /// Released bytes go to those who are in that queue, so the part can then receive them.
+    fn poll_later_then_release_share(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Part, Status>>> {
+        let polled = match &mut self.later {
+            Some(later) => later.as_mut().poll_next(cx),
+            None => Poll::Ready(None),
+        };
+        self.share = None;
+        polled
     }
 
     /// The next frame; `None` at the end. After an error the message stays incomplete.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
-        if self.current.is_empty() {
+        if self.unsent_of_part.is_empty() {
             if let Some(part) = self.take_part_in_memory() {
-                self.current = part;
+                self.unsent_of_part = part;
             } else {
-                // The charge for the sent part is held until the end of this block. By then the
-                // next part waits in the queue for memory, and can receive what is released.
-                let _sent_charge = self.charge.take();
-                let Some(later) = &mut self.later else { return Poll::Ready(None) };
-                match ready!(later.as_mut().poll_next(cx)) {
+                match ready!(self.poll_later_then_release_share(cx)) {
                     Some(Ok((part, share))) => {
-                        self.current = part;
-                        self.charge = share.map(Arc::new);
+                        self.unsent_of_part = part;
+                        self.share = share.map(Arc::new);
                     }
                     Some(Err(status)) => return Poll::Ready(Some(Err(status))),
                     None => return Poll::Ready(None),
                 }
             }
         }
-        let frame = match self.current.len() > FRAME_BYTES {
-            true => self.current.split_to(FRAME_BYTES),
-            false => std::mem::take(&mut self.current),
+        let frame = match self.unsent_of_part.len() > FRAME_BYTES {
+            true => self.unsent_of_part.split_to(FRAME_BYTES),
+            false => std::mem::take(&mut self.unsent_of_part),
         };
-        Poll::Ready(Some(Ok(match &self.charge {
-            // The frame is a slice of its part, so it keeps the whole part in memory.
-            Some(charge) => guarded(frame, Arc::clone(charge)),
+        Poll::Ready(Some(Ok(match &self.share {
+            // The frame is a slice that keeps its whole part in memory, so it holds the share too.
+            Some(share) => guarded(frame, Arc::clone(share)),
             None => frame,
         })))
     }

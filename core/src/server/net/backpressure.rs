@@ -83,7 +83,7 @@ impl Backpressure {
             if self.uncharged_bytes < CHARGE_BATCH_BYTES {
                 return frame;
             }
-            let mut share = self.memory.another();
+            let mut share = self.memory.empty_like();
             share.resize(std::mem::take(&mut self.uncharged_bytes));
             memory = Some(share);
         }

@@ -28,7 +28,7 @@ use super::http2_response::respond;
 use super::traffic::{Metered, Traffic};
 use super::unsent::write_bytes_max;
 use crate::api::grpc::window::{CONNECTION_WINDOW, Http2Body, Windows};
-use crate::api::limits::MemoryKind;
+use crate::api::limits::{MemoryKind, Share};
 use crate::api::router::CountedBody;
 
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
@@ -40,16 +40,11 @@ const HEADER_BYTES_MAX: u32 = 256 << 10;
 /// the client's kernel answers it even when the client's process hangs.
 const PING_AFTER: Duration = Duration::from_secs(60);
 const PONG_WITHIN: Duration = Duration::from_secs(60);
-/// The graceful shutdown of an idle connection takes at most this long. If a shutdown takes longer,
-/// the connection is assumed to have sent responses meanwhile.
-const IDLE_SHUTDOWN_MAX: Duration = Duration::from_millis(10);
-/// How long a connection stays open after a shutdown in which it sent responses.
-const LINGER: Duration = Duration::from_secs(1);
 
 /// Serves a connection until it ends. Once `goes_away` completes, the connection finishes its
 /// current calls and accepts no others.
 pub(super) async fn serve<F>(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    socket: impl AsyncRead + AsyncWrite + Unpin,
     streams_max: u32,
     route: impl Fn(Request<Http2Body>) -> F,
     accounting: Arc<Accounting>,
@@ -58,15 +53,16 @@ pub(super) async fn serve<F>(
 where
     F: Future<Output = Result<Response<CountedBody>, Infallible>> + Send + 'static,
 {
-    // h2 uses the socket through three wrappers. `Metered` counts the client's frames in `traffic`,
-    // `AnyAuthority` removes an invalid `:authority`, and `Coalescing` buffers the writes.
     let traffic = Arc::<Traffic>::default();
-    let stream = Metered::new(stream, Arc::clone(&traffic), Arc::clone(&accounting.buffers));
-    let mut buffer_charge = accounting.buffers.another();
+
+    // The connection has two charges: one for the memory that h2 holds, and one for the bytes that
+    // the receive windows allow the client to send.
+    let mut h2_memory_charge = accounting.buffers.empty_like();
     let windows = Windows::new(accounting.budget.common_share(MemoryKind::EarlyRequestBytes));
     let mut announced_window = windows.size();
-    let stream = Coalescing::new(AnyAuthority::new(stream, HEADER_BYTES_MAX));
-    // The clone shares the buffer, which this task flushes when h2 has no more work.
+
+    let stream = wrap_socket(socket, &traffic, &accounting);
+    // The clone shares the stream's write buffer, which this task flushes when h2 has no more work.
     let write_buffer = stream.clone();
 
     let handshake =
@@ -85,7 +81,7 @@ where
             shutdown_began = Some(Instant::now());
             connection.graceful_shutdown();
         }
-        write_buffer.set_limit(write_bytes_max(&buffer_charge));
+        write_buffer.set_limit(write_bytes_max(&h2_memory_charge));
         let accepting = poll_calls(cx, &mut connection, &route, &windows, &traffic, &accounting);
         if accepting.is_ready() {
             return accepting;
@@ -95,10 +91,9 @@ where
             tracing::debug!(%error, "a write to a client has failed");
             return Poll::Ready(Ok(()));
         }
-        // The buffers are recorded after the calls have started, because a call may authenticate a
-        // user, which changes the budget that applies.
-        (accounting.note_buffers)(traffic.take_peak_estimate());
-        traffic.end_burst_and_charge(cx, &mut buffer_charge);
+        // This must follow `poll_calls`, because a call may authenticate a user, which changes the
+        // budget that applies.
+        account_for_h2_memory(cx, &traffic, &accounting, &mut h2_memory_charge);
         Poll::Pending
     });
 
@@ -107,12 +102,53 @@ where
         () = client_gone => return Ok(()),
         ended = serving_streams => ended,
     };
-    // While the client reads its last responses it may still send. If the connection were closed
-    // now, it would be reset, and the client would lose what it has not read.
-    if shutdown_began.is_some_and(|since| since.elapsed() > IDLE_SHUTDOWN_MAX) {
-        sleep(LINGER).await;
+    if let Some(shutdown_began) = shutdown_began {
+        linger_unless_idle(shutdown_began).await;
     }
     ended
+}
+
+/// Builds the stream that h2 uses. `Metered` counts the client's frames in `traffic`,
+/// `AnyAuthority` removes an invalid `:authority`, and `Coalescing` buffers the writes.
+fn wrap_socket<S: AsyncRead + AsyncWrite + Unpin>(
+    socket: S,
+    traffic: &Arc<Traffic>,
+    accounting: &Accounting,
+) -> Coalescing<AnyAuthority<Metered<S>>> {
+    let metered = Metered::new(socket, Arc::clone(traffic), Arc::clone(&accounting.buffers));
+    Coalescing::new(AnyAuthority::new(metered, HEADER_BYTES_MAX))
+}
+
+/// Accounts for the memory of h2, which `traffic` estimates from the client's frames. Call this at
+/// the end of each *burst*, which is what the connection's task reads before it yields.
+///
+/// The *peak* is the most that h2 may have held at one time. It counts against the budget for
+/// unauthenticated clients. `charge` is set to what h2 still holds while the task waits.
+fn account_for_h2_memory(
+    cx: &Context<'_>,
+    traffic: &Traffic,
+    accounting: &Accounting,
+    charge: &mut Share,
+) {
+    let peak_bytes = traffic.take_peak_estimate();
+    (accounting.note_buffers)(peak_bytes);
+    traffic.end_burst_and_charge(cx, charge);
+}
+
+/// Keeps the connection open after a graceful shutdown, so that the client can read its last
+/// responses. The client may still send meanwhile. If the connection were closed at once, it would
+/// be reset, and the client would lose what it has not read.
+///
+/// The duration of the shutdown serves as the sign of such responses: an idle connection shuts down
+/// almost at once, so one that took longer is assumed to have sent some.
+async fn linger_unless_idle(shutdown_began: Instant) {
+    const IDLE_SHUTDOWN_MAX: Duration = Duration::from_millis(10);
+    const LINGER: Duration = Duration::from_secs(1);
+
+    let was_idle = shutdown_began.elapsed() <= IDLE_SHUTDOWN_MAX;
+    if !was_idle {
+        sleep(LINGER).await;
+    }
 }
 
 /// Lets h2 read and write, and starts a call for each new stream. It is ready when the connection
@@ -132,12 +168,10 @@ where
         let (request, reply) = accepted?;
         let wants_body = request.method() != Method::HEAD;
         let response = route(request.map(|body| Http2Body::new(body, windows)));
-        // A long DATA frame was just read, and the budget was not charged for it in advance.
-        let has_uncharged_data =
-            traffic.has_long_data.load(Ordering::Relaxed) && !windows.are_charged();
+        let must_start_at_once = has_uncharged_data(traffic, windows);
         let call = respond(response, reply, wants_body, Arc::clone(accounting));
-        if has_uncharged_data {
-            // This also applies to short calls that were read together with that frame, so that the
+        if must_start_at_once {
+            // This also applies to short calls that were read together with that data, so that the
             // calls start in the order of their arrival.
             poll_once_then_spawn(call);
         } else {
@@ -145,6 +179,14 @@ where
         }
     }
     Poll::Ready(Ok(()))
+}
+
+/// Whether the current burst has read request data that the memory budget does not count yet.
+///
+/// Every call is charged a fixed amount, and a DATA frame is *long* if it exceeds that amount. Such
+/// a frame is covered only if the budget was charged in advance for what the windows allow.
+fn has_uncharged_data(traffic: &Traffic, windows: &Windows) -> bool {
+    traffic.has_long_data.load(Ordering::Relaxed) && !windows.are_charged_in_advance()
 }
 
 /// Tells the client the size that the receive windows of its streams should now have.

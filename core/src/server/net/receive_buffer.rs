@@ -203,7 +203,7 @@ mod tests {
         let (stream, _address) = listener.accept().unwrap();
         let socket = SockRef::from(&stream);
         let mut others = Budget::new(1 << 30).common_share(MemoryKind::Http1ReceiveBuffers);
-        let mut buffer = ReceiveBuffer::new(&socket, others.another()).unwrap();
+        let mut buffer = ReceiveBuffer::new(&socket, others.empty_like()).unwrap();
         let mut receive = |len: usize| {
             std::thread::scope(|threads| {
                 threads.spawn(|| (&client).write_all(&vec![0; len]).unwrap());

@@ -421,7 +421,7 @@ mod tests {
             let (ours, mut theirs) = tokio::io::duplex(100);
             theirs.write_all(&[&[0; PREFACE_LEN][..], &head, payload].concat()).await.unwrap();
             let mut metered = Metered::new(ours, Arc::default(), memory());
-            let mut others = metered.memory.another();
+            let mut others = metered.memory.empty_like();
             for (held, is_closed) in [(0, false), (1 << 30, is_unfinished)] {
                 others.resize(held);
                 let mut bytes = Vec::new();

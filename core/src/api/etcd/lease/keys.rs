@@ -102,7 +102,7 @@ pub(super) fn append(
         longest,
         next: Box::new(move |wanted_len| second_read.read(wanted_len)),
     };
-    let empty_share = memory.another();
+    let empty_share = memory.empty_like();
     Ok(EncodedResponse { later: Some(later), memory: Some(empty_share), ..response })
 }
 

@@ -174,7 +174,7 @@ impl Answers {
             && let Some(client_share) = &self.client_share
         {
             // The box keeps the state of this wait out of the future of every call.
-            draft.join_memory = Box::pin(memory_to_join(client_share.another(), len)).await;
+            draft.join_memory = Box::pin(memory_to_join(client_share.empty_like(), len)).await;
         }
     }
 
@@ -203,7 +203,7 @@ impl Answers {
                 if ends_unary_call {
                     small_response_share(client_share)
                 } else {
-                    client_share.another()
+                    client_share.empty_like()
                 }
             }
             (None, _) => return json.into(),

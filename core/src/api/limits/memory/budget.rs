@@ -215,14 +215,14 @@ pub struct Share {
 }
 
 impl Share {
-    /// An empty share like this one.
-    pub fn another(&self) -> Self {
+    /// An empty share with the same kind, client and options as this one.
+    pub fn empty_like(&self) -> Self {
         Self { budget: Arc::clone(&self.budget), client: self.client.clone(), bytes: 0, ..*self }
     }
 
     /// An empty share of the same client.
     pub fn of_kind(&self, kind: MemoryKind) -> Self {
-        let mut share = self.another();
+        let mut share = self.empty_like();
         share.kind = kind;
         share.is_small = false;
         share
@@ -230,7 +230,7 @@ impl Share {
 
     /// An empty share for a whole message of `len` bytes. If that is small, it may use the reserve.
     pub fn for_message(&self, len: usize) -> Self {
-        let mut share = self.another();
+        let mut share = self.empty_like();
         share.is_small = len <= SMALL_MESSAGE_BYTES;
         share
     }
@@ -330,7 +330,7 @@ impl Share {
         let (sender, receiver) = oneshot::channel();
         *waiting.last_arrival.lock() = Some(Instant::now());
         waiting.count.fetch_add(1, SeqCst);
-        let waiter = Waiter { share: self.another(), bytes, sender };
+        let waiter = Waiter { share: self.empty_like(), bytes, sender };
         let number = waiting.queue.lock().push(turn, waiter);
         let _ticket = Ticket { waiting, number };
         // Memory may have become free before the call was queued.

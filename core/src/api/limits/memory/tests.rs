@@ -57,8 +57,8 @@ fn long_lived_holders_leave_memory_for_calls_and_each_kind_of_message() {
     assert_eq!(calls.bytes(), 20 * MIB);
     let messages = MESSAGES.map(|kind| filled(budget.common_share(kind)));
     assert!(messages.iter().all(|share| share.bytes() > MIB));
-    assert!(calls.another().grow_essential(CALL_BYTES));
-    assert!(!calls.another().grow_essential(21 * MIB));
+    assert!(calls.empty_like().grow_essential(CALL_BYTES));
+    assert!(!calls.empty_like().grow_essential(21 * MIB));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_continuing_call_comes_first_and_then_the_oldest_and_the_newest_alternate() 
 async fn freed_memory_goes_to_a_waiting_call_and_a_cancelled_one_keeps_none() {
     let budget = Budget::new(TOTAL);
     let mut all = filled(budget.common_share(MemoryKind::Responses));
-    let mut waits = [(); 3].map(|()| Box::pin(all.another().wait_for(MIB, Turn::Begins)));
+    let mut waits = [(); 3].map(|()| Box::pin(all.empty_like().wait_for(MIB, Turn::Begins)));
     assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
     all.resize(RESPONSES - MIB);
     assert!(!all.grow(1), "the call that has freed it does not take it again");
@@ -145,7 +145,7 @@ async fn a_wait_ends_after_two_minutes_and_needs_only_the_memory_that_blocks_it(
     let held = filled(budget.share(MemoryKind::Responses, &greedy));
     assert!(!budget.needs_memory_of(&greedy, true), "no call waits");
     let began = Instant::now();
-    let (granted, needed) = tokio::join!(held.another().wait_for(MIB, Turn::Begins), async {
+    let (granted, needed) = tokio::join!(held.empty_like().wait_for(MIB, Turn::Begins), async {
         sleep(Duration::from_secs(30)).await;
         [&greedy, &other].map(|client| budget.needs_memory_of(client, true))
     });
@@ -156,7 +156,7 @@ async fn a_wait_ends_after_two_minutes_and_needs_only_the_memory_that_blocks_it(
 #[tokio::test(start_paused = true)]
 async fn a_watch_waits_for_memory_without_a_timeout() {
     let held = filled(Budget::new(TOTAL).common_share(MemoryKind::Events));
-    let wait = held.another().for_watch().wait_for(MIB, Turn::Begins);
+    let wait = held.empty_like().for_watch().wait_for(MIB, Turn::Begins);
     let (granted, ()) = tokio::join!(wait, async {
         sleep(Duration::from_secs(3600)).await;
         drop(held);
@@ -168,7 +168,7 @@ async fn a_watch_waits_for_memory_without_a_timeout() {
 async fn only_a_client_with_a_watch_is_reset_for_events() {
     let budget = Budget::new(TOTAL);
     let held = filled(budget.common_share(MemoryKind::Events));
-    assert!(held.another().wait_for(MIB, Turn::Begins).now_or_never().is_none());
+    assert!(held.empty_like().wait_for(MIB, Turn::Begins).now_or_never().is_none());
     let needed = [true, false].map(|has_watch| budget.needs_memory_of(&client(), has_watch));
     assert_eq!(needed, [true, false]);
 }

@@ -78,7 +78,7 @@ impl Watching {
             if !inner.is_any_stream_blocked_only_by_memory() {
                 return;
             }
-            inner.memory.another()
+            inner.memory.empty_like()
         };
         // One free byte is enough, because the pass itself reserves the memory for what it encodes.
         // If this wait times out, the pass encodes nothing.

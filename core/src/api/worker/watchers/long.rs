@@ -159,7 +159,9 @@ impl Measuring {
             let Some(spec) = self.registry.spec(id).cloned() else { continue };
             let watchers = self.registry.watchers(id).collect();
             let kept = match kept {
-                Some(kept) if memory.can_grow(total_bytes) => Some(kept.finish(memory.another())),
+                Some(kept) if memory.can_grow(total_bytes) => {
+                    Some(kept.finish(memory.empty_like()))
+                }
                 _ => None,
             };
             let events = self.events.between(first, last);
@@ -239,7 +241,7 @@ impl Fragments {
             // A slice may exceed `bytes` by one event.
             let memory = self
                 .memory
-                .another()
+                .empty_like()
                 .wait_for(bytes + self.longest_event_bytes, Turn::Begins)
                 .await;
             let mut memory = memory.ok_or(status::TIMED_OUT)?;

@@ -89,7 +89,7 @@ impl Inner {
         owner.send_gathered(worker_state, revision - 1);
         let header = owner.next_header(worker_state, revision);
         let count = usize::try_from(group.count).unwrap_or_default();
-        let memory = owner.stream_client.memory.another();
+        let memory = owner.stream_client.memory.empty_like();
         if !owner.accepts_fragments {
             owner
                 .outbox

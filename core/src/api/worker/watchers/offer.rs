@@ -85,7 +85,7 @@ impl<'e> Offer<'e> {
         let prev_kv = self.delivery.spec.prev_kv;
         encoded
             .get_or_insert_with(|| {
-                encode_with_values(now.context, events, prev_kv, now.memory.another())
+                encode_with_values(now.context, events, prev_kv, now.memory.empty_like())
             })
             .slice(0..count)
     }

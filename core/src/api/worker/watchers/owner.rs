@@ -76,7 +76,7 @@ pub(crate) struct StreamClient {
 pub(super) struct ResponseInputs<'c> {
     pub context: &'c Context,
     /// A share of the memory budget for events. It stays empty, and serves to create the shares of
-    /// new chunks, with [`Share::another`].
+    /// new chunks, with [`Share::empty_like`].
     pub memory: &'c Share,
     /// The newest revision whose events the worker has passed to its watchers.
     pub newest: i64,
@@ -116,7 +116,7 @@ impl Gathered {
                 ChunkBuilder::with_capacity(last.len() + chunk.len(), last.count() + chunk.count());
             both.append(&last);
             both.append(&chunk);
-            chunk = both.finish(self.memory.another());
+            chunk = both.finish(self.memory.empty_like());
         }
         self.chunks.push(chunk);
         self.memory.resize(size_of::<Self>() + self.chunks.capacity() * size_of::<Chunk>());
@@ -301,7 +301,7 @@ impl Owner {
             Box::new(Gathered {
                 chunks: Vec::new(),
                 bytes: 0,
-                memory: inputs.memory.another(),
+                memory: inputs.memory.empty_like(),
                 last_sample: LagSample::of(&self.outbox, reached),
             })
         })

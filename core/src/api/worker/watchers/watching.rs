@@ -157,8 +157,11 @@ impl Watching {
         let Inner { outboxes, last_stream, queued_events_gauge, memory, .. } =
             &mut *self.inner.lock();
         last_stream.0 += 1;
-        let outbox =
-            Arc::new(Outbox::new(*last_stream, Arc::clone(queued_events_gauge), memory.another()));
+        let outbox = Arc::new(Outbox::new(
+            *last_stream,
+            Arc::clone(queued_events_gauge),
+            memory.empty_like(),
+        ));
         // Ended streams are removed only when the list would have to grow.
         if outboxes.len() == outboxes.capacity() {
             outboxes.retain(|outbox| outbox.strong_count() > 0);

@@ -1,6 +1,6 @@
 //! The settings that a replica gets once, when it is opened.
 
-use super::write::store_writer::PartSizes;
+use super::write::store_writer::WriteSizes;
 
 /// The settings of a replica.
 #[derive(Debug, Clone, Copy)]
@@ -28,8 +28,8 @@ pub struct ReplicaConfig {
     pub backlog_bytes_max: usize,
     /// The number of log entries between two consistency checks.
     pub compared_entries: u64,
-    /// The sizes of the parts in which large changes are written to the store.
-    pub sizes: PartSizes,
+    /// The size thresholds that decide how changes are written to the store.
+    pub sizes: WriteSizes,
     /// Returns the time in microseconds. It is used to measure the stages of a write, and to pace
     /// the groups of proposals.
     pub clock: fn() -> i64,
@@ -49,7 +49,7 @@ impl ReplicaConfig {
         log_bytes_max: u64::MAX,
         backlog_bytes_max: 16 << 20,
         compared_entries: 1024,
-        sizes: PartSizes { keys: 1, bytes: 1, apart_bytes: 1 },
+        sizes: WriteSizes { part_keys: 1, part_bytes: 1, apart_bytes: 1 },
         clock: || 0,
     };
 

@@ -54,7 +54,7 @@ pub use timing::stages::WriteTimes;
 pub use write::prefetch::Prefetch;
 pub use write::proposer::Proposer;
 pub use write::replay::Replay;
-pub use write::store_writer::PartSizes;
+pub use write::store_writer::WriteSizes;
 
 // These are part of the replica's own interface: of its inputs, its status and its readers.
 pub use crate::raft::{Follower, Proposal, Role, TraceContext};

@@ -27,8 +27,8 @@ use crate::disk::volume::volume_bytes;
 use crate::raft::LogPosition;
 use crate::raft::log::files::FileLog;
 use crate::replica::{
-    DiskShare, FIRST_BASE, Inbox, LeaseKeeper, MemberStatus, PartSizes, Proposer, Quota, Replica,
-    ReplicaConfig, bootstrap,
+    DiskShare, FIRST_BASE, Inbox, LeaseKeeper, MemberStatus, Proposer, Quota, Replica,
+    ReplicaConfig, WriteSizes, bootstrap,
 };
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use crate::store::directory::{Directory, Environment, Identity, Incarnation};
@@ -251,7 +251,7 @@ fn replica_config(settings: &Settings, proposer: &Proposer) -> ReplicaConfig {
     let tick_ms = settings.raft.heartbeat_interval.as_millis().max(1);
     let election_ms = settings.raft.election_timeout.as_millis();
     // A large delete is applied in several steps. Tests may change their size.
-    let keys_per_delete_step = Limit::DeletePartKeys.or(PartSizes::USUAL.keys);
+    let keys_per_delete_step = Limit::DeletePartKeys.or(WriteSizes::USUAL.part_keys);
     ReplicaConfig {
         member: proposer.member,
         boot: proposer.boot,
@@ -264,7 +264,7 @@ fn replica_config(settings: &Settings, proposer: &Proposer) -> ReplicaConfig {
         compared_entries: COMPARED_ENTRIES,
         log_bytes_max: log_bytes_max(settings),
         backlog_bytes_max: BACKLOG_BYTES_MAX,
-        sizes: PartSizes { keys: keys_per_delete_step, ..PartSizes::USUAL },
+        sizes: WriteSizes { part_keys: keys_per_delete_step, ..WriteSizes::USUAL },
         clock: crate::clock::monotonic_us,
     }
 }

@@ -8,8 +8,8 @@ use metastore_core::raft::LogEntry;
 use metastore_core::raft::log::memory::MemoryLog;
 use metastore_core::replica::read::watch_hub::WatchHub;
 use metastore_core::replica::{
-    EventBatch, FIRST_BASE, Inbox, Job, LeaseKeeper, MemberStatus, Outputs, PartSizes, Pass,
-    Prefetch, Reader, Replica, ReplicaConfig, Role, bootstrap,
+    EventBatch, FIRST_BASE, Inbox, Job, LeaseKeeper, MemberStatus, Outputs, Pass, Prefetch, Reader,
+    Replica, ReplicaConfig, Role, WriteSizes, bootstrap,
 };
 use metastore_core::store::engine::memory::MemoryEngine;
 use metastore_core::store::{Applied, Durable, Store, Thoroughness};
@@ -94,7 +94,7 @@ impl Member {
         member: u64,
         boot: u64,
         snapshot_catchup_entries: u64,
-        sizes: PartSizes,
+        sizes: WriteSizes,
         unix_ms: i64,
     ) -> ReplicaConfig {
         ReplicaConfig {

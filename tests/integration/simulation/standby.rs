@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_core::replica::write::proposer::counter;
-use metastore_core::replica::{CallTimes, Input, Outputs, PartSizes, Proposer};
+use metastore_core::replica::{CallTimes, Input, Outputs, Proposer, WriteSizes};
 use metastore_core::store::{Batch, Store, Thoroughness};
 use metastore_domain::auth::Auth;
 use metastore_domain::cluster::member::Member as ClusterMember;
@@ -193,7 +193,8 @@ impl Pair {
     fn open(&mut self) -> Verdict {
         let keys = 1 + self.rng.below(4);
         let bytes = self.rng.below(100);
-        let sizes = PartSizes { keys, bytes, apart_bytes: self.apart_bytes };
+        let sizes =
+            WriteSizes { part_keys: keys, part_bytes: bytes, apart_bytes: self.apart_bytes };
         let config = Member::config(MEMBER, self.rng.roll(), 5, sizes, 1_700_000_000_000);
         let opened = Member::open(&self.machine, config);
         self.member = Some(opened.map_err(|fault| Finding(format!("it does not start: {fault}")))?);

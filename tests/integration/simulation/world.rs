@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_core::raft::LogStore;
-use metastore_core::replica::{Input, Outputs, PartSizes};
+use metastore_core::replica::{Input, Outputs, WriteSizes};
 use metastore_core::store::{Column, Durable, Thoroughness};
 use metastore_domain::Fault;
 use metastore_domain::auth::Caller;
@@ -120,9 +120,9 @@ impl World {
         let boot = self.rng.roll();
         let snapshot_catchup_entries = self.rng.roll() % 20;
         // Often so little that most deletes are long changes.
-        let sizes = PartSizes {
-            keys: 1 + self.rng.below(4),
-            bytes: self.rng.below(100) * group_factor(self.has_users, boot),
+        let sizes = WriteSizes {
+            part_keys: 1 + self.rng.below(4),
+            part_bytes: self.rng.below(100) * group_factor(self.has_users, boot),
             apart_bytes: self.apart_bytes,
         };
         // The member was down for a while, and the time of day has been changed meanwhile.

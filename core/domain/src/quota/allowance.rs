@@ -1,18 +1,21 @@
-//! A quota limits the bytes under a key prefix. The *allowance* is the margin by which existing
-//! keys may grow above that limit (`docs/operations/quotas.md`).
+//! Lets existing keys grow a little above a quota's limit on the bytes under a key prefix
+//! (`docs/operations/quotas.md`).
 //!
 //! Kubernetes adds a `deletionTimestamp` to an object before it deletes it, and a controller's
-//! Lease object may grow when it is renewed. Without an allowance, a Kubernetes cluster whose quota
+//! Lease object may grow when it is renewed. Without this margin, a Kubernetes cluster whose quota
 //! is full could not clean up, and would lose its controllers.
 //!
-//! The *ceiling* is the size up to which the existing keys of a prefix may grow. It is normally the
-//! limit plus the allowance. A prefix can also exceed its limit without using the allowance, for
-//! example if the limit is lowered. The size that it has reached in this way is its *base*, and the
-//! ceiling is always at least half an allowance above the base.
+//! The examples assume a limit of 100 MiB.
 //!
-//! Writes that members admitted while the prefix was below its limit may be applied at any later
-//! time. The resulting growth is an *overshoot*. It must not use up the allowance, so it raises the
-//! base. Growth counts as an overshoot if the allowance could not have admitted it.
+//! * The *allowance* is the size of the margin: a tenth of the limit, or 10 MiB.
+//! * The *ceiling* is the size up to which existing keys may grow. It is normally the limit plus
+//!   the allowance, or 110 MiB.
+//! * The *base* is the size that a prefix above its limit has reached without using the allowance.
+//!   The ceiling is at least half an allowance above it. If the prefix already contains 200 MiB
+//!   when the limit is set, the base is 200 MiB and the ceiling is 205 MiB.
+//! * An *overshoot* is growth from writes that were admitted below the limit, but are applied when
+//!   the prefix is above it. It must not use up the allowance, so it raises the base. If such
+//!   writes add keys and take the prefix to 108 MiB, the base is 108 MiB and the ceiling 113 MiB.
 
 use super::amount::Amount;
 
@@ -23,9 +26,9 @@ const BYTES_MIN: i64 = 64 << 10;
 /// are therefore refused long before small ones, and all members together stay below the ceiling.
 const REMAINDER_DIVISOR: i64 = 16;
 
-/// Tracks how much of its allowance one prefix has used, as this member observes it.
+/// Derives the ceiling of one prefix from the sizes that this member observes.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Allowance {
+pub struct CeilingTracker {
     /// `None` while the prefix is within its limit.
     excess: Option<Excess>,
 }
@@ -52,7 +55,7 @@ pub struct Ceiling {
     bytes: i64,
 }
 
-impl Allowance {
+impl CeilingTracker {
     /// Records the current size of the prefix, and returns its ceiling. It must be called after
     /// each change of the prefix, and before each decision about a write.
     pub fn record_usage(&mut self, limit: i64, used: Amount) -> Ceiling {
@@ -63,7 +66,7 @@ impl Allowance {
             return Ceiling::new(limit, base_bytes);
         }
         let excess = match self.excess {
-            Some(excess) => excess.after(limit, used),
+            Some(previous) => previous.after(limit, used),
             None => Excess { bytes, base_bytes: bytes, most_keys: keys, freed_bytes: 0 },
         };
         self.excess = Some(excess);
@@ -74,39 +77,38 @@ impl Allowance {
 impl Excess {
     /// The state after the prefix has changed to `used`.
     fn after(self, limit: i64, used: Amount) -> Self {
-        let growth = used.bytes - self.bytes;
-        let shrinkage = (-growth).max(0);
-        let mut next = Self {
+        let shrinkage = (self.bytes - used.bytes).max(0);
+        let freed_bytes = self.freed_bytes + shrinkage;
+        Self {
             bytes: used.bytes,
-            // The base is a part of the size, so it falls when the prefix shrinks below it.
-            base_bytes: (self.base_bytes + self.overshoot_by_new_keys(used)).min(used.bytes),
+            base_bytes: next_base_bytes(self, limit, used, freed_bytes),
             most_keys: self.most_keys.max(used.keys),
-            freed_bytes: self.freed_bytes + shrinkage,
-        };
-        if next.has_overshot_ceiling(limit, growth) {
-            next.base_bytes = next.bytes;
+            freed_bytes,
         }
-        next
     }
+}
 
-    /// Returns the growth up to `used` if it came with a new highest number of keys, and otherwise
-    /// 0. The allowance admits no new key, so such growth is an overshoot. The highest number is
-    /// compared, and not the last one, because a racing put may recreate a deleted key.
-    fn overshoot_by_new_keys(self, used: Amount) -> i64 {
-        if used.keys > self.most_keys { (used.bytes - self.bytes).max(0) } else { 0 }
-    }
+/// Returns the base after the prefix has changed from `previous` to `used`. Growth raises the base
+/// if the allowance cannot have admitted it, because it must then be an overshoot. `freed_bytes` is
+/// [`Excess::freed_bytes`] including this change.
+fn next_base_bytes(previous: Excess, limit: i64, used: Amount, freed_bytes: i64) -> i64 {
+    let growth = used.bytes - previous.bytes;
 
-    /// Whether the `growth` that led to this state has passed the ceiling in a way that the
-    /// allowance cannot explain. A write that the allowance has admitted can pass the ceiling in
-    /// only two ways, and neither counts:
-    ///
-    /// * By a few bytes, because the revision number that is stored with the key has become longer.
-    /// * By restoring bytes that were freed while the write was in flight.
-    fn has_overshot_ceiling(self, limit: i64, growth: i64) -> bool {
-        let admissible_growth_max = allowance_bytes(limit) / REMAINDER_DIVISOR;
-        let ceiling = Ceiling::new(limit, self.base_bytes);
-        growth > admissible_growth_max && self.bytes - self.freed_bytes > ceiling.bytes
-    }
+    // The allowance admits no new key. The highest number of keys is compared, and not the last
+    // one, because a racing put may recreate a deleted key.
+    let has_new_keys = used.keys > previous.most_keys;
+    let growth_with_new_keys = if has_new_keys { growth.max(0) } else { 0 };
+    // The base is a part of the size, so it falls when the prefix shrinks below it.
+    let base_bytes = (previous.base_bytes + growth_with_new_keys).min(used.bytes);
+
+    // The allowance admits at most a sixteenth of itself at once, which is 4 KiB or more. A smaller
+    // step may pass the ceiling and still be an admitted write, because the revision number that is
+    // stored with the key may have become longer.
+    let is_step_too_large = growth > allowance_bytes(limit) / REMAINDER_DIVISOR;
+    // An admitted write may also pass the ceiling by restoring bytes that were freed while it was
+    // in flight, so those bytes are not counted.
+    let is_above_ceiling = used.bytes - freed_bytes > Ceiling::new(limit, base_bytes).bytes;
+    if is_step_too_large && is_above_ceiling { used.bytes } else { base_bytes }
 }
 
 impl Ceiling {
@@ -140,13 +142,15 @@ mod tests {
     use super::*;
 
     const LIMIT: i64 = 1_000_000;
+    /// The most bytes that a racing put restores.
+    const RESTORED_BYTES_MAX: i64 = 200_000;
 
     /// The ceiling after the prefix has gone through these sizes, each given as (keys, bytes).
     fn after(sizes: &[(i64, i64)]) -> i64 {
-        let mut allowance = Allowance::default();
+        let mut tracker = CeilingTracker::default();
         let mut ceiling = 0;
         for &(keys, bytes) in sizes {
-            ceiling = allowance.record_usage(LIMIT, Amount { keys, bytes }).bytes;
+            ceiling = tracker.record_usage(LIMIT, Amount { keys, bytes }).bytes;
         }
         ceiling
     }
@@ -166,7 +170,8 @@ mod tests {
     #[test]
     fn a_writer_of_large_steps_leaves_space_for_small_ones() {
         let mut used = LIMIT + 1;
-        let ceiling = Allowance::default().record_usage(LIMIT, Amount { keys: 1, bytes: used });
+        let ceiling =
+            CeilingTracker::default().record_usage(LIMIT, Amount { keys: 1, bytes: used });
         while ceiling.allows(used, 100) {
             used += 100;
         }
@@ -178,20 +183,27 @@ mod tests {
         /// Before that put is applied, three members admit growth for the same size.
         #[test]
         fn no_race_earns_a_new_allowance(
-            rounds in vec((0..2_i64, prop_oneof![Just(0), 0..200_000_i64], 0..4000_i64), 0..900),
+            rounds in vec(
+                (0..2_i64, prop_oneof![Just(0), 0..RESTORED_BYTES_MAX], 0..4000_i64),
+                0..900,
+            ),
         ) {
-            let mut allowance = Allowance::default();
-            let mut used = Amount { keys: 100, bytes: 2 * LIMIT };
-            allowance.record_usage(LIMIT, used);
+            let mut tracker = CeilingTracker::default();
+            let base_bytes = 2 * LIMIT;
+            let half_allowance = LIMIT / 20;
+            let first_ceiling = base_bytes + half_allowance;
+            let mut used = Amount { keys: 100, bytes: base_bytes };
+            tracker.record_usage(LIMIT, used);
             for (keys, bytes, growth) in rounds {
                 used -= Amount { keys, bytes };
-                if allowance.record_usage(LIMIT, used).allows(used.bytes, growth) {
+                if tracker.record_usage(LIMIT, used).allows(used.bytes, growth) {
                     used.bytes += 3 * growth;
                 }
-                allowance.record_usage(LIMIT, used);
+                tracker.record_usage(LIMIT, used);
                 used += Amount { keys, bytes };
-                allowance.record_usage(LIMIT, used);
-                prop_assert!(used.bytes <= 2 * LIMIT + LIMIT / 20 + 200_000);
+                tracker.record_usage(LIMIT, used);
+                // If the ceiling never rises, only the put of this round can have passed it.
+                prop_assert!(used.bytes <= first_ceiling + RESTORED_BYTES_MAX);
             }
         }
     }

@@ -100,16 +100,16 @@ impl Balance {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quota::Allowance;
+    use crate::quota::CeilingTracker;
 
     #[test]
     fn above_the_limit_a_transaction_cannot_pay_with_what_it_frees() {
         let bytes = |bytes| Amount { keys: 0, bytes };
         let limit = Limit { keys: None, bytes: Some(1_000_000) };
-        let mut allowance = Allowance::default();
+        let mut tracker = CeilingTracker::default();
         let mut verdict = |used, added| {
             let balance = Balance { used: bytes(used), reserved: Amount::ZERO };
-            let ceiling = allowance.record_usage(1_000_000, bytes(used));
+            let ceiling = tracker.record_usage(1_000_000, bytes(used));
             balance.verdict(limit, Some(ceiling), Growth { added: bytes(added), total: bytes(0) })
         };
         assert_eq!(verdict(1_000_000, 200_000), Verdict::Fits);

@@ -10,7 +10,7 @@ mod balance;
 mod growth;
 mod prefixes;
 
-pub use allowance::{Allowance, Ceiling};
+pub use allowance::{Ceiling, CeilingTracker};
 pub use amount::Amount;
 pub use balance::{Balance, Limit, Verdict};
 pub use growth::{Growth, growth_at_most, growth_in};

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 pub struct Freed {
     /// The space has been freed up to this revision.
     pub revision: i64,
-    /// This many of [`Reclaim::defragmentations`] are finished.
-    pub defragmentations: u64,
+    /// This many of [`Reclaim::requested_defragmentations`] are completed.
+    pub completed_defragmentations: u64,
     /// The disk was too full to free more. Core tries again each second.
     pub lacks_space: bool,
 }
@@ -24,21 +24,21 @@ pub struct Reclaim {
     /// physical compaction.
     pub wanted: AtomicI64,
     /// The number of defragmentations that clients have asked for.
-    pub defragmentations: AtomicU64,
+    pub requested_defragmentations: AtomicU64,
     pub done: watch::Receiver<Freed>,
 }
 
 impl Reclaim {
     pub fn new(done: watch::Receiver<Freed>) -> Self {
-        Self { wanted: AtomicI64::new(-1), defragmentations: AtomicU64::new(0), done }
+        Self { wanted: AtomicI64::new(-1), requested_defragmentations: AtomicU64::new(0), done }
     }
 
     /// Like [`Self::wait`], but frees all space of compacted history and deleted rows, whatever
     /// that costs. Requests that arrive during a run share the next run. Returns `false` if the
     /// member is stopping.
     pub async fn defragment(&self) -> bool {
-        let number = self.defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
-        let is_over = |it: &Freed| it.defragmentations >= number || it.lacks_space;
+        let number = self.requested_defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
+        let is_over = |it: &Freed| it.completed_defragmentations >= number || it.lacks_space;
         self.done.clone().wait_for(is_over).await.is_ok()
     }
 

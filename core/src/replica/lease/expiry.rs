@@ -69,11 +69,11 @@ impl KeyCounts {
     pub(crate) fn count(&mut self, store: &Store, status: &MemberStatus) -> Result<(), Fault> {
         let mut too_large = 0;
         for request in &self.requested {
-            // Each read is reported as a disk call of the apply job, until `leave_apply`.
-            let report_read = || status.enter_apply(Operation::StoreRead);
+            // Each read is reported as a disk call of the apply job, until `clear_apply_call`.
+            let report_read = || status.set_apply_call(Operation::StoreRead);
             let fitting =
                 delete_cost::of_lease(store, request.lease, request.bytes_max, &report_read)?;
-            status.leave_apply();
+            status.clear_apply_call();
             self.found.insert(request.lease, fitting);
             if !fitting.is_all {
                 too_large += 1;

@@ -13,7 +13,7 @@ use super::*;
 use crate::raft::log::memory::MemoryLog;
 use crate::replica::status::reservations::{Level, Measured, SMALL_BYTES};
 use crate::replica::{
-    CallTimes, FIRST_BASE, Input, Outcome, Outputs, PartSizes, Proposer, Replica, ReplicaConfig,
+    CallTimes, FIRST_BASE, Input, Outcome, Outputs, Proposer, Replica, ReplicaConfig, WriteSizes,
     bootstrap,
 };
 use crate::store::engine::memory::MemoryEngine;
@@ -37,7 +37,7 @@ fn open(
     log: &MemoryLog,
 ) -> (Replica, Arc<MemberStatus>, Arc<LeaseKeeper>) {
     let config = ReplicaConfig {
-        sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
+        sizes: WriteSizes { part_keys: 100, part_bytes: 1000, apart_bytes: 1000 },
         ..ReplicaConfig::TEST
     };
     let status = Arc::new(MemberStatus::new());

@@ -118,23 +118,23 @@ impl MemberStatus {
     }
 
     /// Records that the consensus thread begins a disk call.
-    pub(in crate::replica) fn enter_consensus(&self, operation: Operation) {
+    pub(in crate::replica) fn set_consensus_call(&self, operation: Operation) {
         self.liveness.consensus.enter(operation);
     }
 
     /// Records that the disk call of the consensus thread has returned.
-    pub(in crate::replica) fn leave_consensus(&self) {
+    pub(in crate::replica) fn clear_consensus_call(&self) {
         self.liveness.consensus.operation.store(Operation::None as u8, Ordering::Release);
     }
 
-    /// Records that the apply job begins a disk call.
-    pub(in crate::replica) fn enter_apply(&self, operation: Operation) {
+    /// Records that the apply job begins a disk call, which replaces any call that is recorded.
+    pub(in crate::replica) fn set_apply_call(&self, operation: Operation) {
         self.liveness.apply.enter(operation);
     }
 
     /// Records that the disk call of the apply job has returned, and how long it took if it was a
     /// write.
-    pub(in crate::replica) fn leave_apply(&self) {
+    pub(in crate::replica) fn clear_apply_call(&self) {
         let ended = self.liveness.apply.get();
         self.liveness.apply.operation.store(Operation::None as u8, Ordering::Release);
         if ended.operation == Operation::StoreWrite {

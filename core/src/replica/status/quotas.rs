@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use metastore_domain::Mutation;
-use metastore_domain::quota::{Allowance, Amount, Balance, Ceiling, Limit, Prefixes};
+use metastore_domain::quota::{Amount, Balance, Ceiling, CeilingTracker, Limit, Prefixes};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::log_throttle::LogThrottle;
@@ -56,10 +56,10 @@ pub struct PrefixQuota {
     pub usage: Arc<PrefixUsage>,
     /// The refusals are kept across reloads while the prefix stays in its list.
     pub refusals: Arc<Refusals>,
-    /// The bytes by which existing keys may grow above the quota, because Kubernetes enlarges an
-    /// object before it deletes it. It is kept across reloads while the prefix stays in its list
-    /// and the byte limit is unchanged.
-    allowance: Arc<Mutex<Allowance>>,
+    /// Tracks the size up to which existing keys may grow above the quota, because Kubernetes
+    /// enlarges an object before it deletes it. It is kept across reloads while the prefix stays in
+    /// its list and the byte limit is unchanged.
+    ceiling_tracker: Arc<Mutex<CeilingTracker>>,
 }
 
 /// The writes that a quota has refused, or that a trial quota would have refused.
@@ -141,11 +141,11 @@ fn build_list(
             Some(old) => Arc::clone(&old.refusals),
             None => Arc::default(),
         };
-        let allowance = match old_quota {
-            Some(old) if old.limit.bytes == limit.bytes => Arc::clone(&old.allowance),
+        let ceiling_tracker = match old_quota {
+            Some(old) if old.limit.bytes == limit.bytes => Arc::clone(&old.ceiling_tracker),
             _ => Arc::default(),
         };
-        quotas.push((prefix, PrefixQuota { name, limit, usage, refusals, allowance }));
+        quotas.push((prefix, PrefixQuota { name, limit, usage, refusals, ceiling_tracker }));
     }
     quotas.into_iter().collect()
 }
@@ -181,7 +181,7 @@ impl PrefixQuota {
     /// which existing keys may grow. Returns `None` if the quota has no byte limit.
     pub fn update_allowance(&self, used: Amount) -> Option<Ceiling> {
         let limit = self.limit.bytes?;
-        Some(self.allowance.lock().record_usage(limit, used))
+        Some(self.ceiling_tracker.lock().record_usage(limit, used))
     }
 }
 

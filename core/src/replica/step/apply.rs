@@ -86,8 +86,7 @@ impl Replica {
 
         // `time_of_day` is set only while the sidecar backs up the log, for which it needs the
         // revision after each entry.
-        let is_log_backed_up = self.time_of_day.is_some();
-        applier.writer.records_revisions = is_log_backed_up;
+        applier.writer.is_log_backed_up = self.time_of_day.is_some();
         Ok(Some(Job {
             applier,
             undecided: group.into_iter(),

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
     use crate::raft::log::memory::MemoryLog;
     use crate::replica::{
-        FIRST_BASE, Input, LeaseKeeper, MemberStatus, PartSizes, ReplicaConfig, bootstrap,
+        FIRST_BASE, Input, LeaseKeeper, MemberStatus, ReplicaConfig, WriteSizes, bootstrap,
     };
     use crate::store::Store;
     use crate::store::engine::memory::MemoryEngine;
@@ -161,7 +161,7 @@ mod tests {
         let log = MemoryLog::starting_at(FIRST_BASE.index, FIRST_BASE.term);
         let config = ReplicaConfig {
             compared_entries: SECTION,
-            sizes: PartSizes { keys: 100, bytes: 1000, apart_bytes: 1000 },
+            sizes: WriteSizes { part_keys: 100, part_bytes: 1000, apart_bytes: 1000 },
             ..ReplicaConfig::TEST
         };
         let status = Arc::new(MemberStatus::new());

@@ -28,7 +28,7 @@ impl Replica {
         self.submit_proposals(&raft_status, outputs);
         self.request_read_index(&raft_status, outputs);
         let append_began = (self.config.clock)();
-        self.status.enter_consensus(Operation::LogAppend);
+        self.status.set_consensus_call(Operation::LogAppend);
         self.driver.withhold_committed(self.is_backlog_full());
         let iteration = self.driver.begin()?;
         let has_committed = iteration.as_ref().is_some_and(|it| !it.committed.is_empty());
@@ -38,7 +38,7 @@ impl Replica {
         if !self.waits_for_syncs() || has_committed {
             self.driver.start_sync()?;
         }
-        self.status.leave_consensus();
+        self.status.clear_consensus_call();
 
         let Some(iteration) = iteration else { return Ok(false) };
         let append_ended = (self.config.clock)();
@@ -138,9 +138,9 @@ impl Replica {
         let wait = self.waits_for_syncs();
         let sync_took_us = self.driver.finish(wait, &mut |is_syncing| {
             if is_syncing {
-                status.enter_consensus(Operation::LogSync);
+                status.set_consensus_call(Operation::LogSync);
             } else {
-                status.leave_consensus();
+                status.clear_consensus_call();
             }
         })?;
         let has_synced = sync_took_us.is_some();

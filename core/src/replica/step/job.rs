@@ -58,7 +58,7 @@ impl Applier {
         let checksums = Checksums::new(config.compared_entries, applied.index);
         let mut writer =
             StoreWriter::new(store.clone(), Arc::clone(&status), config.sizes, checksums);
-        writer.resume_revisions(applied.index)?;
+        writer.resume_log_backup(applied.index)?;
         status.set_auth(&machine.auth);
         // Nothing is written here, but `publish` requires that the revision has been announced.
         status.begin_write(machine.revision);
@@ -146,13 +146,13 @@ impl Job {
         // The whole decision is reported as a disk read, although it also runs the commands. A
         // command that never returns therefore looks like a hanging disk, which does not fail the
         // liveness probe. A restart would not help, because it would apply the same entry again.
-        status.enter_apply(Operation::StoreRead);
+        status.set_apply_call(Operation::StoreRead);
         let rows = match self.prefetched.take() {
             Some(group) => group.into_rows(),
             None => Arc::new(plan_prefetch(self.undecided.as_slice())),
         };
         self.decisions = decide(store, machine, writer, applied, &mut self.undecided, &rows)?;
-        status.leave_apply();
+        status.clear_apply_call();
 
         // The deadlines are updated before the write, so that a client that finds the keys of a
         // lease deleted also finds that the lease has ended.

@@ -273,12 +273,12 @@ impl Replica {
                 self.truncate_log()?;
             }
             Input::ReadLog(read) => {
-                self.status.enter_consensus(Operation::StoreRead);
+                self.status.set_consensus_call(Operation::StoreRead);
                 let applied = self.applied.index;
                 let batch =
                     stored_log::read(&mut self.driver, read.from_index, applied, self.revision);
                 (read.respond)(batch);
-                self.status.leave_consensus();
+                self.status.clear_consensus_call();
             }
             Input::Packet { from, packet } => self.take_packet(from, packet, outputs)?,
             Input::Connected { peer } => {

@@ -18,7 +18,7 @@ impl Replica {
         let applied = self.applied.index;
         let Some(index) = self.flushed.take_if(|index| *index <= applied) else { return Ok(()) };
         Failpoint::BeforeTruncation.reach();
-        self.status.enter_consensus(Operation::LogTruncate);
+        self.status.set_consensus_call(Operation::LogTruncate);
         let truncate_to = self.truncation_index(index);
         debug_assert!(truncate_to <= index, "I4: the log is truncated beyond the store's flush");
         stored_log::truncate(
@@ -28,7 +28,7 @@ impl Replica {
             &self.status,
             self.now_ms,
         )?;
-        self.status.leave_consensus();
+        self.status.clear_consensus_call();
         Ok(())
     }
 

@@ -20,9 +20,9 @@ use crate::raft::{Proposal, ProposalId, TraceContext};
 use crate::store::read::prefetch::KEYS_MAX;
 use crate::store::{Applied, Prefetched, Rows, Store};
 
-/// A large change is written in parts of [`PartSizes::bytes`](crate::replica::PartSizes). A group
-/// is written early when its changes exceed this many such parts. The size of the entries does not
-/// bound the changes, because a small entry may replace many versions.
+/// A large change is written in parts of [`part_bytes`](crate::replica::WriteSizes::part_bytes). A
+/// group is written early when its changes exceed this many such parts. The size of the entries
+/// does not bound the changes, because a small entry may replace many versions.
 const GROUP_PARTS: usize = 4;
 
 /// The results of deciding a group, apart from the rows, which go to the [`StoreWriter`].
@@ -163,7 +163,7 @@ pub(crate) fn decide(
         }
         *applied = position;
         shared.writer.borrow_mut().entry_ended(position.index, revision_before, machine.revision);
-        if change_bytes > GROUP_PARTS * sizes.bytes {
+        if change_bytes > GROUP_PARTS * sizes.part_bytes {
             break;
         }
     }

@@ -8,7 +8,7 @@ use metastore_domain::{Fault, Machine};
 
 use super::backlog::{Backlog, BacklogEntry, GROUP_MAX};
 use super::groups::{decide, plan_prefetch};
-use super::store_writer::{PartSizes, StoreWriter};
+use super::store_writer::{StoreWriter, WriteSizes};
 use crate::raft::{Committed, Members};
 use crate::replica::cluster::checksums::Checksums;
 use crate::replica::status::MemberStatus;
@@ -32,7 +32,7 @@ impl Replay {
         // No other member compares checksums, so none are computed, and no section ever ends.
         let checksums = Checksums::new(u64::MAX, applied.index);
         let status = Arc::new(MemberStatus::new());
-        let writer = StoreWriter::new(store.clone(), status, PartSizes::USUAL, checksums);
+        let writer = StoreWriter::new(store.clone(), status, WriteSizes::USUAL, checksums);
         Ok(Self { store: store.clone(), machine, writer, applied })
     }
 

@@ -20,7 +20,7 @@ pub(super) struct ReportedReads<'r> {
 
 impl ReportedReads<'_> {
     fn begin_call(&self) -> &dyn Reads {
-        self.status.enter_apply(Operation::StoreRead);
+        self.status.set_apply_call(Operation::StoreRead);
         self.reads
     }
 }
@@ -76,13 +76,13 @@ impl Cursor for ReportedCursor<'_> {
     fn advance(&mut self) -> Result<(), Fault> {
         self.steps = (self.steps + 1) % STEPS_PER_CALL;
         if self.steps == 0 {
-            self.status.enter_apply(Operation::StoreRead);
+            self.status.set_apply_call(Operation::StoreRead);
         }
         self.cursor.advance()
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        self.status.enter_apply(Operation::StoreRead);
+        self.status.set_apply_call(Operation::StoreRead);
         self.cursor.seek(key)
     }
 }

@@ -23,31 +23,32 @@ use crate::store::read::counts::ChunkChanges;
 use crate::store::snapshot::entry_revisions::EntryRevisions;
 use crate::store::{Applied, Batch, Column, Store};
 
-/// The sizes of the parts into which a large change is divided, so that it never has to fit into
-/// memory or into one write, and the size from which a value is stored apart from its row.
+/// The size thresholds that decide how changes are written to the store.
 #[derive(Debug, Clone, Copy)]
-pub struct PartSizes {
-    /// The number of keys that a delete reads at once.
-    pub keys: usize,
-    /// Bytes of rows that are spilled at once.
-    pub bytes: usize,
+pub struct WriteSizes {
+    /// The number of keys that a large delete reads at once, so that it need not fit into memory.
+    pub part_keys: usize,
+    /// Rows that wait to be spilled are written when they exceed this many bytes.
+    pub part_bytes: usize,
     /// Values of this length and more are stored in the column `values`, not in their rows.
     pub apart_bytes: usize,
 }
 
-impl PartSizes {
+impl WriteSizes {
     /// The default sizes. 4 MiB is a small part of the memory that the store has for new rows.
-    pub const USUAL: Self = Self { keys: 1000, bytes: 4 << 20, apart_bytes: APART_BYTES };
+    pub const USUAL: Self = Self { part_keys: 1000, part_bytes: 4 << 20, apart_bytes: APART_BYTES };
 }
 
-/// Collects the rows of the next write. It records each call to the store in `status`
-/// (`enter_apply` and `leave_apply`), so that a call that hangs can be detected. Each `enter_apply`
-/// replaces the previous record, so consecutive calls need no `leave_apply` between them.
+/// Collects the rows of the next write.
+///
+/// It publishes the current disk call in `status`, so that a call that hangs can be detected. The
+/// status contains one call of the apply job at a time: `set_apply_call` replaces that call and
+/// restarts its timer.
 #[derive(Debug)]
 pub(crate) struct StoreWriter {
     store: Store,
     pub(super) status: Arc<MemberStatus>,
-    pub(super) sizes: PartSizes,
+    pub(super) sizes: WriteSizes,
     /// The rows of the next write.
     batch: Batch,
     /// How the next write changes the store's counts of keys (`store/read/counts.rs`).
@@ -57,17 +58,18 @@ pub(crate) struct StoreWriter {
     pub(crate) checksums: Checksums,
     /// What the next write changes in the prefixes with a quota; `None` without quotas.
     pub(crate) quota_changes: Option<Changes>,
-    revisions: EntryRevisions,
-    /// Whether the revision after each entry is recorded. The sidecar needs these revisions when it
-    /// uploads the log to the object store for backups.
-    pub(crate) records_revisions: bool,
+    /// The store's revision after each log entry. The sidecar needs these revisions when it uploads
+    /// the log to the object store for backups.
+    entry_revisions: EntryRevisions,
+    /// Whether new entries are added to `entry_revisions`. It is set anew for each apply job.
+    pub(crate) is_log_backed_up: bool,
 }
 
 impl StoreWriter {
     pub(crate) fn new(
         store: Store,
         status: Arc<MemberStatus>,
-        sizes: PartSizes,
+        sizes: WriteSizes,
         checksums: Checksums,
     ) -> Self {
         Self {
@@ -79,16 +81,17 @@ impl StoreWriter {
             to_spill: Batch::default(),
             checksums,
             quota_changes: None,
-            revisions: EntryRevisions::default(),
-            records_revisions: false,
+            entry_revisions: EntryRevisions::default(),
+            is_log_backed_up: false,
         }
     }
 
-    /// Called at the start. If the store contains the recorded revisions up to the entry `applied`,
-    /// the previous process was keeping the log for backups, and this process continues to do so.
-    pub(crate) fn resume_revisions(&mut self, applied: u64) -> Result<(), Fault> {
+    /// Called at the start. If the store contains the revision after the entry `applied`, the
+    /// previous process was keeping the log for backups. This process then loads `entry_revisions`,
+    /// and keeps the log until the sidecar reports. This does not set `is_log_backed_up`.
+    pub(crate) fn resume_log_backup(&mut self, applied: u64) -> Result<(), Fault> {
         if let Some(revisions) = EntryRevisions::resume(self.store.engine().newest(), applied)? {
-            self.revisions = revisions;
+            self.entry_revisions = revisions;
             self.status.stored_log.resume();
         }
         Ok(())
@@ -98,8 +101,8 @@ impl StoreWriter {
     /// moved the revision from `before` to `after`.
     pub(crate) fn entry_ended(&mut self, index: u64, before: i64, after: i64) {
         self.checksums.end_entry(index);
-        if self.records_revisions {
-            self.revisions.note(index, before, after, &mut self.batch);
+        if self.is_log_backed_up {
+            self.entry_revisions.note(index, before, after, &mut self.batch);
         }
     }
 
@@ -128,16 +131,16 @@ impl StoreWriter {
             self.to_spill.iter().next().is_none(),
             "I3: a change becomes visible before all its parts are written"
         );
-        let Self { store, status, batch, count_changes, revisions, .. } = self;
+        let Self { store, status, batch, count_changes, entry_revisions, .. } = self;
         store.counts().put_changes(count_changes, batch);
-        revisions.put(batch);
+        entry_revisions.put(batch);
         batch.set_state(machine, applied);
         batch.sort();
 
         status.begin_write(machine.revision);
-        status.enter_apply(Operation::StoreWrite);
+        status.set_apply_call(Operation::StoreWrite);
         store.engine().write(batch)?;
-        status.leave_apply();
+        status.clear_apply_call();
         batch.clear();
 
         self.update_counts(machine.revision)
@@ -151,9 +154,9 @@ impl StoreWriter {
         }
         store.counts().apply_changes(&std::mem::take(count_changes), revision);
         // Gaps are ranges of deleted keys that scans can skip. Finding them may read the store.
-        status.enter_apply(Operation::StoreRead);
+        status.set_apply_call(Operation::StoreRead);
         store.counts().settle_gaps(store.engine().newest(), revision)?;
-        status.leave_apply();
+        status.clear_apply_call();
         Ok(())
     }
 
@@ -177,34 +180,27 @@ impl StoreWriter {
             }
             self.account_for(mutation)?;
             self.to_spill.add(mutation);
-            // A batch must end with a row that is written only once; see `spill`. These mutations
-            // end with a row of `events`, `garbage` or `births`.
-            let may_end_batch =
-                matches!(mutation, Mutation::LogEvent(_) | Mutation::LogBirth { .. });
-            if may_end_batch && self.to_spill.encoded_bytes() > self.sizes.bytes {
+            if ends_with_marker_row(mutation)
+                && self.to_spill.encoded_bytes() > self.sizes.part_bytes
+            {
                 self.spill()?;
             }
         }
+        // A part ends between two keys, and the `Attach` of a key precedes its `LogEvent`. So if
+        // this batch ends with a put, that put is a marker row.
         self.spill()?;
         Failpoint::BetweenDeleteParts.reach();
-        // Reports the start of a new disk call even if `spill` has skipped its write, so that a
-        // long replay does not look like one call that hangs.
-        self.status.enter_apply(Operation::StoreRead);
+        // This is needed if `spill` has skipped its write, so that a long replay does not look like
+        // one call that hangs.
+        self.report_that_reading_resumes();
         self.status.advance_large_change();
         Ok(())
     }
 
-    /// Writes the batch `to_spill`, unless it is already in the store.
-    ///
-    /// After a crash, the first batches of a change may already be on the disk. They are not
-    /// written twice, because the disk may have no space for that. Batches are written atomically
-    /// and in order, and each ends with a row of the column `events`, `births` or `garbage`, which
-    /// is written once and which the same change never removes. If that row exists, the batch and
-    /// all earlier batches exist.
+    /// Writes the batch `to_spill`, unless it was already written before a crash. It is not written
+    /// twice, because the disk may have no space for that.
     fn spill(&mut self) -> Result<(), Fault> {
-        if let Some((column, key)) = self.to_spill.last_put()
-            && self.store.engine().newest().get(column, key)?.is_some()
-        {
+        if self.is_spill_batch_stored()? {
             self.to_spill.clear();
             return Ok(());
         }
@@ -215,13 +211,39 @@ impl StoreWriter {
             "I3: a part of a change is visible before its last batch"
         );
         self.to_spill.sort();
-        self.status.enter_apply(Operation::StoreWrite);
+        self.status.set_apply_call(Operation::StoreWrite);
         self.store.engine().write(&self.to_spill)?;
-        // The write has ended, and the state machine continues to read the rows of the change.
-        self.status.enter_apply(Operation::StoreRead);
+        self.report_that_reading_resumes();
         self.to_spill.clear();
         Ok(())
     }
+
+    /// Whether the store contains the marker row of `to_spill` (see [`ends_with_marker_row`]). It
+    /// must be called before the batch is sorted, because sorting may put another row last.
+    fn is_spill_batch_stored(&self) -> Result<bool, Fault> {
+        let Some((column, key)) = self.to_spill.last_put() else { return Ok(false) };
+        Ok(self.store.engine().newest().get(column, key)?.is_some())
+    }
+
+    /// Publishes a read as the current disk call. A spill interrupts the state machine, which then
+    /// continues to read the rows of the change, and all of its work is reported as reading.
+    fn report_that_reading_resumes(&self) {
+        self.status.set_apply_call(Operation::StoreRead);
+    }
+}
+
+/// Whether the last row of `mutation` is a *marker row*: one that is written only once, and that
+/// the same change never removes.
+///
+/// If a spilled batch ends with a put, that put must be a marker row. Batches are written
+/// atomically and in order, so if the row exists after a crash, its batch and all earlier batches
+/// exist too.
+///
+/// * `LogEvent` ends with its row in the column `events`. If it ends a version whose value is
+///   stored apart, it ends with a row in `garbage` instead, which lists such values for removal.
+/// * `LogBirth` is one row in `births`, which lists the creations and deletions of keys.
+fn ends_with_marker_row(mutation: &Mutation) -> bool {
+    matches!(mutation, Mutation::LogEvent(_) | Mutation::LogBirth { .. })
 }
 
 /// Passes the parts of a large change to the writer while the state machine is producing them.
@@ -232,7 +254,7 @@ pub(crate) struct SharedWriter<'s> {
 
 impl Spill for SharedWriter<'_> {
     fn keys_per_part(&self) -> usize {
-        self.writer.borrow().sizes.keys
+        self.writer.borrow().sizes.part_keys
     }
 
     fn take(&self, part: Vec<Mutation>) -> Result<(), Fault> {

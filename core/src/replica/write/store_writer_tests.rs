@@ -18,12 +18,12 @@ use crate::store::{Column, Engine};
 struct Fixture {
     engine: Arc<MemoryEngine>,
     log: MemoryLog,
-    sizes: PartSizes,
+    sizes: WriteSizes,
     replica: Replica,
     proposals: u64,
 }
 
-fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog, sizes: PartSizes) -> Replica {
+fn open(engine: &Arc<MemoryEngine>, log: &MemoryLog, sizes: WriteSizes) -> Replica {
     let config = ReplicaConfig { sizes, ..ReplicaConfig::TEST };
     let store = Store::new(Arc::clone(engine) as _);
     let status = Arc::new(MemberStatus::new());
@@ -47,7 +47,7 @@ fn settle(replica: &mut Replica) {
 
 impl Fixture {
     /// Twelve keys; every second one has the lease 7.
-    fn new(sizes: PartSizes) -> Self {
+    fn new(sizes: WriteSizes) -> Self {
         let engine = Arc::new(MemoryEngine::default());
         let store = Store::new(Arc::clone(&engine) as _);
         bootstrap(&store, vec![Member { id: 1, ..Member::default() }]).unwrap();
@@ -112,7 +112,7 @@ fn delete(from: &'static str, to: Option<&'static str>) -> command::Operation {
 
 #[test]
 fn a_long_change_leaves_the_same_rows_however_it_is_cut() {
-    let whole = PartSizes { keys: 1000, bytes: 1 << 20, apart_bytes: 100 };
+    let whole = WriteSizes { part_keys: 1000, part_bytes: 1 << 20, apart_bytes: 100 };
     for operations in [
         // A key is deleted, and comes again with the lease that it had.
         vec![delete("m", None), put("z", 1, 7), delete("a", Some("m"))],
@@ -124,7 +124,8 @@ fn a_long_change_leaves_the_same_rows_however_it_is_cut() {
         for bytes in [0, 50, 100, 161, 250] {
             let mut kept = 0;
             loop {
-                let mut fixture = Fixture::new(PartSizes { keys: 5, bytes, apart_bytes: 100 });
+                let mut fixture =
+                    Fixture::new(WriteSizes { part_keys: 5, part_bytes: bytes, apart_bytes: 100 });
                 fixture.propose(txn(operations.clone()));
                 let writes = fixture.engine.unflushed();
                 assert_eq!(fixture.rows(), expected.rows(), "pieces of {bytes} bytes");
@@ -148,7 +149,7 @@ fn a_large_delete_reports_its_progress_and_leaves_a_gap() {
     store.counts().load(store.engine().newest()).unwrap();
     let status = Arc::new(MemberStatus::new());
     let checksums = Checksums::new(1000, 0);
-    let mut writer = StoreWriter::new(store.clone(), status.clone(), PartSizes::USUAL, checksums);
+    let mut writer = StoreWriter::new(store.clone(), status.clone(), WriteSizes::USUAL, checksums);
     let death = |sub| {
         let at = Revision::new(2, sub);
         let key = Bytes::from(format!("{sub:03}"));

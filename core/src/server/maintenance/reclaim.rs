@@ -1,7 +1,12 @@
 //! The thread `reclaim`, which frees the disk space of compacted history by making RocksDB rewrite
-//! files. That may take long, so it has its own thread. The thread `upkeep` decides when a run is
-//! due (`reclaim_plan.rs`), and describes the run in an [`Assignment`]. Between runs, the thread
-//! counts the keys that each compaction has removed, and merges small files.
+//! files. That may take long, so it has its own thread.
+//!
+//! *Compaction* has etcd's meaning here: it makes the history below a revision unreadable, but
+//! frees no space. What RocksDB calls a compaction is called *rewriting files*.
+//!
+//! A *run* frees the space up to one revision. The thread `upkeep` decides when a run is due
+//! (`reclaim_plan.rs`), and describes it in an [`Assignment`]. Between runs, the thread `reclaim`
+//! counts the keys that compactions have removed, and merges small files.
 //!
 //! A *thorough* run also frees the space of deleted rows, and space that takes much work to free.
 
@@ -21,21 +26,21 @@ use crate::replica::{Level, MemberStatus};
 use crate::store::state::StateRow;
 use crate::store::{Column, Pressure, Store, Thoroughness};
 
-/// How often the thread looks for small files and tombstones.
+/// How often the thread `reclaim` looks for small files and for RocksDB's tombstones.
 const TIDY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What the next run must do, and how the last run has ended. The threads `upkeep` and `reclaim`
 /// share it.
 #[derive(Debug)]
 pub(super) struct Assignment {
-    /// A run is to start. Otherwise the thread only counts compactions and tidies files.
+    /// A run is to start. Otherwise `reclaim` only counts compacted keys and tidies files.
     pub is_due: AtomicBool,
     /// The history up to this revision is to be reclaimed.
     pub revision: AtomicI64,
     /// The bytes of all compacted history when the run was assigned.
     pub compacted_bytes: AtomicI64,
     /// The number of defragmentations that clients had requested when the run was assigned.
-    pub defragmentations: AtomicU64,
+    pub requested_defragmentations: AtomicU64,
     /// The next run is to be thorough, because space is short. A defragmentation is always
     /// thorough.
     pub is_thorough: AtomicBool,
@@ -44,12 +49,12 @@ pub(super) struct Assignment {
     pub is_urgent: AtomicBool,
     /// The `compacted_bytes` of the last successful run.
     pub reclaimed_bytes: AtomicI64,
-    /// The last attempt failed for lack of disk space, and must be repeated.
+    /// A run, or the flush before it, failed for lack of disk space. `upkeep` must try again.
     pub must_repeat: AtomicBool,
 }
 
 impl Assignment {
-    /// Tells the waiting clients that there is no space, and makes the next round try again.
+    /// Tells the waiting clients that there is no space, and makes the thread `upkeep` try again.
     pub(super) fn note_no_space(&self, freed: &watch::Sender<Freed>) {
         self.must_repeat.store(true, Ordering::Release);
         freed.send_modify(|it| it.lacks_space = true);
@@ -61,15 +66,15 @@ impl Assignment {
 struct Run {
     revision: i64,
     compacted_bytes: i64,
-    defragmentations: u64,
-    /// Whether a client waits for one of `defragmentations`.
+    requested_defragmentations: u64,
+    /// Whether a requested defragmentation is not completed yet, so that a client waits for it.
     is_defragmentation: bool,
 }
 
 pub(super) struct Thread {
     pub store: Store,
     pub metrics: Arc<Metrics>,
-    /// The state of the store when compactions were last counted.
+    /// The state of the store when the compacted keys were last counted.
     pub counted_state: StateRow,
     pub status: Arc<MemberStatus>,
     pub assignment: Arc<Assignment>,
@@ -83,9 +88,9 @@ impl Thread {
         while wake_ups.recv_timeout(TIDY_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
             self.tidy_files()?;
             let due_run = self.take_due_run();
-            // Counting must follow the load of the run's revision, so that no row is removed before
-            // it is counted.
-            self.count_compactions()?;
+            // A run removes the rows that are counted here. Its revision is therefore fixed first,
+            // so that the count covers every compaction up to that revision.
+            self.count_compacted_keys()?;
             if let Some(run) = due_run {
                 self.reclaim_and_report(run)?;
             }
@@ -93,33 +98,46 @@ impl Thread {
         Ok(())
     }
 
+    /// Returns the run that is due, if any, and clears `is_due`.
     fn take_due_run(&self) -> Option<Run> {
-        let is_due = self.assignment.is_due.swap(false, Ordering::AcqRel);
-        let compacted_bytes = self.assignment.compacted_bytes.load(Ordering::Acquire);
-        // This load must precede that of `revision`; see `Reclamation::assign_run`.
-        let defragmentations = self.assignment.defragmentations.load(Ordering::Acquire);
-        let is_defragmentation = defragmentations > self.freed.borrow().defragmentations;
-        let revision = self.assignment.revision.load(Ordering::Acquire);
-        is_due.then_some(Run { revision, compacted_bytes, defragmentations, is_defragmentation })
+        let assignment = &self.assignment;
+        // `Reclamation::assign_run` may be writing these four values right now. It writes `is_due`
+        // last, so reading that first ensures that the other values are those of the due run, or
+        // newer.
+        let is_due = assignment.is_due.swap(false, Ordering::AcqRel);
+        let compacted_bytes = assignment.compacted_bytes.load(Ordering::Acquire);
+        let requested_defragmentations =
+            assignment.requested_defragmentations.load(Ordering::Acquire);
+        let is_defragmentation =
+            requested_defragmentations > self.freed.borrow().completed_defragmentations;
+        // `assign_run` writes `revision` first, so reading it last ensures that it is at least as
+        // new as the two counts. Otherwise the run could report a defragmentation as completed
+        // after it has reclaimed only up to an older revision.
+        let revision = assignment.revision.load(Ordering::Acquire);
+        let run = Run { revision, compacted_bytes, requested_defragmentations, is_defragmentation };
+        is_due.then_some(run)
     }
 
     /// Performs `run`, and tells the waiting clients and the thread `upkeep` how it has ended.
     fn reclaim_and_report(&self, run: Run) -> Result<(), Fault> {
-        let Run { revision, compacted_bytes, defragmentations, is_defragmentation } = run;
+        let Run { revision, compacted_bytes, requested_defragmentations, is_defragmentation } = run;
         let began_ms = clock::monotonic_ms();
         // A request for a thorough run that comes after this swap applies to the next run.
         let is_thorough =
             self.assignment.is_thorough.swap(false, Ordering::AcqRel) || is_defragmentation;
         let outcome = self.reclaim(revision, is_thorough);
         if outcome.is_err() {
-            // The next attempt must be as thorough as this one.
+            // The run that repeats this one must be as thorough.
             self.assignment.is_thorough.fetch_or(is_thorough, Ordering::AcqRel);
         }
         self.status.update(|state| state.reclaiming_since = None);
         match outcome {
             Ok(()) => {
                 self.assignment.reclaimed_bytes.store(compacted_bytes, Ordering::Release);
-                self.freed.send_modify(|it| *it = Freed { revision, defragmentations, ..*it });
+                self.freed.send_modify(|freed| {
+                    freed.revision = revision;
+                    freed.completed_defragmentations = requested_defragmentations;
+                });
                 let took_ms = clock::monotonic_ms() - began_ms;
                 self.metrics.store.reclaim_ms.observe(took_ms as f64);
                 tracing::info!(revision, took_ms, "the space of compacted history is reclaimed");
@@ -135,8 +153,8 @@ impl Thread {
         Ok(())
     }
 
-    /// Compacts tombstones and merges small files while disk space is plentiful. It stops merging
-    /// when a run is due.
+    /// While disk space is plentiful, rewrites files to drop RocksDB's tombstones (its markers of
+    /// deleted rows), and merges small files. It stops merging when a run is due.
     fn tidy_files(&self) -> Result<(), Fault> {
         let engine = self.store.engine();
         let has_space = || self.status.space.level() == Level::Ample;
@@ -152,7 +170,8 @@ impl Thread {
         Ok(())
     }
 
-    fn count_compactions(&mut self) -> Result<(), Fault> {
+    /// Adds the keys that compactions have removed since the last call to the metrics.
+    fn count_compacted_keys(&mut self) -> Result<(), Fault> {
         let (rows, state) = self.store.compacted_rows(&self.counted_state)?;
         let previous = replace(&mut self.counted_state, state);
         if state.compacted > previous.compacted {

@@ -92,7 +92,7 @@ pub(crate) fn start(
             compacted_bytes - compacted_bytes % threshold_bytes(kept_bytes),
         ),
         reclaimed_bytes: AtomicI64::new(compacted_bytes),
-        defragmentations: AtomicU64::new(0),
+        requested_defragmentations: AtomicU64::new(0),
         is_thorough: AtomicBool::new(false),
         must_repeat: AtomicBool::new(false),
         is_urgent: AtomicBool::new(false),
@@ -131,8 +131,8 @@ pub(crate) fn start(
 impl Reclamation {
     /// Takes note of new requests from clients, updates the assignment's flags, and returns whether
     /// to reclaim space now. That is the case if a client has made a new request, enough history
-    /// was compacted, a thorough run is needed, or the last attempt failed. It must be called once
-    /// in each round.
+    /// was compacted, a thorough run is needed, or the last run or its flush failed. It must be
+    /// called once in each round.
     pub(super) fn plan_round(&mut self) -> bool {
         let new_requests = self.take_new_requests();
         let status = &self.context.replica.status;
@@ -160,7 +160,7 @@ impl Reclamation {
     fn take_new_requests(&mut self) -> NewRequests {
         let requests = &self.context.replica.reclaim;
         let revision = requests.wanted.load(Ordering::Acquire);
-        let defragmentations = requests.defragmentations.load(Ordering::Acquire);
+        let defragmentations = requests.requested_defragmentations.load(Ordering::Acquire);
         let new_requests = NewRequests {
             has_physical_compaction: revision > self.requested_revision,
             has_defragmentation: defragmentations > self.requested_defragmentations,
@@ -182,7 +182,7 @@ impl Reclamation {
     fn has_waiting_client(&self) -> bool {
         let freed = *self.freed.borrow();
         freed.revision < self.requested_revision
-            || freed.defragmentations < self.requested_defragmentations
+            || freed.completed_defragmentations < self.requested_defragmentations
     }
 
     /// Tells the thread to reclaim the history up to `revision`. The record of that compaction must
@@ -193,7 +193,9 @@ impl Reclamation {
         self.assignment.compacted_bytes.store(compacted_bytes, Ordering::Release);
         // This is stored after `revision`, and the thread loads the two in the opposite order. A
         // thread that sees this defragmentation therefore also sees its revision.
-        self.assignment.defragmentations.store(self.requested_defragmentations, Ordering::Release);
+        self.assignment
+            .requested_defragmentations
+            .store(self.requested_defragmentations, Ordering::Release);
         self.assignment.is_due.store(true, Ordering::Release);
         let _is_awake = self.wake.try_send(());
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metastore_core::raft::LogStore;
 use metastore_core::replica::write::proposer::thread_of;
-use metastore_core::replica::{Input, Outputs, PartSizes, ReplicaConfig, Role};
+use metastore_core::replica::{Input, Outputs, ReplicaConfig, Role, WriteSizes};
 use metastore_domain::cluster::admission::Applicant;
 use metastore_domain::cluster::member::Member as ClusterMember;
 use metastore_domain::{Command, Fault};
@@ -160,9 +160,9 @@ impl Cluster {
         let boot = self.rng.roll();
         let most = if self.log_bytes_max == u64::MAX { 2000 } else { 5 };
         let snapshot_catchup_entries = self.rng.roll() % most;
-        let sizes = PartSizes {
-            keys: 1 + self.rng.below(4),
-            bytes: self.rng.below(100) * group_factor(self.has_users, boot),
+        let sizes = WriteSizes {
+            part_keys: 1 + self.rng.below(4),
+            part_bytes: self.rng.below(100) * group_factor(self.has_users, boot),
             apart_bytes: 10,
         };
         let node = &mut self.nodes[slot];

@@ -17,8 +17,8 @@ pub const HELP_WIDTH: usize = 100;
 pub const MORE_HELP: &str = "Run with --help for examples, exit codes and all settings.";
 
 const ALTERNATIVE_NAMES: &str = "As in etcd, each flag below can also be written as an ETCD_ \
-    variable, or as a key in the YAML file that --config-file names. Flags of etcd that are not \
-    listed are accepted with a warning.";
+    variable, or as a key in the YAML file that --config-file names. It is an error to give both \
+    a flag and its ETCD_ variable. Most other flags of etcd are accepted with a warning.";
 
 const PRECEDENCE_HEADING: &str = "If a setting is given more than once, the first of these wins:";
 
@@ -27,7 +27,8 @@ const PRECEDENCE: [&str; 3] =
     ["a flag", "a METASTORE_ variable", "the YAML file, or an ETCD_ variable"];
 
 const YAML_FILE_NOTE: &str = "Exception: if a YAML file is used, all other flags and ETCD_ \
-    variables are ignored, as in etcd. METASTORE_ variables still apply.";
+    variables are ignored, as in etcd. METASTORE_ variables, ETCD_ROOT_PASSWORD and \
+    ETCD_ROOT_PASSWORD_FILE still apply.";
 
 const DEFAULTS_NOTE: &str = "Defaults: if any flag is given, etcd's defaults replace those shown \
     below: the data directory is NAME.etcd, the log is in JSON, and automatic compaction is off. \

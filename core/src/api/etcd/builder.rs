@@ -4,7 +4,7 @@
 //! *deferred*: they are read while the client receives the response. gRPC sends the length of a
 //! message first, so deferred rows are read twice. The first read skips large values, and only adds
 //! up the lengths. Until the second read, the response keeps a *cursor*, which is the position of
-//! the deferred rows in the store, in a [`DeferredParts`].
+//! the deferred rows in the store, as [`DeferredParts`].
 
 use std::collections::VecDeque;
 

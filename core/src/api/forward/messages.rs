@@ -165,8 +165,8 @@ pub(super) async fn receive(
     Ok(EncodedResponse { memory: Some(memory), ..response })
 }
 
-/// Writes the rest of the response to an unnamed file, and returns a [`DeferredParts`], which reads
-/// the file in parts while the client receives the response.
+/// Writes the rest of the response to an unnamed file, and returns a [`DeferredParts`] value, which
+/// reads the file in parts while the client receives the response.
 async fn spool(context: &Context, mut incoming: Incoming) -> Result<DeferredParts, Status> {
     let replica = &context.replica;
     let len = incoming.left;

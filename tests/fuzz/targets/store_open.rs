@@ -98,7 +98,7 @@ fn look_up(rows: &Rows<'_>, key: &[u8], revision: i64) -> Result<(), Fault> {
     let live = rows.live(key)?;
     let at = live.map_or(Revision::start_of(revision), |version| version.modified);
     rows.version_ended_by(at)?;
-    rows.ended(at, 3, Detail::Whole, &mut |_row| ControlFlow::Continue(()))?;
+    rows.visit_ended(at, 3, Detail::Whole, &mut |_row| ControlFlow::Continue(()))?;
     rows.written_at(key, at)?;
     rows.version_before(key, Revision::start_of(revision))?;
     let lease = key.first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes));

@@ -11,7 +11,7 @@ export class Browser {
       '--hide-scrollbars', '--force-color-profile=srgb', '--mute-audio', 'about:blank'];
     // The sandbox needs what root in a container does not have; the page is ours.
     if (process.getuid() === 0) arguments_.unshift('--no-sandbox');
-    const process_ = spawn(program, arguments_, { stdio: ['ignore', 'ignore', 'ignore', 'pipe', 'pipe'] });
+    const process_ = spawn(program, arguments_, { stdio: ['ignore', 'ignore', 'pipe', 'pipe', 'pipe'] });
     const browser = new Browser(process_);
     browser.version = (await browser.call('Browser.getVersion')).product;
     return browser;
@@ -19,6 +19,8 @@ export class Browser {
 
   constructor(process_) {
     this.process = process_;
+    // Chromium's children outlive it briefly, and may write to the profile. They inherit this pipe, so it ends with the last one.
+    this.allEnded = once(process_.stderr.resume(), 'close');
     [, , , this.out, this.in] = process_.stdio;
     this.calls = new Map();
     this.tabs = new Map();
@@ -71,6 +73,7 @@ export class Browser {
     const ended = this.process.exitCode === null && once(this.process, 'exit');
     this.process.kill('SIGKILL');
     await ended;
+    await this.allEnded;
   }
 }
 

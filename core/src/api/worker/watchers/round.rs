@@ -67,13 +67,6 @@ struct Recipient<'r> {
     offer: &'r Offer<'r>,
 }
 
-/// The events of an offer that a watcher has not taken.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Remainder {
-    Nothing,
-    FromRevision(i64),
-}
-
 impl Round<'_> {
     pub(super) fn send<'e>(mut self, deliveries: impl Iterator<Item = Delivery<'e>>) {
         let offers: Vec<_> = deliveries.map(Offer::new).collect();
@@ -115,9 +108,8 @@ impl Round<'_> {
     fn send_to_stream(&mut self, recipients: &[Recipient<'_>]) {
         let supply = self.now.memory.supply();
         let Some(stream) = recipients.first().map(|it| it.stream) else { return };
-        let is_blocked = self.refresh_overflow(stream);
-        let has_space = !is_blocked && self.outbox_has_space(stream, supply);
-        let mut space = if has_space { self.grant_space(recipients, supply) } else { 0 };
+        let takes_events = self.check_takes_events(stream, supply);
+        let mut space = if takes_events { self.grant_space(recipients, supply) } else { 0 };
         // The events that are encoded for this stream take their memory from `now.memory`.
         let memory = if self.uses_reserve(supply) { self.reserve } else { self.now.memory };
         let now = ResponseInputs { memory, ..self.now };
@@ -161,29 +153,24 @@ impl Round<'_> {
         left > 0 && self.reserve.can_grow(SMALL_MESSAGE_BYTES - left)
     }
 
-    /// Updates [`Stream::has_overflowed`]. Returns `true` if the stream is blocked, because the
-    /// events of this round would overtake a watcher that lags since an overflow.
-    fn refresh_overflow(&mut self, id: StreamId) -> bool {
+    /// Updates [`Stream::has_overflowed`]. Returns `false` if the outbox is full, or if the events
+    /// of this round would overtake a watcher that lags since an overflow.
+    fn check_takes_events(&mut self, id: StreamId, supply: Supply) -> bool {
         let Some(stream) = self.streams.get_mut(&id) else { return false };
-        if !stream.has_overflowed {
-            return false;
+        if stream.has_overflowed {
+            // The watchers that took part in a pass have already advanced beyond `until`, so they
+            // do not count as lagging here.
+            let until = match self.origin {
+                Origin::Live => self.now.newest,
+                Origin::Pass { until } => until,
+            };
+            if self.hub.lags_within(id, stream.outbox.revision()..=until) {
+                return false;
+            }
+            let has_reached_newest = until >= self.now.newest;
+            stream.has_overflowed = !has_reached_newest;
         }
-        // The watchers that took part in a pass have already advanced beyond `until`, so they do
-        // not count as lagging here.
-        let until = match self.origin {
-            Origin::Live => self.now.newest,
-            Origin::Pass { until } => until,
-        };
-        let is_blocked = self.hub.lags_within(id, stream.outbox.revision()..=until);
-        let has_reached_newest = until >= self.now.newest;
-        if !is_blocked && has_reached_newest {
-            stream.has_overflowed = false;
-        }
-        is_blocked
-    }
-
-    fn outbox_has_space(&self, id: StreamId, supply: Supply) -> bool {
-        self.streams.get(&id).is_some_and(|stream| stream.outbox.has_space(supply))
+        stream.outbox.has_space(supply)
     }
 
     /// Sends each revision in its own response to these watchers of one stream, in the order of the
@@ -242,7 +229,7 @@ impl Round<'_> {
 
     /// Calls [`Self::record_taken`], and marks the stream as overflowed if the watcher now lags.
     fn record_taken_separately(&mut self, recipient: &Recipient<'_>, count: usize) {
-        let lags = self.record_taken(recipient, count) != Remainder::Nothing;
+        let lags = self.record_taken(recipient, count).is_some();
         if lags && let Some(stream) = self.streams.get_mut(&recipient.stream) {
             stream.has_overflowed = true;
         }
@@ -259,8 +246,8 @@ impl Round<'_> {
         let count = offer.deduct_fitting(space);
         // With these events, the watcher has everything up to the revision `reached`.
         let reached = match self.record_taken(recipient, count) {
-            Remainder::FromRevision(next) => next - 1,
-            Remainder::Nothing => offer.delivery.revision,
+            Some(first_missing) => first_missing - 1,
+            None => offer.delivery.revision,
         };
         if count == 0 {
             return;
@@ -276,11 +263,12 @@ impl Round<'_> {
         }
     }
 
-    /// Records that the watcher has taken `count` events. If others remain, it is made to lag.
-    fn record_taken(&mut self, recipient: &Recipient<'_>, count: usize) -> Remainder {
+    /// Records that the watcher has taken `count` events. If others remain, it is made to lag,
+    /// and the revision of the first remaining event is returned.
+    fn record_taken(&mut self, recipient: &Recipient<'_>, count: usize) -> Option<i64> {
         recipient.offer.add_taken(count);
-        let Some(next) = recipient.offer.revision_at(count) else { return Remainder::Nothing };
+        let next = recipient.offer.revision_at(count)?;
         self.hub.make_lag(recipient.id, next);
-        Remainder::FromRevision(next)
+        Some(next)
     }
 }

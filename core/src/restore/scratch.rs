@@ -117,7 +117,8 @@ fn remove_abandoned(parent: &Path, prefix: &str) -> Result<(), Fault> {
         if !has_files {
             continue;
         }
-        // The directory is abandoned if nobody holds its lock. The lock is kept during the removal.
+        // The directory is abandoned if no process holds its lock. The lock is kept during the
+        // removal.
         let Ok(handle) = File::open(&path) else { continue };
         if handle.try_lock().is_ok() {
             remove_if_exists(&path)?;

@@ -74,7 +74,7 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
     let part = path.with_extension("part");
-    // A crash may have left this file. It is created anew, because `mode` applies only then.
+    // A crash may have left this file. It is created again, because `mode` applies only then.
     match fs::remove_file(&part) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -51,7 +51,8 @@ impl Validation {
     /// The errors in the settings alone. Errors that depend on the contents of the data directory
     /// are left out, because the data may not be in place yet.
     pub(crate) fn errors_of_settings(&self) -> impl Iterator<Item = &Finding> {
-        // The cluster state is blamed if the data directory is empty and there is nobody to join.
+        // The cluster state is blamed if the data directory is empty and there is no member to
+        // join.
         const DEPEND_ON_DATA: [&str; 2] = [DATA_DIR, "METASTORE_INITIAL_CLUSTER_STATE"];
         self.errors
             .iter()

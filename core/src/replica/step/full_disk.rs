@@ -71,7 +71,7 @@ impl Replica {
         }
     }
 
-    /// On the leader: determines the spare members anew.
+    /// On the leader: recomputes the spare members.
     fn update_survey(&mut self, raft_status: &RaftStatus, followers: &[Follower]) {
         let id = self.config.member;
         let matched = self.driver.last_index();

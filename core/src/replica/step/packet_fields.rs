@@ -47,7 +47,7 @@ pub(super) struct FollowerFields {
     pub proposals: Vec<Forwarded>,
     /// The follower's newest forwarded proposal, if it asks whether all of them arrived.
     pub forwarded_until: Option<Sequence>,
-    /// Changes with each start of the follower, which then numbers its proposals anew.
+    /// Changes with each start of the follower, which then restarts the numbering of its proposals.
     pub boot_id: u64,
     /// The number of the follower's ReadIndex request.
     pub read_index_request: Option<u64>,

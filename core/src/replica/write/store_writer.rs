@@ -61,7 +61,7 @@ pub(crate) struct StoreWriter {
     /// The store's revision after each log entry. The sidecar needs these revisions when it uploads
     /// the log to the object store for backups.
     entry_revisions: EntryRevisions,
-    /// Whether new entries are added to `entry_revisions`. It is set anew for each apply job.
+    /// Whether new entries are added to `entry_revisions`. It is set again for each apply job.
     pub(crate) is_log_backed_up: bool,
 }
 

@@ -100,7 +100,7 @@ impl Fetch<'_> {
         let Self { archive, identities, retry, writes_lock, state, progress } = *self;
         let since_ms = match &observer {
             Some(observer) => observer.since_ms(),
-            // Nobody reads the history, so the restore starts from the newest usable backup.
+            // The history is not needed, so the restore starts from the newest usable backup.
             None => Restore::SHORTEST_LOG,
         };
         let mut target = NewStore::new(state, progress, observer);

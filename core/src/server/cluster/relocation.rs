@@ -175,7 +175,7 @@ pub(crate) async fn confirm_place(context: Arc<Context>, latest_call: LatestCall
     };
     let mut removal_checks = JoinSet::new();
     while !wait_for_confirming_call(&latest_call, &own_urls(), &unconfigured_urls(&context)).await {
-        // Nobody calls a member that was removed, so this member asks whether it was removed. The
+        // No peer calls a member that was removed, so this member asks whether it was removed. The
         // new checks replace any that are left from the previous round.
         removal_checks.shutdown().await;
         for url in unconfigured_urls(&context) {

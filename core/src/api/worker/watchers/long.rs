@@ -267,7 +267,7 @@ impl Fragments {
             if is_part {
                 return Ok((response, Some(self)));
             }
-            // Sending fails only if nobody waits for the signal any longer.
+            // Sending fails only if the receiver has been dropped.
             let _unheard = self.completed.send(());
             return Ok((response, None));
         }

@@ -9,7 +9,7 @@
 #
 # Core alone serves port 2379 and keeps its data in a volume:
 #
-#   docker run -p 2379:2379 -v metastore:/var/lib/metastore metastore-core:0.3.0
+#   docker run -p 2379:2379 -v metastore:/var/lib/metastore metastore-core:0.4.0
 #
 # Both programs run without a shell, as user 65532, on a read-only root. They write only to the data volume
 # and to the directory of the admin socket.
@@ -80,7 +80,7 @@ RUN --mount=type=cache,id=metastore-rocksdb,target=/cache/rocksdb \
 
 FROM ${BASE_IMAGE} AS runtime
 ARG BASE_IMAGE
-ARG VERSION=0.3.0
+ARG VERSION=0.4.0
 ARG REVISION=unknown
 ARG CREATED=1970-01-01T00:00:00Z
 LABEL org.opencontainers.image.vendor="metastore" \

@@ -2,8 +2,8 @@ apiVersion: v2
 name: metastore
 description: A durable store that speaks etcd's v3 API, with its operator in the pod.
 type: application
-version: 0.3.0
-appVersion: 0.3.0
+version: 0.4.0
+appVersion: 0.4.0
 kubeVersion: ">=1.28.0-0"
 keywords: [etcd, key-value, metastore, database]
 annotations:

@@ -40,7 +40,7 @@ BACKUP = "operations/backup.md"
 
 # The pages' placeholders.
 MEMBERS = "a=http://host-a:2380,b=http://host-b:2380,c=http://host-c:2380"
-IMAGE = "metastore-core:0.3.0-etcd"
+IMAGE = "metastore-core:0.4.0-etcd"
 
 
 @dataclass(frozen=True)

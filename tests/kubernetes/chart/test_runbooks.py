@@ -17,6 +17,7 @@ def blocks(page: str, word: str) -> list[str]:
 
 
 BLOCKS = [*blocks("operations/restore.md", "kubectl"), *blocks("operations/recovery.md", "kubectl")]
+BLOCKS += blocks("operations/copies.md", "kubectl")
 BLOCKS += blocks("deploy/sites.md", "delete pvc") + blocks("operations/undo.md", "kubectl")
 BLOCKS += blocks("deploy/bitnami.md", "delete pvc") + blocks("deploy/bitnami.md", "rollout status")
 

@@ -17,7 +17,7 @@ from kubernetes.pod.test_single import WRITES_PER_SECOND
 
 pytestmark = pytest.mark.extended
 
-PAGE = ROOT / "docs/operations/upgrade.md"
+PAGE = ROOT / "docs/operations/rollouts.md"
 # For Helm's attempt, and again for its rollback.
 ATOMIC_SECONDS = 90
 

@@ -84,6 +84,11 @@ fn the_first_seeds_of_a_cluster_pass() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_waits_for_a_slow_successor() {
+    passing([replay::SLOW_SUCCESSOR].into_iter(), Plan::SlowDisks, run_cluster);
+}
+
+#[test]
 fn the_first_seeds_of_a_standby_pass() {
     passing(FIRST_SEEDS, Plan::Honest, run_standby);
 }

@@ -31,7 +31,9 @@ const STORE_STUCK_ELECTION_TIMEOUTS: i64 = 3;
 const FLUSH_SYNCS: i64 = 20;
 /// How often a transfer away from a stuck log is restarted after it times out. The same successor
 /// is tried again, because its disk may be slow too, and a second candidate would split the votes.
-const TRANSFER_REPEATS: u32 = 2;
+/// The successor needs up to three syncs before the others see its campaign. These repeats allow
+/// two election timeouts for each.
+const TRANSFER_REPEATS: u32 = 5;
 
 /// The state that the steps of one tick share.
 struct Tick<'t> {

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use metastore_messages::data_dir::Name;
@@ -196,7 +197,7 @@ pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
     if route == Route::EtcdUnit {
         require_store(metastore)?;
     }
-    require_checked_list(list)?;
+    require_checked_list(list, Path::new(CHECKED_MEMBERS))?;
     require_final_snapshot(route, file, metastore)?;
 
     let etcd = host.service(Server::Etcd)?;
@@ -220,10 +221,12 @@ fn move_into(directory: &Path, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fails if [`check_restore`] has saved a list other than `list`.
-fn require_checked_list(list: &str) -> Result<()> {
-    // If no list was saved, `list` takes its place.
-    let checked = fs::read_to_string(CHECKED_MEMBERS).unwrap_or_else(|_missing| list.to_owned());
+/// Fails if [`check_restore`] has saved a list other than `list` in the file `saved`.
+fn require_checked_list(list: &str, saved: &Path) -> Result<()> {
+    let checked = match fs::read_to_string(saved) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        read => read.on("read", saved)?,
+    };
     if checked.trim_end() != list {
         fail!("the list differs from the one that was checked: {}", checked.trim_end());
     }
@@ -271,4 +274,23 @@ pub(crate) fn set_aside(directory: &Path, kept: Option<&OsStr>) -> Result<()> {
         name != "lost+found" && !name.to_string_lossy().starts_with("left.") && Some(name) != kept
     };
     files::set_aside(directory, is_moved).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_file_means_that_no_list_was_checked() {
+        let directory = tempfile::tempdir().unwrap();
+        let saved = directory.path().join("members");
+        require_checked_list("a=http://a", &saved).unwrap();
+
+        fs::write(&saved, "a=http://a\n").unwrap();
+        require_checked_list("a=http://a", &saved).unwrap();
+        require_checked_list("b=http://b", &saved).unwrap_err();
+
+        fs::write(&saved, b"\xff").unwrap();
+        require_checked_list("a=http://a", &saved).unwrap_err();
+    }
 }

@@ -41,8 +41,7 @@ pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -
         ));
     }
     let pause = parsed_pause.unwrap_or(DEFAULT_PAUSE);
-    // If this argument is missing or invalid, the hook does not wait for the quorum.
-    let wait_seconds = quorum_seconds.and_then(|it| it.to_str()?.parse().ok()).unwrap_or(0);
+    let wait_seconds = quorum_seconds.map_or(0, quorum_wait_seconds);
     let settings = settings();
     let request = DrainRequest { wait_seconds };
     let drained = settings.as_ref().map(|it| drain(it, request));
@@ -58,6 +57,15 @@ pub(crate) fn execute(seconds: Option<&OsStr>, quorum_seconds: Option<&OsStr>) -
         wait_for_quorum(&settings, request, begun, has_responded);
     }
     ExitCode::SUCCESS
+}
+
+/// Returns 0 for an invalid argument, and says so.
+fn quorum_wait_seconds(argument: &OsStr) -> u64 {
+    let given = argument.to_string_lossy();
+    given.parse().unwrap_or_else(|_invalid| {
+        print_line(&format!("{given} is not a number of seconds: not waiting for the quorum"));
+        0
+    })
 }
 
 /// Polls core until it no longer waits for the quorum, or until the time limit. The wait also ends

@@ -219,6 +219,9 @@ async fn prestop_never_fails() {
     let dir = tempfile::tempdir().unwrap();
     let bench = Bench::alone(dir.path());
     assert_eq!(bench.run(&["prestop", "0"]).await.0, Some(0), "without core");
+    let (code, text, _) = bench.run(&["prestop", "0", "1m"]).await;
+    assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("1m is not a number of seconds"), "{text}");
     let fake = FakeCore::start(dir.path());
     assert_eq!(bench.run(&["prestop", "0"]).await.0, Some(0));
     assert_eq!(fake.received(), [Received::Drain]);

@@ -58,6 +58,9 @@ impl Colour {
 pub fn render(report: &Report, colour: Colour) -> String {
     let mut page = Page { text: String::new(), colour };
     page.head(report);
+    if let Some(warning) = staleness_note(report) {
+        page.paragraph("", Level::Warn, &warning);
+    }
     if let Some(table) = members(report) {
         page.table(&table);
     }
@@ -171,9 +174,6 @@ impl Page {
                 self.paragraph("  ", Level::Plain, &finding.advice);
                 self.paragraph("  Runbook: ", Level::Plain, &finding.runbook);
             }
-        }
-        if let Some(warning) = staleness_note(report) {
-            self.paragraph("", Level::Warn, &warning);
         }
     }
 

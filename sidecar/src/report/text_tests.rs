@@ -17,6 +17,13 @@ fn no_line_is_longer_than_a_terminal() {
 }
 
 #[test]
+fn only_the_output_with_values_gives_their_age() {
+    let report = Sample::healthy().silent(5).report();
+    assert!(render(&report, Colour::Off).contains("values below are 5 s old"));
+    assert!(!render_findings(&report, Colour::Off).contains("values below"));
+}
+
+#[test]
 fn the_first_lines_tell_most() {
     let text = render(&Sample::healthy().report(), Colour::Off);
     let first = "alpha  HEALTHY                                           2023-11-14 22:13:20 UTC";

@@ -489,16 +489,16 @@ core:
   # -- How long members wait for a heartbeat before they elect a leader; at least five heartbeats. (METASTORE_ELECTION_TIMEOUT; `1000ms`)
   # @schema milliseconds 5ms..50s
   electionTimeout: ""
-  # -- Which pods are preferred as the leader, as `POD=NUMBER` pairs separated by commas, such as `metastore-0=10,metastore-1=10`. A higher number is preferred, and other pods have 0. Set it only when no pod runs 0.3.0 or older. Takes effect without a restart. (METASTORE_LEADER_PRIORITY; `0`)
+  # -- Which pods are preferred as the leader, as `POD=NUMBER` pairs separated by commas, such as `metastore-0=10,metastore-1=10`. A higher number is preferred, and other pods have 0. Takes effect without a restart. (METASTORE_LEADER_PRIORITY; `0`)
   # @schema priorities
   leaderPriority: ""
-  # -- Whether a leader transfers the leadership to a pod with a higher priority, or to a far faster one. Set it only when no pod runs 0.3.0 or older. Takes effect without a restart. (METASTORE_AUTO_MOVE_LEADER; `true`)
+  # -- Whether a leader transfers the leadership to a pod with a higher priority, or to a far faster one. Takes effect without a restart. (METASTORE_AUTO_MOVE_LEADER; `true`)
   # @schema switch
   autoMoveLeader: ""
   # -- Raft log entries that are kept after they were applied. (METASTORE_SNAPSHOT_CATCHUP_ENTRIES; `5000`)
   # @schema count
   snapshotCatchupEntries: ""
-  # -- Whether large entries are compressed in the raft log. `auto` means `none` in a cluster that was created by 0.1.0 build 3 or earlier, and otherwise `lz4`. Upgrade with `none` before you roll back to such a release. (METASTORE_RAFT_LOG_COMPRESSION; `auto`)
+  # -- Whether large entries are compressed in the raft log. `auto` means `lz4`, unless the cluster was created with storage format 2 or earlier. (METASTORE_RAFT_LOG_COMPRESSION; `auto`)
   # @schema {"enum": ["", "auto", "lz4", "none"]}
   raftLogCompression: ""
   # -- How often each member verifies its files, and the leader runs a consistency check of all members. (METASTORE_CORRUPT_CHECK_TIME; `24h`)
@@ -933,7 +933,7 @@ updateStrategy:
 rollout:
   # -- Whether a controller in a Deployment replaces outdated pods that are broken, so that a corrected template reaches them. It requires `rbac.create`, more than one member, and `updateStrategy.type: RollingUpdate`.
   enabled: true
-  # -- Which controller replaces outdated pods that are ready. With `kubernetes`, the StatefulSet controller does, starting from the highest ordinal. With `strict`, the rollout controller does, and replaces the leader last. `strict` sets the update strategy `OnDelete`, with which `kubectl rollout status statefulset` fails. `auto` means `kubernetes`, but `strict` in three cases: persistence is disabled; `rollout.waitSeconds` is 0; or a member is down during an upgrade, and the running pods do not wait for the quorum, like those of earlier charts.
+  # -- Which controller replaces outdated pods that are ready. With `kubernetes`, the StatefulSet controller does, starting from the highest ordinal. With `strict`, the rollout controller does, and replaces the leader last. `strict` sets the update strategy `OnDelete`, with which `kubectl rollout status statefulset` fails. `auto` means `kubernetes`, but `strict` in three cases: persistence is disabled; `rollout.waitSeconds` is 0; or a member is down during an upgrade, and the running pods do not wait for the quorum.
   # @schema {"enum": ["auto", "kubernetes", "strict"]}
   order: auto
   # -- When a rollout deletes an outdated pod, the pod keeps voting until the other members form a quorum without it, for at most this many seconds. With 0, it does not wait. The time is added to the pod's grace period. The wait requires `rbac.create`.

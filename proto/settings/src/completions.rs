@@ -14,7 +14,7 @@ pub fn completions(shell: Shell, command: Command, program: &str) -> String {
         help::flags().map(|flag| {
             let arg = Arg::new(flag.name).long(flag.name).help(flag.summary);
             match flag.kind {
-                Kind::Bool => arg.action(ArgAction::SetTrue),
+                kind if kind.is_switch() => arg.action(ArgAction::SetTrue),
                 Kind::Path => arg.value_hint(ValueHint::AnyPath),
                 Kind::Choice(names) => arg.value_parser(PossibleValuesParser::new(names)),
                 _ => arg.value_hint(ValueHint::Other),

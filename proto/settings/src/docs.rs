@@ -190,7 +190,7 @@ The error shows both paths:
 |---|---|---|
 | an empty directory, through `ETCD_` variables, a YAML file or etcd's defaults | `./data` or `METASTORE_DEFAULT_DATA_DIR` | Set the data directory explicitly, or move the store |
 | an empty `./data` | `NAME.etcd` | The same |
-| a path that an earlier release read literally, with its comment, `~` or `$` | a directory such as `/srv/store  # on the SSD` or `./~/store` | Move the store, or write its path in single quotes |
+| a path that is written with a comment, `~` or `$` | the directory with that literal name, such as `/srv/store  # on the SSD` or `./~/store` | Move the store, or write its path in single quotes |
 
 Core's first log line shows the absolute data directory, the member's name, the settings file and the revision. If opening the
 data takes longer than 2 s, that line omits the revision, and a later line, `the data is open`, shows all four.

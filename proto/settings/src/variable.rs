@@ -74,10 +74,17 @@ pub enum Kind {
     /// A whole number. The text names what is counted, such as `revisions`.
     Count(&'static str),
     Bool,
+    /// A boolean, where `true` means 1, or a higher number.
+    BoolOrCount,
     Choice(&'static [&'static str]),
 }
 
 impl Kind {
+    /// Whether the value may be `true`, so that a flag needs no value.
+    pub(crate) fn is_switch(self) -> bool {
+        matches!(self, Self::Bool | Self::BoolOrCount)
+    }
+
     /// How a value is written, in a few words.
     pub(crate) fn words(self) -> String {
         match self {
@@ -102,6 +109,7 @@ impl Kind {
             Self::Seconds => "duration, or seconds".to_owned(),
             Self::Count(what) => format!("number of {what}"),
             Self::Bool => "true or false".to_owned(),
+            Self::BoolOrCount => "true, false or a number".to_owned(),
             Self::Choice(names) => names.join(", "),
         }
     }

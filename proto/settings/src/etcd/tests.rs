@@ -46,7 +46,7 @@ fn errors(line: &str, content: &str) -> Vec<String> {
 fn each_flag_is_read_or_has_a_reason() {
     for flag in Flag::all() {
         assert!(flag.variable().is_some() != fate(&flag.with_prefix("")).is_some(), "{flag:?}");
-        let is_bool = flag.variable().map(|row| row.kind == crate::Kind::Bool);
+        let is_bool = flag.variable().map(|row| row.kind.is_switch());
         assert!(is_bool.is_none_or(|it| it == flag.is_switch), "{flag:?}");
     }
 }

@@ -282,8 +282,8 @@ fn scalar_as_flag_text(flag: Flag, kind: Kind, text: &str) -> String {
     let number = expanded.as_deref().unwrap_or(text);
     match kind {
         // etcd reads YAML 1.1, in which these letters are booleans.
-        Kind::Bool if text.eq_ignore_ascii_case("y") => "true".to_owned(),
-        Kind::Bool if text.eq_ignore_ascii_case("n") => "false".to_owned(),
+        _ if kind.is_switch() && text.eq_ignore_ascii_case("y") => "true".to_owned(),
+        _ if kind.is_switch() && text.eq_ignore_ascii_case("n") => "false".to_owned(),
         // etcd reads a duration without a unit in this file as nanoseconds.
         Kind::Duration if parse::is_whole_number(number.trim_start_matches('-')) => {
             format!("{number}ns")

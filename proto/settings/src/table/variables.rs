@@ -167,7 +167,7 @@ variables! {
     discovery_srv_name "METASTORE_DISCOVERY_SRV_NAME" Core Text = ""
     "A suffix for the SRV records, which allows several clusters in one domain: `a` means `_etcd-server-a._tcp`."
 
-    force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core Bool = "false"
+    force_new_cluster "METASTORE_FORCE_NEW_CLUSTER" Core BoolOrCount = "false"
     "Makes this member the only member of its cluster, keeping its data, after a majority is permanently lost. Read \
     docs/operations/recovery.md#when-a-majority-is-lost first. Core records the value in the data directory and acts \
     on it only once, so that a forgotten setting cannot remove members later. `true` counts as 1. To recover the same \
@@ -528,7 +528,7 @@ variables! {
     nothing and logs a warning. To turn encryption off in that case, set it to `none`."
 
     backup_identity_file "METASTORE_BACKUP_IDENTITY_FILE" Core Path = ""
-    "A file of `age` private keys. Only a restore, `export`, `inspect` and `verify` read it."
+    "A file of `age` private keys. Only a restore, `export`, `inspect`, `undo` and `verify` read it."
 
     // The sidecar: its port, compaction and probes.
     sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"

@@ -1,5 +1,5 @@
-//! The responses of all probes in each situation. `docs/operations/monitoring.md` has the table,
-//! and each row is a test.
+//! The responses of all probes in each situation. `responses.md` has the table, and each row is a
+//! test.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

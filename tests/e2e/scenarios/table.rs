@@ -11,7 +11,14 @@ const LIMIT: Duration = Duration::from_secs(40);
 /// The time for which the probes must stay so.
 const SPAN: Duration = Duration::from_millis(1_500);
 
+const TABLE: &str = include_str!("responses.md");
 const PATHS: [&str; 4] = ["/startup", "/liveness", "/readiness", "/health"];
+
+/// The rows of a page's table of responses, without its head.
+fn rows(page: &str) -> impl Iterator<Item = &str> {
+    let table = page.lines().skip_while(|line| !line.starts_with("| scenario |"));
+    table.skip(2).take_while(|line| line.starts_with('|'))
+}
 
 /// The status and a part of the body for each path.
 #[derive(Debug)]
@@ -21,11 +28,8 @@ struct Row {
 
 impl Row {
     fn find(scenario: &str) -> Self {
-        let path = checkout::path("docs/operations/monitoring.md");
-        let page = std::fs::read_to_string(path).unwrap();
-        let line = page.lines().find(|line| line.starts_with(&format!("| {scenario} |")));
-        let line =
-            line.unwrap_or_else(|| panic!("docs/operations/monitoring.md has no row {scenario:?}"));
+        let line = rows(TABLE).find(|line| line.starts_with(&format!("| {scenario} |")));
+        let line = line.unwrap_or_else(|| panic!("responses.md has no row {scenario:?}"));
         let cells = line.trim_matches('|').split('|').skip(1).map(str::trim);
         let expected = cells.map(|cell| {
             let (status, reason) = cell.split_once(' ').unwrap_or((cell, ""));
@@ -73,11 +77,18 @@ pub(crate) async fn reached(scenario: &str, sidecar: &Sidecar) {
 
 #[test]
 fn every_row_has_a_test() {
-    let page = std::fs::read_to_string(checkout::path("docs/operations/monitoring.md")).unwrap();
     let tests = [include_str!("real.rs"), include_str!("fake_core.rs")].concat();
-    let rows = page.lines().filter(|line| line.starts_with("| ") && !line.contains("`/startup`"));
-    for row in rows {
+    for row in rows(TABLE) {
         let scenario = row.split('|').nth(1).unwrap().trim();
         assert!(tests.contains(&format!("(\"{scenario}\"")), "no test drives {scenario:?}");
+    }
+}
+
+#[test]
+fn the_manual_shows_only_tested_rows() {
+    let page = std::fs::read_to_string(checkout::path("docs/operations/probes.md")).unwrap();
+    assert!(rows(&page).next().is_some(), "the page has no table of responses");
+    for row in rows(&page) {
+        assert!(rows(TABLE).any(|tested| tested == row), "responses.md lacks {row}");
     }
 }

@@ -1,4 +1,4 @@
-"""The pod has the probes, the order and the volumes that docs/operations/monitoring.md describes."""
+"""The pod has the probes, the order and the volumes that docs/operations/probes.md describes."""
 
 import re
 

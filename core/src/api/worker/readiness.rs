@@ -1,5 +1,5 @@
 //! Tracks whether this member can serve clients: whether its own linearizable reads complete
-//! (`read_probe.rs`), and whether it accepts connections. `docs/operations/monitoring.md` describes
+//! (`read_probe.rs`), and whether it accepts connections. `docs/operations/probes.md` describes
 //! the consequences.
 //!
 //! It also records what is known about the cluster during a stall: whether the leader is

@@ -306,6 +306,15 @@ fn code_and_chart_name_pages_and_headings_that_exist() {
 }
 
 #[test]
+fn the_pages_and_headings_that_released_programs_name_exist() {
+    let lists = files_ending_in("tests/released/interfaces", "links.txt");
+    assert!(!lists.is_empty(), "no release has a links.txt");
+    let findings: Vec<_> =
+        lists.iter().flat_map(|(path, text)| broken_mentions(path, text, read)).collect();
+    assert_none(&findings);
+}
+
+#[test]
 fn comments_name_files_that_exist() {
     let all = sources();
     let findings = all.iter().filter(|(path, _)| path.ends_with(".rs")).flat_map(|(path, text)| {

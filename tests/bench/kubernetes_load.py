@@ -7,6 +7,8 @@ import report
 import servers
 from servers import bulk_fill, fresh, in_turns, say
 
+Runs = dict[str, list[dict[str, Any]]]
+
 # Updates have from 2 kB to this; the objects begin with the mean.
 VALUE_BYTES_MAX = 10_000
 VALUE_BYTES_MEAN = 6_000
@@ -32,7 +34,8 @@ class Size(Protocol):
     def timed(self, seconds: float) -> str: ...
 
 
-def measure_kubernetes(size: Size, programs: dict[str, Path], directory: Path) -> None:
+def measure(size: Size, programs: dict[str, Path], directory: Path) -> tuple[Runs, Runs, int]:
+    """The runs at full speed, those at the slowest server's rate, and that rate."""
     say("a workload like Kubernetes'")
     work = f"kubernetes --keys {size.objects} --value-bytes {VALUE_BYTES_MAX} --connections 4 --in-flight 50"
     with servers.place(directory / "kubernetes") as place:
@@ -46,13 +49,18 @@ def measure_kubernetes(size: Size, programs: dict[str, Path], directory: Path) -
         paced = in_turns(size.rounds, both, f"{work} --rate {rate}")
         for server in both:
             server.stop()
+    return runs, paced, rate
+
+
+def measure_kubernetes(size: Size, programs: dict[str, Path], directory: Path) -> None:
+    runs, paced, rate = measure(size, programs, directory)
     print(f"\nA workload like Kubernetes', on {size.objects:,} objects:")
     table(runs)
     print(f"\nThe same with at most {rate:,} updates a second:")
     table(paced)
 
 
-def table(runs: dict[str, list[dict[str, Any]]]) -> None:
+def table(runs: Runs) -> None:
     report.head("figure", *runs, "ratio")
     for label, part, figure, divisor in FIGURES:
         values = [report.median([run[part] if part else run for run in own], figure) / divisor for own in runs.values()]

@@ -1,4 +1,4 @@
-"""Plots of latency against rate and against time, as SVG.
+"""Plots of latency against rate and against time, and bars of ratios, as SVG.
 
 They have no background and only middle tones, so they read on light and dark pages. A media query
 would follow the system's theme, which need not be the page's.
@@ -92,8 +92,33 @@ def latency_over_time(title: str, curves: dict[str, list[tuple[float, float]]]) 
     return document(title, parts)
 
 
-def document(title: str, parts: list[str]) -> str:
+def advantages(title: str, bars: dict[str, float]) -> str:
+    """How many times better metastore is, on a logarithmic axis. Where etcd is better, the bar points to the left."""
+    # The labels are left of `left`, and the longest bars leave room for their figures.
+    left, right, row_height = 365, WIDTH - 45, 24
+    powers = [math.log2(ratio) for ratio in bars.values()]
+    lowest, highest = min(-1, *powers), max(1, *powers)
+
+    def x(power: float) -> int:
+        return round(left + (right - left) * (power - lowest) / (highest - lowest))
+
+    parts = [text(x(0) - 8, TOP - 14, "etcd is better", "end", OTHER)]
+    parts.append(text(x(0) + 8, TOP - 14, "metastore is better", "start", OURS))
+    for row, (label, power) in enumerate(zip(bars, powers, strict=True)):
+        y = TOP + row_height * row + row_height // 2
+        colour, anchor, gap = (OURS, "start", 6) if power >= 0 else (OTHER, "end", -6)
+        factor = 2 ** abs(power)
+        parts.append(text(8, y + 5, label, "start"))
+        parts.append(line([(x(0), y), (x(power), y)], colour, 'stroke-width="15"'))
+        parts.append(text(x(power) + gap, y + 5, f"{factor:.{1 if factor < 10 else 0}f}×", anchor, colour))
+    bottom = TOP + row_height * len(bars)
+    parts.append(line([(x(0), TOP - 28), (x(0), bottom)], GREY, ""))
+    parts.append(text(WIDTH - 8, bottom + 20, "logarithmic scale", "end"))
+    return document(title, parts, bottom + 30)
+
+
+def document(title: str, parts: list[str], height: int = HEIGHT) -> str:
     parts = [f"<title>{escape(title)}</title>", text(WIDTH // 2, 20, title), *parts]
-    size = f'width="{WIDTH}" height="{HEIGHT}" viewBox="0 0 {WIDTH} {HEIGHT}"'
+    size = f'width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img" font-family="sans-serif" font-size="14">'
     return "\n".join([head, *parts, "</svg>", ""])

@@ -89,9 +89,7 @@ def measure_standby(size: Size, programs: dict[str, Path], directory: Path) -> N
         say(f"standby: writing {size.standby_keys:,} keys to etcd")
         source = Server("etcd", place, programs["etcd"])
         source.load(bulk_fill(size.standby_keys, VALUE_BYTES))
-        say("standby: puts without a standby")
-        servers.settle(5.0)
-        alone = source.load(paced(size, "paced", WARMUP_S, size.paced_s))
+        alone = without_standby(size, source)
         standby = Standby(place, source)
         measure_copies(size, standby, mirror(size, source, place))
         following = follow(size, standby)
@@ -168,6 +166,12 @@ def paced(size: Size, operation: str, warmup_s: float, seconds: float) -> str:
         f"--keys {size.standby_keys} --value-bytes {VALUE_BYTES} "
         f"--warmup {warmup_s} --seconds {seconds} --deadline {warmup_s + seconds + 30}"
     )
+
+
+def without_standby(size: Size, source: Server) -> Run:
+    say("standby: puts without a standby")
+    servers.settle(5.0)
+    return source.load(paced(size, "paced", WARMUP_S, size.paced_s))
 
 
 def follow(size: Size, standby: Standby) -> Run:

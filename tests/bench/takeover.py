@@ -1,4 +1,4 @@
-"""A standby that forwards writes to etcd: the time of a forwarded put, and how long a take-over holds writes."""
+"""A standby that forwards writes to etcd: the time of a forwarded put, and how long a take-over pauses writes."""
 
 import base64
 import contextlib

@@ -35,6 +35,8 @@ PARTS = ("list", "load", "gets", "jobs")
 PODS_OF_NODE = 10
 HOT_KEYS = "--prefix hot/ --keys 100 --value-bytes 10000"
 LIMIT_S = 280
+FIRST_LIST = "from the start to the end of a list of all Pods, s"
+LIST_UNDER_LOAD = "that list under load, s"
 
 
 class Plan:
@@ -93,7 +95,7 @@ def measure_list(member: Member) -> Figures:
         first, second = (member.load("large-list")["seconds"] for _ in range(2))
     return {
         "start, s": member.start_s,
-        "from the start to the end of a list of all Pods, s": member.start_s + first,
+        FIRST_LIST: member.start_s + first,
         "the second list, s": second,
     }
 
@@ -111,7 +113,7 @@ def measure_load(member: Member) -> Figures:
     with member.started_cold():
         catch_up = member.load(f"large-catch-up --revision {revision + 1} --events {updates}")
     return {
-        "that list under load, s": nodes.list_seconds(run["lists"], pods),
+        LIST_UNDER_LOAD: nodes.list_seconds(run["lists"], pods),
         "p99 of writes in the first window, ms": ms(run["windows"][0]),
         "p99 of writes before the list, ms": ms(run["before_list"]),
         "p99 of writes during the list, ms": ms(run["during_list"]),
@@ -215,7 +217,7 @@ def measure_server(name: str, program: Path, plan: Plan, parts: Sequence[str]) -
 
 
 def measure_on_volume(request: Report) -> None:
-    """Runs with TMPDIR on the volume."""
+    """Runs with TMPDIR on the volume, and leaves the figures in the local directory."""
     programs = {name: Path(program) for name, program in request["programs"].items()}
     etcdctl = programs["etcd"].with_name("etcdctl") if "etcd" in programs else None
     plan = Plan(request["quick"], Path(request["local"]), etcdctl)
@@ -225,24 +227,36 @@ def measure_on_volume(request: Report) -> None:
     print(f"\n{plan.nodes:,} nodes on one member and a network volume; a window is {plan.window_s:g} s:")
     if page_cache.is_reclaimed_when_idle():
         print("This host evicts idle pages, so core's cached pages were kept mapped where its files fit the limit.")
+    (plan.local / "volume.json").write_text(json.dumps(columns))
+
+
+def measure_volume(programs: dict[str, Path], directory: Path, quick: bool, chosen: tuple[str, ...]) -> None:
+    names = os.environ.get("SERVERS", ",".join(programs)).split(",")
+    parts = [part for part in PARTS if part.startswith(chosen)]
+    if not set(names) <= set(programs) or not parts:
+        raise Failed(f"SERVERS must be of {','.join(programs)}, and WORK of {','.join(PARTS)}")
+    columns = measure(programs, directory, quick, parts, names)
     report.head("figure", *columns)
     for label in dict.fromkeys(label for column in reversed(columns.values()) for label in column):
         report.row(label, *(report.number(column.get(label, math.nan)) for column in columns.values()))
 
 
-def measure_volume(programs: dict[str, Path], directory: Path, quick: bool, chosen: tuple[str, ...]) -> None:
-    """Runs this file as a program, because the volume exists only in the mount namespace of its command."""
+def measure(
+    programs: dict[str, Path], directory: Path, quick: bool, parts: Sequence[str], names: Sequence[str] = ()
+) -> dict[str, Figures]:
+    """The figures of each server and memory limit. Without `names`, all programs are measured.
+
+    Runs this file as a program, because the volume exists only in the mount namespace of its command.
+    """
     if not memory_limit.own_group():
         raise Failed("the section volume requires root and cgroup v1, to limit the page cache")
     request = {
         "programs": {name: str(program) for name, program in programs.items()},
-        "names": os.environ.get("SERVERS", ",".join(programs)).split(","),
-        "parts": [part for part in PARTS if part.startswith(chosen)],
+        "names": names or list(programs),
+        "parts": parts,
         "quick": quick,
         "local": str(directory),
     }
-    if not set(request["names"]) <= set(programs) or not request["parts"]:
-        raise Failed(f"SERVERS must be of {','.join(programs)}, and WORK of {','.join(PARTS)}")
     command = [Path(__file__).with_name("emulated-volume") / "run", sys.executable, "-B", __file__, json.dumps(request)]
     process = subprocess.Popen(command, start_new_session=True)
     try:
@@ -253,6 +267,7 @@ def measure_volume(programs: dict[str, Path], directory: Path, quick: bool, chos
             # The volume ignores this signal, so the servers can stop before the script removes it.
             os.killpg(process.pid, signal.SIGINT)
             process.wait()
+    return json.loads((directory / "volume.json").read_text())
 
 
 if __name__ == "__main__":

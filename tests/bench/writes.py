@@ -78,7 +78,7 @@ def measure_slow_disk(size, programs, directory, chosen, mb_per_s):
 
 def filled(servers, puts):
     for server in servers:
-        # 500 values of 100 kB are about as much as one client may have in flight (docs/operations/limits.md).
+        # 500 values of 100 kB are about as much as one client may have in flight (docs/reference/limits.md).
         work = fill(puts.keys, more=f"--value-bytes {puts.value_bytes} --in-flight 100")
         server.load(work if puts.operation == "put" else work.replace("fill", puts.operation, 1))
         begin_anew(server)

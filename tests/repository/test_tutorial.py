@@ -115,9 +115,10 @@ class Terminal:
         return True
 
     def screen(self) -> str:
-        """The unread output, without the progress bars that were erased and the shell's notices about jobs."""
+        """The unread output, without colours, erased progress bars, and the shell's notices about jobs."""
         text = self.unread.decode(errors="replace").replace("\r\n", "\n")
         text = re.sub(r"^.*\r\x1b\[2K", "", text, flags=re.MULTILINE)
+        text = re.sub(r"\x1b\[[\d;]*m", "", text)
         return re.sub(r"^\[\d+\].*\n", "", text, flags=re.MULTILINE)
 
     def close(self) -> None:

@@ -10,6 +10,13 @@ use crate::raft::HANG_TIMEOUTS;
 
 /// A transfer requires that the others are more than this many times as fast as the leader.
 const SPEEDUP_MIN: i64 = 3;
+/// The syncs that a successor may need before the others see its campaign: two for its last
+/// entries, and one for its vote.
+const SUCCESSOR_SYNCS: i64 = 3;
+/// A few repeats allow for a successor that is slower than measured. They are limited, because no
+/// write is accepted during a transfer.
+const REPEATS_MIN: u32 = 2;
+const REPEATS_MAX: u32 = 5;
 
 /// The state of the leader's log.
 #[derive(Debug, Clone, Copy)]
@@ -102,6 +109,14 @@ impl SlowLeader {
         self.judge_without_probe(log, now_ms, timeout_ms)
     }
 
+    /// How often to restart a transfer that times out, given the measured speed of the others. The
+    /// same successor is tried again, because a second candidate would split the votes.
+    pub(crate) fn transfer_repeats(&self, timeout_ms: i64) -> u32 {
+        let needed_ms = SUCCESSOR_SYNCS * self.others_commit_ms.unwrap_or(0);
+        let repeats = u32::try_from(needed_ms / timeout_ms).unwrap_or(REPEATS_MAX);
+        repeats.clamp(REPEATS_MIN, REPEATS_MAX)
+    }
+
     /// Decides while no probe is pending. If the verdict is to probe, this records the new probe.
     fn judge_without_probe(&mut self, log: LogState, now_ms: i64, timeout_ms: i64) -> Verdict {
         let waited_ms = log.syncing_since_ms.map_or(0, |since_ms| now_ms - since_ms);
@@ -164,6 +179,14 @@ mod tests {
         ] {
             let found = transfer_ms(own_ms, first_ms, later_ms);
             assert_eq!(found, expected, "{own_ms} {first_ms} {later_ms}");
+        }
+    }
+
+    #[test]
+    fn a_successor_gets_more_time_only_if_the_others_are_slow() {
+        for (commit_ms, repeats) in [(5, 2), (900, 2), (1400, 4), (2000, 5), (60_000, 5)] {
+            let leader = SlowLeader { others_commit_ms: Some(commit_ms), ..SlowLeader::default() };
+            assert_eq!(leader.transfer_repeats(1000), repeats, "{commit_ms}");
         }
     }
 }

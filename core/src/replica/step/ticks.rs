@@ -29,11 +29,6 @@ const STORE_STUCK_ELECTION_TIMEOUTS: i64 = 3;
 /// The time for a flush is estimated as this many syncs. A flush takes one sync for each column
 /// family, and a few more.
 const FLUSH_SYNCS: i64 = 20;
-/// How often a transfer away from a stuck log is restarted after it times out. The same successor
-/// is tried again, because its disk may be slow too, and a second candidate would split the votes.
-/// The successor needs up to three syncs before the others see its campaign. These repeats allow
-/// two election timeouts for each.
-const TRANSFER_REPEATS: u32 = 5;
 
 /// The state that the steps of one tick share.
 struct Tick<'t> {
@@ -46,7 +41,10 @@ struct Tick<'t> {
 /// The part of a leader that makes no progress.
 #[derive(Clone, Copy)]
 enum StuckPart {
-    Log,
+    /// The transfer is restarted `repeats` times if it times out.
+    Log {
+        repeats: u32,
+    },
     Store,
 }
 
@@ -132,11 +130,12 @@ impl Replica {
             Verdict::Transfer => true,
             Verdict::Stay => false,
         };
+        let repeats = slow_leader.transfer_repeats(timeout_ms);
         let flush_ms = FLUSH_SYNCS * (self.status.last_sync_us() / 1000).cast_signed();
         let is_store_stuck =
             self.status.apply_call_ms() > STORE_STUCK_ELECTION_TIMEOUTS * timeout_ms + flush_ms;
         if is_log_stuck {
-            self.transfer_leadership_because(StuckPart::Log, followers);
+            self.transfer_leadership_because(StuckPart::Log { repeats }, followers);
         } else if is_store_stuck {
             self.transfer_leadership_because(StuckPart::Store, followers);
         }
@@ -146,7 +145,7 @@ impl Replica {
     /// stuck. Does nothing if there is no such voter.
     fn transfer_leadership_because(&mut self, stuck: StuckPart, followers: &[Follower]) {
         let stuck_at = match stuck {
-            StuckPart::Log => self.driver.durable(),
+            StuckPart::Log { .. } => self.driver.durable(),
             StuckPart::Store => self.applied.index,
         };
         let eligible =
@@ -154,11 +153,11 @@ impl Replica {
         let eligible: Vec<_> = eligible.map(|voter| voter.id).collect();
         let Some(successor) = self.best_successor(&eligible) else { return };
         match stuck {
-            StuckPart::Log => {
+            StuckPart::Log { repeats } => {
                 tracing::warn!(
                     "a sync of the log takes longer than an election timeout, so the leadership is transferred"
                 );
-                self.driver.transfer(successor, TRANSFER_REPEATS);
+                self.driver.transfer(successor, repeats);
             }
             StuckPart::Store => {
                 tracing::warn!(

@@ -171,9 +171,10 @@ def measure_watchers(size: Any, programs: Programs, directory: Path) -> Bars:
             watched = functools.partial(watchers.watched, count=count, rate=None, seconds=size.seconds)
             runs = servers.in_turns(size.rounds, servers.fresh(place / "data", programs), watched)
             servers.end_all()
-        rows[f"{count:,}"] = cells_of(runs)
+        labels = {"ops/s": "events/s", "p99, ms": "p99 of the puts, ms"}
+        rows[f"{count:,}"] = {labels.get(label, label): cell for label, cell in cells_of(runs).items()}
     print_rows("Watchers", "watchers", rows)
-    return {"events/s, 100 watchers": rows["100"]["ops/s"].advantage}
+    return {"events/s, 100 watchers": rows["100"]["events/s"].advantage}
 
 
 def measure_guarded_updates(size: Any, programs: Programs, directory: Path) -> Bars:
@@ -261,7 +262,7 @@ def measure_nodes(programs: Programs, directory: Path, quick: bool) -> Bars:
     }
     print_columns("A large Kubernetes cluster", columns)
     return {
-        f"{LARGE_NODES:,} nodes: peak memory": large["peak RSS of a member, MiB"].advantage,
+        f"{LARGE_NODES:,} nodes: peak RSS": large["peak RSS of a member, MiB"].advantage,
         f"{LARGE_NODES:,} nodes: p99 of writes": large["p99 of writes, ms"].advantage,
         f"{LARGE_NODES:,} nodes: time of an idle list": large["list of all Pods when idle, s"].advantage,
         "overload: acknowledged writes": overloaded["acknowledged values, MB"].advantage,
@@ -282,7 +283,7 @@ def measure_volume(programs: Programs, directory: Path, quick: bool) -> Bars:
     return {
         "network volume: restart and list, in 2 GiB": large[volume.FIRST_LIST].advantage,
         "network volume: list under load, in 512 MiB": small[volume.LIST_UNDER_LOAD].advantage,
-        "network volume: a watch catches up": large[catch_up].advantage,
+        "network volume: watch catches up, in 2 GiB": large[catch_up].advantage,
     }
 
 

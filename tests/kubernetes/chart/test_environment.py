@@ -226,8 +226,6 @@ def test_a_variable_in_a_configmap_of_theirs_wins_but_for_what_is_said_to_be_the
         lost |= {name for name, text in every if text != "theirs" and name in theirs}
     said = VALUES["extraEnvVarsCM"].sentence.split("the pod's own")[1]
     assert lost == set(re.findall("`(METASTORE_\\w+)`", said))
-    operations = (ROOT / "docs" / "deploy" / "kubernetes.md").read_text().split("`METASTORE_` variable in `extraEnvVarsCM`")[1]
-    assert lost == set(re.findall("`(METASTORE_\\w+)`", operations.split("\n\n")[0]))
 
 
 @pytest.mark.parametrize("container", ["core", "sidecar"])

@@ -45,6 +45,14 @@ def test_a_block_stops_at_its_first_error(block: str, tmp_path: Path) -> None:
         assert calls(block, "helm4", tmp_path, failing) == every[:failing]
 
 
+@pytest.mark.parametrize("variable", ["from", "token", "snapshot", "size"])
+def test_a_block_deletes_nothing_without_a_variable_that_it_requires(variable: str, tmp_path: Path) -> None:
+    users = [it for it in BLOCKS if f"${variable}" in it and "delete pvc" in it]
+    assert users
+    for block in users:
+        assert not [it for it in calls(f"unset {variable}\n{block}", "helm4", tmp_path) if it.startswith("kubectl delete")]
+
+
 @pytest.mark.parametrize("helm", HELMS)
 @pytest.mark.parametrize(("value", "count"), [("restore.from=", 2), ("follow.promote=", 3)])
 def test_the_steps_override_kubectl_scale_with_either_helm(value: str, count: int, helm: str, tmp_path: Path) -> None:

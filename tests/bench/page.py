@@ -84,10 +84,10 @@ class Pair(NamedTuple):
         return better / worse
 
     def __str__(self) -> str:
-        """etcd's figure is bold if it is better."""
+        """etcd's figure is bold if it is better by more than 1 %."""
         etcd, metastore = report.number(self.etcd), report.number(self.metastore)
-        is_etcd_better = self.etcd > self.metastore if self.is_more_better else self.etcd < self.metastore
-        return f"**{etcd}** / {metastore}" if is_etcd_better and etcd != metastore else f"{etcd} / {metastore}"
+        higher, lower = (self.etcd, self.metastore) if self.is_more_better else (self.metastore, self.etcd)
+        return f"**{etcd}** / {metastore}" if higher > 1.01 * lower else f"{etcd} / {metastore}"
 
 
 def print_columns(title: str, columns: dict[str, dict[str, Any]]) -> None:

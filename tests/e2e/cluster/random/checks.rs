@@ -181,13 +181,15 @@ impl Sites<'_> {
             return;
         }
         let bucket = &self.buckets[self.rng.random_range(0..self.buckets.len())];
+        // The users are added at revision 1, so a backup of that revision may have no root.
+        let earliest = if self.setup.users == Users::None { 1 } else { 2 };
         let moments =
             eventually(&format!("revision {last} is stored"), bucket::LIMIT, async || {
                 expire_retention_locks(bucket);
                 let spans = bucket.spans().await;
                 spans.iter().find(|span| span.last_revision >= last)?;
                 let known = self.load().known_revisions();
-                let oldest = (*known.start()).max(known.end() - RESTORED_AGE_MAX);
+                let oldest = (*known.start()).max(known.end() - RESTORED_AGE_MAX).max(earliest);
                 let known_part =
                     |it: &Span| it.first_revision.max(oldest)..=it.last_revision.min(*known.end());
                 let moments: Vec<_> =

@@ -50,7 +50,9 @@ def test_a_block_deletes_nothing_without_a_variable_that_it_requires(variable: s
     users = [it for it in BLOCKS if f"${variable}" in it and "delete pvc" in it]
     assert users
     for block in users:
-        assert not [it for it in calls(f"unset {variable}\n{block}", "helm4", tmp_path) if it.startswith("kubectl delete")]
+        assert not [
+            it for it in calls(f"unset {variable}\n{block}", "helm4", tmp_path) if it.startswith("kubectl delete")
+        ]
 
 
 @pytest.mark.parametrize("helm", HELMS)

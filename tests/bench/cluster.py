@@ -154,20 +154,30 @@ def our_member(core, listed, name, data, client, peer, _advertised):
                     "METASTORE_LISTEN_PEER_URLS": peer, "METASTORE_INITIAL_CLUSTER": listed, "METASTORE_LOG_LEVEL": "error"}
 
 
-def measure_cluster(size, programs, directory, chosen):
-    place = directory / "cluster"
-    place.mkdir()
+def filled(size, programs, place):
+    """A cluster of each of `programs`, with the same keys."""
     both = [Cluster(name, place, program) for name, program in programs.items()]
     for one in both:
         load(one.ports[0], bulk_fill(size.keys))
+    return both
+
+
+def measure_round(one, size, work):
+    servers.settle()
+    # CPU is counted from the beginning, so there is no time to warm up.
+    return one.run(f"{work} --keys {size.keys} --warmup 0 --seconds {size.seconds}")
+
+
+def measure_cluster(size, programs, directory, chosen):
+    place = directory / "cluster"
+    place.mkdir()
+    both = filled(size, programs, place)
     work = [one for one in WORK if one[0].startswith(chosen)]
     runs = {label: {one.name: [] for one in both} for label, _, _ in work}
     for number in range(size.rounds):
         for label, text, _ in work:
             for one in both if number % 2 == 0 else reversed(both):
-                servers.settle()
-                # CPU is counted from the beginning, so there is no time to warm up.
-                runs[label][one.name].append(one.run(f"{text} --keys {size.keys} --warmup 0 --seconds {size.seconds}"))
+                runs[label][one.name].append(measure_round(one, size, text))
     print(f"\n{MEMBERS} members, clients at all of them; CPU and RSS are sums:")
     report.head(*report.WORK_HEAD)
     for label, _, targets in work:

@@ -4,7 +4,6 @@ It uses the loads of the other sections, with fixed sizes and durations.
 """
 
 import functools
-import json
 import math
 import os
 import signal
@@ -27,38 +26,39 @@ import standby
 import takeover
 import volume
 import watchers
+import workloads
 import writes
+from kubernetes_load import Runs
 from servers import Failed, Server, bulk_fill, say
 
 Programs = dict[str, Path]
-Runs = dict[str, list[dict[str, Any]]]
 # How many times better metastore is than etcd, by the label of a bar.
 Bars = dict[str, float]
 
 SERVERS = ("etcd", "metastore")
 ROUNDS = 5
 SECONDS_EACH = 2.0
+# The page's label for each load that it takes from `workloads`, `cluster` and `writes`.
 ONE_MEMBER = {
-    "put, 1": "put",
-    "put, 100": "put --connections 10 --in-flight 100",
-    "put, 1,000": "put --connections 20 --in-flight 1000",
-    "get, 1": "get",
-    "get, 100": "get --connections 10 --in-flight 100",
-    "range of 1,000 keys, 4": "range --connections 2 --in-flight 4",
+    "put, 1 client": "put, 1",
+    "put, 100 in flight": "put, 100",
+    "put, 1000 in flight": "put, 1,000",
+    "get (linearizable), 1 client": "get, 1",
+    "get (linearizable), 100": "get, 100",
+    "range of 1000 keys, 4": "range of 1,000 keys, 4",
 }
-# Each member gets this work.
 THREE_MEMBERS = {
-    "three members: put, 3": "put",
-    "three members: put, 100": "put --connections 4 --in-flight 33",
-    "three members: put, 1,000": "put --connections 7 --in-flight 333",
-    "three members: get, 100": "get --connections 4 --in-flight 33",
+    "put, 3 clients": "three members: put, 3",
+    "put, 100 in flight": "three members: put, 100",
+    "put, 1000 in flight": "three members: put, 1,000",
+    "get (linearizable), 100": "three members: get, 100",
+}
+ON_SLOW_DISK = {
+    "put of 256 B, 100": "256 B, random",
+    "put of 2 kB, 100": "2 kB, random",
+    "put of a pod of 10 kB, 100": "a Pod of 10 kB",
 }
 WATCHERS = (100, 10_000)
-ON_SLOW_DISK = (
-    writes.Puts("256 B, random", 256, 20_000, ()),
-    writes.Puts("2 kB, random", 2_000, 20_000, ()),
-    writes.Puts("a Pod of 10 kB", 10_000, 20_000, (), "put-objects"),
-)
 SLOW_DISK_BYTES_PER_S = 50_000_000
 LARGE_NODES = 20_000
 # This load must exceed two cores with either server.
@@ -93,8 +93,8 @@ class Pair(NamedTuple):
 def print_columns(title: str, columns: dict[str, dict[str, Any]]) -> None:
     print(f"\n## {title}")
     report.head("figure", *columns)
-    for label in dict.fromkeys(label for column in columns.values() for label in column):
-        report.row(label, *(column.get(label, "–") for column in columns.values()))
+    for label in next(iter(columns.values())):
+        report.row(label, *(column[label] for column in columns.values()))
 
 
 def print_rows(title: str, subject: str, rows: dict[str, dict[str, Any]]) -> None:
@@ -129,24 +129,17 @@ def on_one_member(size: Any, programs: Programs, directory: Path) -> dict[str, R
         for server in both:
             server.load(bulk_fill(size.keys))
         options = f"--keys {size.keys} {size.timed()}"
-        runs = {label: servers.in_turns(size.rounds, both, f"{work} {options}") for label, work in ONE_MEMBER.items()}
+        work = {name: f"{text} {options}" for name, text, _ in workloads.WORK}
+        runs = {label: servers.in_turns(size.rounds, both, work[name]) for name, label in ONE_MEMBER.items()}
         servers.end_all()
     return runs
 
 
 def on_three_members(size: Any, programs: Programs, directory: Path) -> dict[str, Runs]:
-    def measured(work: str) -> Callable[[cluster.Cluster], dict[str, Any]]:
-        def run(members: cluster.Cluster) -> dict[str, Any]:
-            servers.settle()
-            return members.run(f"{work} --keys {size.keys} --warmup 0 --seconds {size.seconds}")
-
-        return run
-
+    work = {name: functools.partial(cluster.measure_round, size=size, work=text) for name, text, _ in cluster.WORK}
     with servers.place(directory / "three") as place:
-        both = [cluster.Cluster(name, place, program) for name, program in programs.items()]
-        for members in both:
-            servers.load(members.ports[0], bulk_fill(size.keys))
-        runs = {label: servers.in_turns(size.rounds, both, measured(work)) for label, work in THREE_MEMBERS.items()}
+        both = cluster.filled(size, programs, place)
+        runs = {label: servers.in_turns(size.rounds, both, work[name]) for name, label in THREE_MEMBERS.items()}
         servers.end_all()
     return runs
 
@@ -202,12 +195,14 @@ def measure_guarded_updates(size: Any, programs: Programs, directory: Path) -> B
 
 def measure_slow_disk(size: Any, programs: Programs, directory: Path) -> Bars:
     rows = {}
-    for puts in ON_SLOW_DISK:
+    loads = {puts.label: puts for puts in writes.PUTS_ON_SLOW_DISK}
+    for name, label in ON_SLOW_DISK.items():
+        puts = loads[name]
         with servers.place(directory / "slow") as place, slow_disk.mounted(place / "mount") as disk:
             both = writes.filled(servers.fresh(disk.path / "data", programs), puts)
             disk.take(SLOW_DISK_BYTES_PER_S)
             runs = without_errors(writes.overwritten(both, puts, 1, size.slow_s))
-        rows[puts.label] = {
+        rows[label] = {
             "puts/s": Pair.of_medians(runs, "ops_per_s"),
             "p99, ms": Pair.of_medians(runs, "p99_us", 1000),
             "disk bytes per byte put": Pair.of_medians(runs, "written"),
@@ -342,7 +337,6 @@ def measure_page(size: Any, programs: Programs, directory: Path, quick: bool, sv
         bars |= measure(size, programs, directory)
     bars |= of_nodes
     bars |= measure_volume(programs, directory, quick)
-    nodes.keep("page.json", json.dumps(bars))
     if svg:
         svg.write_text(plot.advantages("metastore compared with etcd 3.7.1", bars))
     measure_move(size, programs["etcd"], directory)

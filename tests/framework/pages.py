@@ -30,8 +30,11 @@ class Page:
         """`name` is relative to docs."""
         self.name = name
 
+    def _text(self) -> str:
+        return (Path(os.environ.get("PAGES") or ROOT / "docs") / self.name).read_text()
+
     def all_blocks(self) -> list[Block]:
-        page = (Path(os.environ.get("PAGES") or ROOT / "docs") / self.name).read_text()
+        page = self._text()
         heading = ""
         prose_start = 0
         found = []
@@ -55,6 +58,12 @@ class Page:
         first, *others = self.blocks(heading, language)
         assert not others, f'{self.name} has several {language} blocks under "{heading}"'
         return first
+
+    def inline(self, beginning: str) -> str:
+        """The only code in the page's sentences that has this beginning."""
+        found = set(re.findall(rf"`({re.escape(beginning)}[^`\n]*)`", self._text()))
+        assert len(found) == 1, f"{self.name} has {len(found)} pieces of inline code that begin with {beginning}"
+        return found.pop()
 
 
 def filled(block: str, placeholders: Mapping[str, object]) -> str:

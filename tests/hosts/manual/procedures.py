@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 
+from framework.pages import filled
 from framework.waiting import until
 
 from hosts.manual import steps
@@ -55,6 +56,22 @@ def installed(stage: Stage, is_careless: bool = False) -> Member:
     member.follow(steps.INSTALL_DEB)
     assert [member.unit(it) for it in UNITS] == ["inactive"] * 2, "an installation starts nothing"
     return member
+
+
+def add_settings(member: Member, *lines: str) -> None:
+    member.host.run(f"cat >>{SETTINGS}", stdin="".join(f"{it}\n" for it in lines))
+
+
+def new_cluster(stage: Stage, is_careless: bool = False) -> list[Member]:
+    """Three hosts on which metastore has bootstrapped a cluster."""
+    members = [installed(stage, is_careless and number == 0) for number in range(3)]
+    for member, name in zip(members, "abc", strict=True):
+        own = {"NAME=a": f"NAME={name}", "host-a:2379": f"host-{name}:2379"}
+        add_settings(member, *filled(steps.CLUSTER_SETTINGS.text(), own).splitlines())
+        member.follow(steps.BOOTSTRAP)
+    for member in members:
+        member.wait_until_healthy()
+    return members
 
 
 def debian_etcd(stage: Stage, count: int = 1, is_careless: bool = False, **options: object) -> list[Member]:

@@ -3,12 +3,11 @@
 import re
 
 import pytest
-from framework.pages import filled
 from framework.waiting import throughout, until
 
 from hosts.manual import moves, procedures, steps
 from hosts.manual.member import Member
-from hosts.manual.procedures import OWN_UNITS, SETTINGS, UNITS, installed
+from hosts.manual.procedures import OWN_UNITS, SETTINGS, UNITS, add_settings, installed
 from hosts.stage import Stage
 
 pytestmark = pytest.mark.extended
@@ -23,10 +22,6 @@ def started(stage: Stage, is_careless: bool = False) -> Member:
     return member
 
 
-def add_setting(member: Member, line: str) -> None:
-    member.run(f"echo '{line}' >>{SETTINGS}")
-
-
 def expect_greeting(member: Member) -> None:
     member.wait_until_healthy()
     assert member.server() == OWN_UNITS
@@ -38,7 +33,7 @@ def test_the_data_outlives_the_package(stage: Stage) -> None:
     member = started(stage, is_careless=True)
     expect_greeting(member)
     member.is_refused(steps.BOOTSTRAP)
-    add_setting(member, "METASTORE_LOG_LEVEL=warn")
+    add_settings(member, "METASTORE_LOG_LEVEL=warn")
     processes = [member.unit(it, "MainPID") for it in UNITS]
     member.run("dpkg --install metastore_*.deb")
     assert [member.unit(it, "MainPID") for it in UNITS] == processes, "an upgrade restarts nothing"
@@ -72,13 +67,7 @@ def test_the_archive_installs_and_upgrades(stage: Stage) -> None:
 
 
 def test_a_new_cluster_survives_power_cuts(stage: Stage) -> None:
-    members = [installed(stage, is_careless=number == 0) for number in range(3)]
-    for member, name in zip(members, "abc", strict=True):
-        own = {"NAME=a": f"NAME={name}", "host-a:2379": f"host-{name}:2379"}
-        member.host.run(f"cat >>{SETTINGS}", stdin=filled(steps.CLUSTER_SETTINGS.text(), own))
-        member.follow(steps.BOOTSTRAP)
-    for member in members:
-        member.wait_until_healthy()
+    members = procedures.new_cluster(stage, is_careless=True)
     members[0].run("etcdctl put a old")
     *followers, leader = procedures.leader_last(members)
     leader.host.cut_power()
@@ -101,7 +90,7 @@ def test_settings_are_reloaded_and_only_crashes_restart(stage: Stage) -> None:
     def has_quota(size: int) -> bool:
         return f"\netcd_server_quota_backend_bytes {size}" in member.run("curl --silent 127.0.0.1:2379/metrics")
 
-    add_setting(member, "METASTORE_QUOTA_BACKEND_BYTES=900000000")
+    add_settings(member, "METASTORE_QUOTA_BACKEND_BYTES=900000000")
     until(lambda: has_quota(900_000_000), "the sidecar has passed the setting on")
     member.run(f"systemctl stop metastore-sidecar; sed -i s/900000000/800000000/ {SETTINGS}")
     member.run("systemctl reload metastore-core")
@@ -117,7 +106,7 @@ def test_settings_are_reloaded_and_only_crashes_restart(stage: Stage) -> None:
         assert member.unit(unit, "ExecMainStatus") == code
         throughout(RESTART_SECONDS, lambda: member.unit(unit) == "failed", f"{unit} stays down")
 
-    add_setting(member, "METASTORE_QUOTA_BACKEND_BYTES=lots")
+    add_settings(member, "METASTORE_QUOTA_BACKEND_BYTES=lots")
     for unit in UNITS:
         stays_down(unit, "64")
     member.run(f"sed -i /lots/d {SETTINGS}; rm /var/lib/metastore/member")
@@ -127,7 +116,7 @@ def test_settings_are_reloaded_and_only_crashes_restart(stage: Stage) -> None:
 def test_validate_leads_to_the_settings_of_the_units(stage: Stage) -> None:
     member = installed(stage)
     assert "0 errors" in member.follow(steps.VALIDATE)
-    add_setting(member, "METASTORE_QUOTA_BACKEND_BYTES=lots")
+    add_settings(member, "METASTORE_QUOTA_BACKEND_BYTES=lots")
     commands = [steps.VALIDATE.text(), member.run(f"sed -n 's/^# *sudo /sudo /p' {SETTINGS}")]
     for program in UNITS:
         [printed] = re.findall(r"`(sudo systemd-run .*?)`", member.host.attempt(f"{program} validate").output)

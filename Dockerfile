@@ -15,7 +15,7 @@
 # and to the directory of the admin socket.
 #
 # The targets etcd and etcd-prebuilt give core the shape of etcd's image (docs/deploy/install.md).
-ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
+ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
 # Has the libraries that the programs are linked to, glibc and libgcc, and little else. It also has the
 # CA certificates in /etc/ssl/certs, without which no object store of a cloud can be reached.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot

@@ -278,11 +278,13 @@ keep-backup: build ## Let the programs write the sample of their newest backup f
 	cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
 
 # Only the programs stay: the target directory of a commit takes gigabytes. Up to 5a593b7, .ci/env and the profile `dev`
-# gave our archive of RocksDB and an optimised core.
+# gave our archive of RocksDB and an optimised core. A release's own .ci/rocksdb does not find that archive in the
+# directories of today's cargo, so ours replaces it.
 $(cache)/released/%/metastore-core $(cache)/released/%/metastore-sidecar:
 	@echo "step: build the released commit $*"
 	@git cat-file -e '$*^{commit}' || { echo "make: this clone lacks $*; fetch it, or set BEFORE" >&2; exit 1; }
 	@mkdir -p "$(@D)/source"; git archive $* | tar -x -C "$(@D)/source"; \
+	cp .ci/rocksdb "$(@D)/source/.ci"; \
 	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; \
 	if [[ -e .ci/programs ]]; then \
 	  . .ci/release-env; built=$$(OPTIMISED=1 .ci/programs); \

@@ -15,7 +15,7 @@ impl<const INTERVAL_MS: i64> LogThrottle<INTERVAL_MS> {
     /// Otherwise counts this line as suppressed.
     pub(crate) fn allow(&self, now_ms: i64) -> Option<u64> {
         let postpone = |next: i64| (now_ms >= next).then_some(now_ms + INTERVAL_MS);
-        if self.next_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok() {
+        if self.next_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok() {
             return Some(self.suppressed.swap(0, Ordering::Relaxed));
         }
         self.suppressed.fetch_add(1, Ordering::Relaxed);

@@ -210,7 +210,7 @@ fn missing_directories(settings: &Settings) -> impl Iterator<Item = ConfigError>
     sockets.chain(logs).filter_map(|(variable, path)| {
         let parent = path.parent()?;
         // The parent of a bare file name is empty, which means the current directory.
-        let is_missing = parent != "" && parent.try_exists().is_ok_and(|exists| !exists);
+        let is_missing = !parent.is_empty() && parent.try_exists().is_ok_and(|exists| !exists);
         if !is_missing {
             return None;
         }

@@ -12,7 +12,7 @@ use metastore_domain::Fault;
 use metastore_domain::cluster::member::Member;
 use metastore_messages::failpoints::{Failpoint, Limit};
 use metastore_settings::{ListedMember, RaftLogCompression, Settings};
-use rand::Rng;
+use rand::RngExt;
 use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
 

@@ -3,6 +3,11 @@
 use std::fs::File;
 use std::io::Read;
 
+use icu_properties::props::{
+    BinaryProperty, DefaultIgnorableCodePoint, EnumeratedProperty, GeneralCategory,
+    GeneralCategoryGroup,
+};
+
 use crate::{PASSWORD_BYTES_MAX, Password, Secret};
 
 /// Returns the password, reading it from its file if necessary. The error says why the file cannot
@@ -36,14 +41,7 @@ pub fn read_password(source: impl Read) -> Result<Secret, String> {
 /// as it is, because clients may read the same file.
 pub fn invisible_in_password(password: &Secret) -> Option<String> {
     let text = password.expose();
-    // `escape_debug` escapes unprintable characters, but also a combining mark at the start of a
-    // string. The leading `a` prevents the latter, because a combining mark is visible.
-    let is_invisible = |letter: &char| {
-        let is_variation_selector = ('\u{fe00}'..='\u{fe0f}').contains(letter);
-        is_variation_selector
-            || (!letter.is_ascii_graphic() && format!("a{letter}").escape_debug().count() > 2)
-    };
-    let cause = match text.chars().find(is_invisible) {
+    let cause = match text.chars().find(|letter| is_invisible(*letter)) {
         Some('\u{feff}') => "contains a byte order mark (U+FEFF)".to_owned(),
         Some('\r' | '\n') => "contains a line break".to_owned(),
         Some('\0') => "contains a zero byte, as text in UTF-16 does".to_owned(),
@@ -54,6 +52,13 @@ pub fn invisible_in_password(password: &Secret) -> Option<String> {
     Some(format!("the password {cause}, which is part of it"))
 }
 
+/// Whether an editor shows the character as nothing, or as if it were the ordinary space.
+fn is_invisible(letter: char) -> bool {
+    let category = GeneralCategory::for_char(letter);
+    let unprintable = GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator);
+    DefaultIgnorableCodePoint::for_char(letter) || (letter != ' ' && unprintable.contains(category))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,7 +66,7 @@ mod tests {
     #[test]
     fn only_what_an_editor_hides_is_reported() {
         let found = |text: &str| invisible_in_password(&text.to_owned().into());
-        for text in ["a b", "'\"\\", "pässwört", "e\u{301}", "密码"] {
+        for text in ["a b", "'\"\\", "pässwört", "e\u{301}", "密码", "नमस्ते"] {
             assert_eq!(found(text), None, "{text:?}");
         }
         for (text, cause) in [
@@ -69,6 +74,7 @@ mod tests {
             ("a\u{200b}b", "U+200B"),
             ("a\u{a0}b", "U+00A0"),
             ("a\u{fe0f}", "U+FE0F"),
+            ("a\u{3164}", "U+3164"),
             ("a\t", "U+0009"),
             ("\na", "line break"),
             ("a\0b\0", "UTF-16"),

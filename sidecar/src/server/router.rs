@@ -16,10 +16,10 @@
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::header::{ALLOW, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{ALLOW, CACHE_CONTROL, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::middleware::{Next, from_fn, map_response};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Response};
 use metastore_messages::web;
 
 use crate::server::guard::Guard;
@@ -50,7 +50,9 @@ async fn redirect_or_not_found(uri: Uri) -> Response {
         return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
     };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    Redirect::temporary(&format!("{path}{query}")).into_response()
+    // A header value accepts characters outside ASCII only as bytes, so `Redirect` would fail.
+    let location = format!("{path}{query}").into_bytes();
+    (StatusCode::TEMPORARY_REDIRECT, [(LOCATION, location)]).into_response()
 }
 
 /// Answers 414 to a path and query that are too long, before the query is parsed.

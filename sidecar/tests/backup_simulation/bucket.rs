@@ -13,7 +13,7 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,
     ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use crate::checks::an_expired_segment;
 use crate::run::meanwhile;

@@ -4,7 +4,7 @@ use metastore_backups::{
     BackupName, CLOCK_TOLERANCE_MS, Entry, Error, ErrorKind, Id, Identities, Manifest, Outcome,
     Restore, Result, Retry, Span, StoredFile, Target, Until,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use crate::bucket::{connect, connect_restore};
 use crate::copies::a_damaged_copy;
@@ -230,10 +230,7 @@ fn a_time(span: Span) {
             true => (world.now_ms - 400_000, world.now_ms),
             false => (span.first_ms - 3000, span.last_ms.max(span.first_ms) + 3000),
         };
-        (
-            world.rng.random_range(first_ms..=last_ms),
-            Some(span.timeline).filter(|_| world.one_in(2)),
-        )
+        (world.rng.random_range(first_ms..=last_ms), world.one_in(2).then_some(span.timeline))
     });
     let is_listed =
         |it: &Span| it.timeline == span.timeline && (it.first_ms..=it.last_ms).contains(&unix_ms);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use metastore_backups::{Catalog, Id, Manifest, SegmentName, Span, Until};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::bucket::connect;
 use crate::checks::{check_choices, check_time, restore};

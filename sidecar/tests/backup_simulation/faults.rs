@@ -1,6 +1,6 @@
 //! What happens to pods, volumes, clocks and the object store.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::world::{Cluster, Pod, World};
 

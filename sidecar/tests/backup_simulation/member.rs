@@ -9,7 +9,7 @@ use metastore_messages::replicated::Envelope;
 use metastore_sidecar::backup::member::{Checkpoint, Consistency, Log, Member};
 use metastore_sidecar::backup::policy::{OwnMember, Voter};
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::world::{CLUSTER_ID, Committed, World, with};
 

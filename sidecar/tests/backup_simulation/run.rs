@@ -6,7 +6,7 @@ use std::time::Duration;
 use metastore_backups::{Location, Recipients, Retention};
 use metastore_settings::BackupSettings;
 use metastore_sidecar::backup::{BackupMetrics, BackupState, Context, Reporter, Task, Urgency};
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 
 use crate::bucket::connect;

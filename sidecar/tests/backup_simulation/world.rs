@@ -9,7 +9,7 @@ use metastore_backups::{Entry, HostClock, Repository};
 use metastore_settings::BackupSettings;
 use metastore_sidecar::backup::{Backup, Context, Task};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::bucket::Bucket;
 

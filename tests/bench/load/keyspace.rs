@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::options::Options;
 
@@ -22,7 +22,7 @@ pub(crate) struct Keyspace {
 impl Keyspace {
     pub(crate) fn new(options: &Options) -> Self {
         let mut random = vec![0; OFFSETS + options.value_bytes];
-        SmallRng::seed_from_u64(options.seed).fill(&mut *random);
+        SmallRng::seed_from_u64(options.seed).fill(&mut random);
         Self {
             prefix: options.prefix.clone(),
             key_bytes: options.key_bytes,

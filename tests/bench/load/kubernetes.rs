@@ -16,7 +16,7 @@ use metastore_messages::etcdserverpb::{
     RangeRequest, RangeResponse, TxnResponse, WatchResponse,
 };
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;

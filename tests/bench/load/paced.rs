@@ -13,7 +13,7 @@ use std::time::Duration;
 use metastore_messages::etcdserverpb::{PutRequest, PutResponse, WatchResponse};
 use prost::Message;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

@@ -10,7 +10,7 @@ use metastore_messages::etcdserverpb::{
     AuthenticateResponse, Compare, DeleteRangeRequest, HashKvRequest, HashKvResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 

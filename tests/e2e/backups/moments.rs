@@ -12,7 +12,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::Signal;
 use time::OffsetDateTime;

@@ -23,7 +23,7 @@ use metastore_tests::data::{Values, tables};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use metastore_tests::seed::seeded;
-use rand::Rng;
+use rand::RngExt;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -13,7 +13,7 @@ use metastore_tests::filler::free_bytes;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction::Get;
-use rand::RngCore;
+use rand::Rng;
 use tokio::task::JoinSet;
 
 const VOLUME_MIB: u64 = 512;

@@ -7,7 +7,7 @@ use metastore_tests::client::{Client, numbered};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
 use pb::alarm_request::AlarmAction::Get;
-use rand::RngCore;
+use rand::Rng;
 
 use crate::pod::LIMIT;
 

@@ -6,7 +6,7 @@ use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::numbered;
 use metastore_tests::client::requests::{prefix, put};
 use metastore_tests::member::Core;
-use rand::RngCore;
+use rand::Rng;
 use tokio::time::{MissedTickBehavior, interval};
 use tonic::{Code, Status, Streaming};
 

@@ -10,7 +10,7 @@ use metastore_tests::member::{Core, START_LIMIT};
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
 use metastore_tests::volume::Volume;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::kept::{Release, format_of, temporary};

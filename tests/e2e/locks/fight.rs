@@ -23,7 +23,7 @@ use metastore_tests::skip::skip;
 use parking_lot::Mutex;
 use pb::compare::{CompareResult, TargetUnion};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;

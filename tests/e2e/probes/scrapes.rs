@@ -34,7 +34,11 @@ async fn exchange(address: &str, request: &str, closes: bool) -> (String, Vec<u8
 async fn a_path_with_doubled_slashes_is_redirected() {
     let (_running, addresses) = servers().await;
     for address in &addresses {
-        for (path, clean) in [("//health?a=b", "/health?a=b"), ("/x/..//metrics", "/metrics")] {
+        for (path, clean) in [
+            ("//health?a=b", "/health?a=b"),
+            ("/x/..//metrics", "/metrics"),
+            ("//health?é", "/health?é"),
+        ] {
             let response = get(address, path).await.unwrap();
             assert_eq!((response.status, response.header("location")), (307, Some(clean)));
         }

@@ -11,7 +11,7 @@ use metastore_tests::client::requests::{everything, put};
 use metastore_tests::client::{Client, numbered};
 use metastore_tests::member::{Core, copy_directory};
 use metastore_tests::seed::seeded;
-use rand::RngCore;
+use rand::Rng;
 use tempfile::TempDir;
 
 const VALUES: usize = 500;

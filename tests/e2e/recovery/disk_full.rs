@@ -13,7 +13,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use metastore_tests::volume::Volume;
 use pb::alarm_request::AlarmAction::{Deactivate, Get};
-use rand::RngCore;
+use rand::Rng;
 use tonic::Code;
 
 const VOLUME_MIB: u64 = 512;

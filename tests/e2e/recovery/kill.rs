@@ -3,7 +3,7 @@
 use metastore_tests::member::Core;
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::load::Load;
 

@@ -15,7 +15,7 @@ use metastore_tests::operator::{ROOT, enable_auth};
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
 use pb::auth_client::AuthClient;
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::JoinSet;
 
 use crate::harness::{OFTEN, assert_equal, copy, leader, revision_of, shows, take_over, three_on};
@@ -27,7 +27,7 @@ fn background_writers(clients: &[Client]) -> JoinSet<()> {
     for client in clients {
         let client = client.clone();
         writers.spawn(async move {
-            for number in 0.. {
+            for number in 0..=usize::MAX {
                 let request = put(numbered("background", number % 50), number.to_string());
                 drop(client.put(request).await);
                 tokio::time::sleep(Duration::from_millis(20)).await;

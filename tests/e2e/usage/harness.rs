@@ -17,7 +17,7 @@ use metastore_tests::client::watching::Watching;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar, core_binary, sidecar_binary};
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
 

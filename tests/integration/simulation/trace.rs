@@ -18,7 +18,7 @@ impl Trace {
 
     pub(crate) fn line(&mut self, line: String) {
         // FNV-1a, the end of the line included.
-        for byte in line.bytes().chain([b'\n']) {
+        for byte in line.bytes().chain(*b"\n") {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         self.lines += 1;

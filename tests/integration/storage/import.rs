@@ -11,7 +11,7 @@ use metastore_core::store::read::hash::hash_kv;
 use metastore_tests::etcd::files::{PAGE, with_branch};
 use metastore_tests::etcd::site::Site;
 use metastore_tests::seed::seeded;
-use rand::Rng;
+use rand::RngExt;
 
 /// A member's database has no hash, so a flipped bit may pass. It must then leave a store that
 /// opens.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -231,10 +231,14 @@ pub(crate) fn require_unused(paths: &[PathBuf]) -> Result<()> {
 
 /// The SHA-256 of a file, in hexadecimal.
 pub(crate) fn checksum(path: &Path) -> Result<String> {
-    let mut file = File::open(path).on("read", path)?;
+    let mut file = BufReader::new(File::open(path).on("read", path)?);
     let mut hash = Sha256::new();
-    io::copy(&mut file, &mut hash).on("read", path)?;
-    Ok(format!("{:x}", hash.finalize()))
+    while let part @ [_, ..] = file.fill_buf().on("read", path)? {
+        hash.update(part);
+        let length = part.len();
+        file.consume(length);
+    }
+    Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 #[cfg(test)]
@@ -263,5 +267,13 @@ mod tests {
         let _open = File::open(&file).unwrap();
         assert!(set_aside(data.path(), is_data).unwrap_err().reason.contains("a process uses"));
         assert!(file.exists());
+    }
+
+    #[test]
+    fn the_checksum_is_that_of_sha256sum() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "a".repeat(1_000_000)).unwrap();
+        let expected = "cdc76e5c9914fb9281a1c7e284d73e67f1809a48a497200e046d39ccc7112cd0";
+        assert_eq!(checksum(file.path()).unwrap(), expected);
     }
 }

@@ -80,7 +80,9 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
 
 fn redirect(path: &str, head: &Parts) -> Response<Body> {
     let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let Ok(location) = HeaderValue::try_from(format!("{path}{query}")) else { return not_found() };
+    // Only the conversion from bytes accepts characters outside ASCII.
+    let location = HeaderValue::from_bytes(format!("{path}{query}").as_bytes());
+    let Ok(location) = location else { return not_found() };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
     response.headers_mut().insert(header::LOCATION, location);

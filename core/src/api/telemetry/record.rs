@@ -198,7 +198,7 @@ impl CallRecord {
     /// the proposal must not be submitted.
     pub fn try_record_proposal(&self, counter: u64) -> bool {
         let unless_withdrawn = |before| (before != WITHDRAWN).then_some(counter);
-        self.proposal.fetch_update(Ordering::Relaxed, Ordering::Relaxed, unless_withdrawn).is_ok()
+        self.proposal.try_update(Ordering::Relaxed, Ordering::Relaxed, unless_withdrawn).is_ok()
     }
 
     /// Forbids further proposals of this call, and returns the counter of its newest one.

@@ -13,7 +13,7 @@ use metastore_domain::Fault;
 use metastore_domain::usage::{Query, WriteSample};
 use metastore_messages::admin as pb;
 use parking_lot::{Condvar, Mutex};
-use rand::RngCore;
+use rand::Rng;
 use tokio::sync::{oneshot, watch};
 
 use crate::clock;

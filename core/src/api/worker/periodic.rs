@@ -32,7 +32,7 @@ impl Context {
     pub async fn run_housekeeping(self: Arc<Self>) {
         let AdmissionControl { rates, permits, busiest, memory, .. } = &self.admission;
         let mut peer_port_was_open = false;
-        for second in 1_u64.. {
+        for second in 1..=u64::MAX {
             sleep(Duration::from_secs(1)).await;
             if second.is_multiple_of(audit::SUMMARY_SECONDS) {
                 self.telemetry.refusals.summarize();

@@ -34,6 +34,10 @@ use crate::api::router::CountedBody;
 /// Streams that a client may reset before they are accepted. A client that cancels all its watches
 /// at once stays below this limit.
 pub(crate) const PENDING_RESETS_MAX: usize = 20_000;
+/// h2 remembers this many streams that core has reset, for this long, and ignores their late
+/// frames. They are not charged, and h2's default has no bound if `streams_max` has none.
+const REMEMBERED_RESETS_MAX: usize = 50;
+const RESETS_REMEMBERED_FOR: Duration = Duration::from_secs(1);
 /// Most bytes of a request's metadata. Tokens and tracing baggage can exceed HTTP/2's usual 16 KiB.
 const HEADER_BYTES_MAX: u32 = 256 << 10;
 /// A client is pinged every 60 s, and may then be silent for 60 s. TCP keepalive is not enough:
@@ -233,6 +237,8 @@ fn h2_builder(streams_max: u32, announced_window: u32) -> Builder {
         .initial_window_size(announced_window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEADER_BYTES_MAX)
+        .max_concurrent_reset_streams(REMEMBERED_RESETS_MAX)
+        .reset_stream_duration(RESETS_REMEMBERED_FOR)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX);
     builder
 }

@@ -185,7 +185,7 @@ impl Shared {
     /// stays the same, nothing is written.
     fn fetch_update_tokens(&self, update: impl Fn(usize) -> usize) -> usize {
         let new_if_different = |old| Some(update(old)).filter(|new| *new != old);
-        match self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, new_if_different) {
+        match self.tokens.try_update(Ordering::Relaxed, Ordering::Relaxed, new_if_different) {
             Ok(previous) | Err(previous) => previous,
         }
     }

@@ -2,7 +2,7 @@
 
 use metastore_domain::Order;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rocksdb::Options;
 
 use super::*;

@@ -129,8 +129,10 @@ pub(super) fn connect(
             Arc::new(build_marking_credential_errors!(builder.with_bucket_name(bucket)))
         }
         Service::Google => {
-            let builder =
-                configure!(GoogleCloudStorageBuilder::new(), "GOOGLE_", variables, connector());
+            // A bulk delete uses the JSON API, which an endpoint may lack, and its errors do not
+            // tell a refusal from an outage.
+            let builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
+            let builder = configure!(builder, "GOOGLE_", variables, connector());
             Arc::new(build_marking_credential_errors!(builder.with_bucket_name(bucket)))
         }
         Service::Azure => {
@@ -144,6 +146,11 @@ pub(super) fn connect(
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    use object_store::ObjectStoreExt;
+
     use super::*;
 
     fn check(name: &str, value: &str) -> Result<String, String> {
@@ -168,5 +175,30 @@ mod tests {
         }
         assert!(check("AWS_ENDPOINT", "HTTP://minio").unwrap_err().contains("AWS_ALLOW_HTTP"));
         assert!(check("AWS_REGION", "eu west").unwrap_err().contains("AWS_REGION"));
+    }
+
+    #[tokio::test]
+    async fn a_delete_at_google_uses_the_xml_api() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let account = serde_json::json!({
+            "gcs_base_url": format!("http://{}", listener.local_addr().unwrap()),
+            "disable_oauth": true,
+            "client_email": "",
+            "private_key": "",
+            "private_key_id": "",
+        });
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let mut head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            head.remove(0)
+        });
+        let variables = vec![("GOOGLE_SERVICE_ACCOUNT_KEY".to_owned(), account.to_string())];
+        let location = Location::parse("gs://bucket").unwrap();
+        let store = connect(&location, &variables, &Arc::default(), false).unwrap();
+        let deleted = store.delete(&"object".into()).await;
+        assert_eq!(server.join().unwrap(), "DELETE /bucket/object HTTP/1.1");
+        deleted.unwrap();
     }
 }

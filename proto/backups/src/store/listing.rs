@@ -125,7 +125,7 @@ fn has_root(text: &str, expected: &str) -> bool {
     loop {
         match reader.read_event() {
             Ok(Event::Start(root) | Event::Empty(root)) => {
-                return root.local_name().as_ref() == expected.as_bytes();
+                return root.local_name().as_ref() == expected;
             }
             Ok(Event::Eof) | Err(_) => return false,
             Ok(_prolog) => {}

@@ -415,7 +415,7 @@ fn with_a_clock_behind(segments: &[RangeInclusive<u64>]) -> Archive {
 
 #[test]
 fn earlier_times_restore_while_the_log_ends_with_a_clock_that_is_far_behind() {
-    for segments in [&[2..=6][..], &[2..=2, 3..=5, 6..=6]] {
+    for segments in [std::slice::from_ref(&(2..=6)), &[2..=2, 3..=5, 6..=6]] {
         let archive = with_a_clock_behind(segments);
         let restore = |hour: i64| {
             restore(&archive, &Identities::default(), Until::Time((1000 + hour) * HOUR + 1))

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use metastore_messages::etcdserverpb::AuthenticateRequest;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use metastore_messages::etcdserverpb::PutRequest;
 use metastore_messages::etcdserverpb::compare::CompareResult;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 use tokio::time::sleep;

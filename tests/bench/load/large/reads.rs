@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use metastore_messages::etcdserverpb::RangeRequest;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 

@@ -192,7 +192,7 @@ impl Run {
     async fn sample(self: Rc<Self>) {
         let window = self.options.window;
         let mut before = self.server_cpu();
-        for ordinal in 1.. {
+        for ordinal in 1..=u32::MAX {
             sleep_until((self.begin + window * ordinal).into()).await;
             let cpu = self.server_cpu();
             let mut usage = Map::new();

@@ -11,7 +11,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, ShiftedClock, core_binary};
 use metastore_tests::rounds::{rounds, seconds};
 use metastore_tests::seed::seeded;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep};
 

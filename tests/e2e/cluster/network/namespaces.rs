@@ -14,7 +14,7 @@ use metastore_tests::member::{Process, core_binary};
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
 use metastore_tests::skip::skip;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};

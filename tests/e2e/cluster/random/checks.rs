@@ -14,7 +14,7 @@ use metastore_tests::etcd::site::{Ended, text};
 use metastore_tests::eventually::{eventually, pause};
 use metastore_tests::member::{Core, Process, core_binary};
 use metastore_tests::operator::ROOT;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, timeout};
 

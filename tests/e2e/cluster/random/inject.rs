@@ -8,7 +8,7 @@ use metastore_messages::failpoints::{Action, Failpoint, Phase};
 use metastore_tests::filler;
 use metastore_tests::member::{Core, copy_directory, core_binary, free_port};
 use metastore_tests::relay::Network;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;

@@ -13,7 +13,7 @@ use metastore_tests::member::{
     Core, ShiftedClock, Sidecar, core_binary, released_binary, sidecar_binary,
 };
 use metastore_tests::volume::Volume;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::Signal;
 use tempfile::TempDir;

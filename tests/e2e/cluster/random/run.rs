@@ -6,7 +6,7 @@ use std::time::Duration;
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::rounds::seconds;
 use metastore_tests::seed::{given_seed, seeded, seeded_with};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;

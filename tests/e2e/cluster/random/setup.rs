@@ -6,7 +6,7 @@ use std::time::Duration;
 use metastore_tests::client::Access;
 use metastore_tests::operator::ROOT;
 use metastore_tests::pki::Authority;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tempfile::TempDir;

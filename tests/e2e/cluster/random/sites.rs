@@ -16,7 +16,7 @@ use metastore_tests::member::{Core, Process, free_port};
 use metastore_tests::operator::{ROOT, add_user, enable_auth};
 use metastore_tests::relay::{Network, Relays, source_address};
 use metastore_tests::volume::{Frozen, Volume};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tempfile::TempDir;
 use tokio::task::{JoinHandle, JoinSet};

@@ -8,7 +8,7 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, free_port, raise_file_limit};
 use metastore_tests::seed::seeded;
 use metastore_tests::skip::skip;
-use rand::RngCore;
+use rand::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

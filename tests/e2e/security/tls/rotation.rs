@@ -43,7 +43,7 @@ impl Load {
     }
 
     async fn run(state: Arc<Mutex<State>>) {
-        for number in 0_usize.. {
+        for number in 0..=usize::MAX {
             let index = number % 3;
             let value = number.to_string();
             let (caller, restarting) = {

@@ -9,7 +9,7 @@ use metastore_tests::member::{Core, free_port};
 use metastore_tests::rounds::rounds;
 use metastore_tests::seed::seeded;
 use metastore_tests::volume::Volume;
-use rand::Rng;
+use rand::RngExt;
 
 #[tokio::test]
 async fn a_target_in_use_or_with_data_is_refused_and_left_alone() {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::mvccpb::KeyValue;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 
 use crate::client::http;

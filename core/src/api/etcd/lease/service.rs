@@ -10,7 +10,7 @@ use metastore_domain::lease::Leases;
 use metastore_domain::lease::expiry::TimeToLive;
 use metastore_domain::{Command, Rejection};
 use metastore_messages::etcdserverpb as pb;
-use rand::Rng;
+use rand::RngExt;
 use tonic::Status;
 
 use super::keys as lease_keys;

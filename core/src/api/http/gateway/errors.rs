@@ -57,7 +57,7 @@ pub(in crate::api) fn response(status: &Status, form: ErrorForm) -> Response<Bod
     let mut response = json_bytes(http_status(status.code()), json(status, form).into());
     let headers = response.headers_mut();
     if status.code() == Code::Unauthenticated
-        && let Ok(message) = HeaderValue::from_str(status.message())
+        && let Ok(message) = HeaderValue::from_bytes(status.message().as_bytes())
     {
         headers.insert(header::WWW_AUTHENTICATE, message);
     }

@@ -15,7 +15,7 @@ use http::HeaderMap;
 use metastore_messages::rpcs::Rpc;
 use metastore_settings::TraceSettings;
 use prometheus::IntCounter;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tonic::Code;

@@ -81,7 +81,7 @@ pub(super) fn decompress(stored: &[u8], budget: &mut usize) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{RngCore, SeedableRng};
+    use rand::{Rng, SeedableRng};
 
     use super::*;
 

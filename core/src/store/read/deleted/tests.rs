@@ -10,7 +10,7 @@ use metastore_domain::effects::LoggedEvent;
 use metastore_domain::view::Detail;
 use metastore_domain::{At, KeyRange, Machine, Mutation, Order, Revision, Timeline, Version, View};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use crate::store::engine::rocks::{OpenMode, RocksEngine};

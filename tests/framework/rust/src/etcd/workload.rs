@@ -11,7 +11,7 @@ use metastore_messages::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 /// A user has one of these, or none.
 pub const PASSWORDS: [&str; 3] = [ROOT[1], "first", "second"];

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::client::requests::{key, put};
 use crate::cluster::LIMIT;
 use metastore_messages::etcdserverpb as pb;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 use tonic::Code;

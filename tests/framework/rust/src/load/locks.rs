@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_messages::v3lockpb::lock_client::LockClient;
 use metastore_messages::v3lockpb::{LockRequest, UnlockRequest};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 

@@ -10,7 +10,7 @@ use crate::model::convert;
 use metastore_domain::Command;
 use metastore_messages::etcdserverpb as pb;
 use pb::compare::{CompareResult, TargetUnion};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];

@@ -13,7 +13,7 @@ use crate::eventually::eventually;
 use crate::model::convert;
 use metastore_messages::etcdserverpb as pb;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 

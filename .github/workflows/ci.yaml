@@ -32,7 +32,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       volumes: [/cache]
     steps:
       - uses: actions/checkout@v4
@@ -52,7 +52,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount loop devices, and run a Kubernetes node in namespaces and cgroups of its own.
       options: --privileged
       volumes: [/cache, "/dev:/dev"]
@@ -64,11 +64,14 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/delegate-cgroups
       - if: matrix.part == 'gate'
@@ -92,7 +95,7 @@ jobs:
       contents: read
       packages: write
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
       volumes: [/var/lib/containers]
     steps:
@@ -113,7 +116,7 @@ jobs:
       contents: read
       packages: write
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
       volumes: [/var/lib/containers]
     steps:
@@ -122,7 +125,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - run: make release-index release-chart
         env:
           TAG: ${{ github.ref_name }}
@@ -138,12 +141,15 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       volumes: [/cache]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       # For the compilers, whose glibc decides on which hosts the programs run.
       - uses: mamba-org/setup-micromamba@v2
       - run: make dist

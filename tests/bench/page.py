@@ -74,7 +74,7 @@ class Pair(NamedTuple):
     is_more_better: bool = False
 
     @classmethod
-    def of_medians(cls, runs: Runs, figure: str, divisor: float = 1) -> "Pair":
+    def of_medians(cls, runs: Runs, figure: str, divisor: float = 1) -> Pair:
         etcd, metastore = (report.median(runs[name], figure) / divisor for name in SERVERS)
         return cls(etcd, metastore, is_more_better=figure == "ops_per_s")
 

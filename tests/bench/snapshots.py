@@ -86,7 +86,7 @@ class Step:
         self.peak_mib = usage.ru_maxrss / 1024
         return True
 
-    def wait(self) -> "Step":
+    def wait(self) -> Step:
         while not self.has_ended():
             time.sleep(0.005)
         return self

@@ -61,7 +61,7 @@ class Member:
         self.port, self.peer = servers.free_port(), f"http://127.0.0.1:{servers.free_port()}"
         self.process: subprocess.Popen[bytes]
 
-    def start(self, *others: "Member") -> None:
+    def start(self, *others: Member) -> None:
         listed = ",".join(f"{member.name}={member.peer}" for member in (*others, self))
         client = f"http://127.0.0.1:{self.port}"
         command, variables = our_member(servers.CORE, listed, self.name, self.data, client, self.peer, self.peer)

@@ -4,16 +4,13 @@ import http.client
 import subprocess
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 # Only a hang reaches it, also on a busy machine.
 DEADLINE_SECONDS = 240
 NOT_YET = (AssertionError, OSError, RuntimeError, http.client.HTTPException, subprocess.TimeoutExpired)
 
 
-def until(holds: Callable[[], T | None], what: str, seconds: float = DEADLINE_SECONDS) -> T:
+def until[T](holds: Callable[[], T | None], what: str, seconds: float = DEADLINE_SECONDS) -> T:
     """Returns the first true result of `holds`. A failed assertion, request or command counts as a false result."""
     deadline = time.monotonic() + seconds
     while True:

@@ -32,7 +32,7 @@ def stage(programs_for_hosts, pytestconfig):
 def pytest_runtest_call(item):
     try:
         return (yield)
-    except (Exception, pytest.fail.Exception):
+    except Exception, pytest.fail.Exception:
         if stage := item.funcargs.get("stage"):
             for host in stage.network.hosts:
                 item.add_report_section("call", f"journal of {host.name} ({stage.release})", host.journal())

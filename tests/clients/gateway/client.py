@@ -62,10 +62,10 @@ class Client:
         with self.begin(method, path, body, headers, varying) as call:
             return call.whole()
 
-    def stream(self, route: str, body: Body, headers: Headers | None = None, varying: Collection[str] = ()) -> "Call":
+    def stream(self, route: str, body: Body, headers: Headers | None = None, varying: Collection[str] = ()) -> Call:
         return self.begin("POST", f"/v3/{route}", body, headers, varying)
 
-    def websocket(self, route: str, headers: Headers | None = None) -> "Call":
+    def websocket(self, route: str, headers: Headers | None = None) -> Call:
         call = self.begin("GET", f"/v3/{route}", "", wire.upgrade_headers() | (headers or {}))
         call.label = f"websocket /v3/{route} {' '.join(headers or ())}"
         call.head()
@@ -79,7 +79,7 @@ class Client:
         headers: Headers | None = None,
         varying: Collection[str] = (),
         version: str = "1.1",
-    ) -> "Call":
+    ) -> Call:
         """Sends a request, and does not wait for its response."""
         data, given = encoded(body), headers or {}
         length = {"Content-Length": str(len(data))} if method != "GET" and "Transfer-Encoding" not in given else {}
@@ -126,7 +126,7 @@ class Call:
         self.chunks: Iterator[bytes] = iter(())
         self.is_broken = False
 
-    def __enter__(self) -> "Call":
+    def __enter__(self) -> Call:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -188,7 +188,7 @@ class Call:
                 text, data = read()
         except TimeoutError:
             self.is_broken = True
-        except (EOFError, ConnectionError, ssl.SSLError):
+        except EOFError, ConnectionError, ssl.SSLError:
             text = "the connection ends"
         if data is not None:
             text += normalise.body(data, self.varying, keep_old_fields=client.is_differing)

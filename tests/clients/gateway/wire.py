@@ -33,7 +33,7 @@ class Connection:
     def send(self, data: bytes) -> None:
         try:
             self.socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             # A server may refuse a request before its end. The response can still be read.
             pass
 

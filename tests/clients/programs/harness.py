@@ -10,17 +10,15 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from framework.ports import free_port
-
-T = TypeVar("T")
 
 # Only a hang reaches it.
 DEADLINE_S = 90
 
 
-def eventually(what: str, condition: Callable[[], T]) -> T:
+def eventually[T](what: str, condition: Callable[[], T]) -> T:
     """Returns the first true result. A server that does not answer yet counts as false."""
     deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:

@@ -10,8 +10,8 @@ TIMED_OUT = 124
 
 
 def require_node() -> None:
-    if not shutil.which("node") or int(command("node", "--print", "parseInt(process.versions.node)")) < 20:
-        raise Unavailable("the test requires Node.js 20 or newer")
+    if not shutil.which("node") or int(command("node", "--print", "parseInt(process.versions.node)")) < 26:
+        raise Unavailable("the test requires Node.js 26 or newer")
 
 
 def run_node(*arguments: object, seconds: int) -> None:

@@ -44,7 +44,7 @@ class Writer:
         with self._log.open("w") as log:
             self._process = subprocess.Popen(words, env=variables, stdin=subprocess.PIPE, stdout=log)
 
-    def __enter__(self) -> "Writer":
+    def __enter__(self) -> Writer:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -85,7 +85,7 @@ def _write(keys: Path, address: str) -> None:
         name = f"written-{os.getpid()}-{address}-{number}"
         try:
             created = api.post(CONFIG_MAPS, {"metadata": {"name": name}, "data": _data(name)})["metadata"]
-        except (OSError, http.client.HTTPException, Refused):
+        except OSError, http.client.HTTPException, Refused:
             # The outcome is unknown, so the name is not used again.
             time.sleep(PAUSE_SECONDS)
             continue

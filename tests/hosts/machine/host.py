@@ -151,7 +151,7 @@ class Host:
         pack = ["tar", "-chC", str(source.parent), source.name]
         command("bash", "-o", "pipefail", "-c", f"{shlex.join(pack)} | {shlex.join(unpack)}")
 
-    def send(self, file: str, other: "Host") -> None:
+    def send(self, file: str, other: Host) -> None:
         """Copies a file or directory to the same path on another host, as scp would."""
         pack = self.entering("tar", "-cC", "/", file.lstrip("/"))
         command("bash", "-o", "pipefail", "-c", f"{shlex.join(pack)} | {shlex.join(other.entering('tar', '-xC', '/'))}")

@@ -35,7 +35,7 @@ class Member:
         self._tried: set[Step] = set()
 
     @classmethod
-    def downloaded(cls, stage: Stage, is_careless: bool = False, **options: object) -> "Member":
+    def downloaded(cls, stage: Stage, is_careless: bool = False, **options: object) -> Member:
         """A new host, with the packages in root's directory."""
         host = stage.host(shared={"/media": stage.programs.packages}, **options)
         host.run("ln -s /media/* .")

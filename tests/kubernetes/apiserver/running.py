@@ -5,7 +5,6 @@ import os
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from framework import tools
 
@@ -15,8 +14,6 @@ from kubernetes.apiserver.controlled import Controlled
 from kubernetes.apiserver.host import Host
 from kubernetes.apiserver.members import Members
 from kubernetes.apiserver.stores import Store
-
-Processes = TypeVar("Processes", bound=Members | ApiServer | Host)
 
 
 def kubernetes_programs() -> Path:
@@ -32,7 +29,7 @@ def scratch() -> Iterator[Path]:
 
 
 @contextlib.contextmanager
-def running(processes: Processes) -> Iterator[Processes]:
+def running[Processes: Members | ApiServer | Host](processes: Processes) -> Iterator[Processes]:
     try:
         yield processes
     except Exception:

@@ -1,6 +1,6 @@
 module metastore/tests/tools/bbolt
 
-go 1.26.0
+go 1.27
 
 tool go.etcd.io/bbolt/cmd/bbolt
 

@@ -43,7 +43,7 @@ class Release:
         self.cluster_id: int | None = None
         self.others: list[Release] = []
 
-    def another(self, name: str) -> "Release":
+    def another(self, name: str) -> Release:
         """A second release in the namespace."""
         self.others.append(Release(self.namespace, name))
         return self.others[-1]

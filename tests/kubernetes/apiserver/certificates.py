@@ -20,7 +20,9 @@ class Certificates:
         directory.mkdir(parents=True)
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
         self.key = key
-        command("openssl", "req", "-x509", *key, "-keyout", self / "ca.key", "-out", self / "ca.crt", "-days", DAYS, "-subj", "/CN=ca")
+        # Python refuses a CA without it.
+        usage = ["-addext", "keyUsage=critical,keyCertSign"]
+        command("openssl", "req", "-x509", *key, *usage, "-keyout", self / "ca.key", "-out", self / "ca.crt", "-days", DAYS, "-subj", "/CN=ca")
         names = ",".join([SERVER_NAMES, *(f"IP:{it}" for it in addresses)])
         self.sign("server", "/CN=kube-apiserver", f"subjectAltName={names}\nextendedKeyUsage=serverAuth")
         for name, subject in [

@@ -2,7 +2,6 @@
 
 mod cli;
 
-mod global_allocator;
 
 use std::process::ExitCode;
 
@@ -12,7 +11,7 @@ use crate::cli::arguments::{self, Command, Invocation};
 use crate::cli::{log, prestop, probe, root_password, serve, validate};
 
 #[global_allocator]
-static ALLOCATOR: global_allocator::BySize = global_allocator::BySize;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let Invocation { flags, command } = match arguments::parse(std::env::args_os()) {

@@ -7,12 +7,14 @@ use metastore_messages::etcdserverpb as pb;
 use metastore_messages::mvccpb::Event;
 use metastore_tests::checkers::watches::Headers;
 use metastore_tests::client::Client;
+use metastore_tests::client::raw::{Raw, framed};
 use metastore_tests::client::requests::{Operation, delete_span, put, txn, watch, watch_prefix};
 use metastore_tests::client::watching::{Watching, briefs};
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::data::{Values, count};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
+use prost::Message;
 use tonic::Code;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -153,15 +155,12 @@ async fn clients_that_do_not_read_hold_history_for_a_minute() {
     // More than the memory for the responses of one client.
     Values::of(100_000).fill(&client, "junk", 0..400, |_| 0).await;
     let mut watcher = slow_watcher(&core).await;
-    let mut kv = core.client().kv();
     let request = pb::DeleteRangeRequest { prev_kv: true, ..delete_span("junk/", "junk0") };
-    let mut deleting = Box::pin(kv.delete_range(request));
-    // Sends the request, and reads nothing of the response.
-    tokio::select! {
-        biased;
-        _early = &mut deleting => panic!("the delete cannot have ended"),
-        () = std::future::ready(()) => {}
-    }
+    // Sends the request, and reads nothing of the response. tonic would hide the status of a
+    // response that ends within a message.
+    let connection = Raw::connect(&core.address()).await.unwrap();
+    let mut deleting = connection.call("/etcdserverpb.KV/DeleteRange").await.unwrap();
+    deleting.send_last(framed(request.encode_to_vec())).unwrap();
     let is_deleted = async || (count(&client, "junk/").await == 0).then_some(());
     eventually("the keys are deleted", LIMIT, is_deleted).await;
     client.set("junk/new", "1").await;
@@ -169,7 +168,7 @@ async fn clients_that_do_not_read_hold_history_for_a_minute() {
     let compacting = tokio::time::timeout(Duration::from_secs(120), compact(&client, true));
     let compacted = compacting.await.expect("the compaction stops waiting");
 
-    let error = deleting.await.map(drop).unwrap_err();
+    let error = deleting.status().await;
     assert_eq!(error.code(), Code::Unavailable, "{error}");
     assert!(error.message().contains("the request was applied"), "{error}");
     let mut response = watcher.next().await;

@@ -60,3 +60,13 @@ pub(super) fn start(
     })?;
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_purge_delay_is_one_second() {
+        assert_eq!(mimalloc::option_get(mi_option_purge_delay), 1000, "mimalloc's default");
+    }
+}

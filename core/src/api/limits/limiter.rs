@@ -382,9 +382,7 @@ impl Slot {
     }
 
     fn update_paid_off(&self, change: impl Fn(u64) -> u64) {
-        // The update cannot fail, because the closure always returns `Some`.
-        let _previous =
-            self.paid_off_nanos.try_update(Relaxed, Relaxed, |paid_off| Some(change(paid_off)));
+        self.paid_off_nanos.update(Relaxed, Relaxed, change);
     }
 
     /// Returns the nanoseconds that were charged since the last measurement, if each call costs

@@ -11,7 +11,7 @@ use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use metastore_domain::Mutation;
 use metastore_domain::quota::{Amount, Balance, Ceiling, CeilingTracker, Limit, Prefixes};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{FairMutex, FairMutexGuard, Mutex};
 
 use crate::log_throttle::LogThrottle;
 
@@ -20,8 +20,9 @@ use crate::log_throttle::LogThrottle;
 pub struct PrefixQuotas {
     lists: ArcSwap<QuotaLists>,
     /// Held while a group of log entries is applied, until its changes are added to the usages. So
-    /// a scan cannot take its snapshot in the middle of a write.
-    writing: Mutex<()>,
+    /// a scan cannot take its snapshot in the middle of a write. The lock is fair, so that a
+    /// backlog of writes cannot keep a new quota from being measured.
+    writing: FairMutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +103,7 @@ impl PrefixQuotas {
 
     /// Returns a guard that keeps scans from beginning. The caller must record its mutations in the
     /// returned [`Changes`], which is `None` if there are no quotas.
-    pub(crate) fn begin_write(&self) -> (MutexGuard<'_, ()>, Option<Changes>) {
+    pub(crate) fn begin_write(&self) -> (FairMutexGuard<'_, ()>, Option<Changes>) {
         let writing = self.writing.lock();
         let lists = self.lists();
         if lists.all().next().is_none() {
@@ -267,6 +268,43 @@ fn add_to_quotas_of_key(
     for position in list.positions(key) {
         if let Some(amount) = amounts.get_mut(position) {
             *amount += change;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+    use std::sync::mpsc;
+    use std::time::{Duration, Instant};
+    use std::{fs, thread};
+
+    use super::*;
+
+    #[test]
+    fn a_waiting_scan_begins_before_the_next_write() {
+        let quotas = PrefixQuotas::default();
+        let usage = find_or_add_usage(&mut Vec::new(), &Bytes::from("a/"));
+        // With an unfair lock, the scan would still win some rounds.
+        for _round in 0..20 {
+            let has_begun = AtomicBool::new(false);
+            let (send_path, path) = mpsc::sync_channel(1);
+            thread::scope(|scope| {
+                let write = quotas.begin_write();
+                scope.spawn(|| {
+                    send_path.send(fs::canonicalize("/proc/thread-self/status").unwrap()).unwrap();
+                    quotas.begin_scan(&usage, || has_begun.store(true, Ordering::Relaxed));
+                });
+                let status = path.recv().unwrap();
+                let deadline = Instant::now() + Duration::from_secs(20);
+                while !fs::read_to_string(&status).unwrap().contains("S (sleeping)") {
+                    assert!(Instant::now() < deadline, "the scan does not wait for the lock");
+                    thread::yield_now();
+                }
+                drop(write);
+                let _next_write = quotas.begin_write();
+                assert!(has_begun.load(Ordering::Relaxed));
+            });
         }
     }
 }

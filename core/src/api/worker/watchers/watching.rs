@@ -16,7 +16,7 @@ use metastore_domain::auth::Caller;
 use metastore_domain::rejection::AuthError;
 use metastore_domain::watch::{Spec, StreamId, WatcherId};
 use metastore_messages::etcdserverpb as pb;
-use parking_lot::Mutex;
+use parking_lot::FairMutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
@@ -40,7 +40,9 @@ use crate::replica::read::watch_hub::{Delivery, PASS, WatchHub};
 /// All watchers of a worker.
 #[derive(Debug)]
 pub struct Watching {
-    pub(super) inner: Mutex<Inner>,
+    /// The lock is fair, because a worker that catches up takes it again right after each pass.
+    /// Another thread, such as the one that reports the usage, would otherwise wait for all passes.
+    pub(super) inner: FairMutex<Inner>,
     pub(super) context: Arc<Context>,
     /// Wakes the task that delivers the events in [`Inner::waiting`].
     pub(super) has_waiting: Notify,
@@ -140,7 +142,7 @@ impl Watching {
             queued_events_gauge: context.telemetry.metrics.store.pending_events.for_worker(),
         };
         Self {
-            inner: Mutex::new(inner),
+            inner: FairMutex::new(inner),
             context: Arc::clone(context),
             has_waiting: Notify::new(),
             lagging: Notify::new(),

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::link_log::LinkLog;
-use super::link_pings::{PING_INTERVAL, ping_until_failure, record_introduction};
+use super::link_pings::{PING_INTERVAL, STARTED, ping_until_failure, record_introduction};
 use super::moves::MoveDetector;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::Frames;
@@ -96,14 +96,23 @@ async fn wait_without_url(context: &Context) -> Status {
 
 /// Opens one connection and sends packets on it. Returns why the connection has ended.
 async fn stream_packets(context: &Context, peer: &Peer, url: &str, log: &mut LinkLog) -> Status {
-    let mut client = match connect(context, peer, url).await {
-        Ok(client) => client,
+    let (mut client, response) = match connect(context, peer, url).await {
+        Ok(connected) => connected,
         Err(status) => return status,
     };
+    // A starting member gets the handshake too, because it may wait for one (`latest_call.rs`).
+    let is_starting = response.cluster_id == 0;
     *peer.client.lock() = Some(client.clone());
     let frames = open_outbox(context, peer);
     tokio::select! {
         stalled = ping_until_failure(context, peer, client.clone(), log) => stalled,
+        // The peer has finished its start in time to accept the handshake. Its own handshake now
+        // waits until this link has verified it, which the link does only when it connects.
+        () = peer.arrived.notified(), if is_starting => {
+            // This skips the backoff.
+            peer.arrived.notify_one();
+            Status::unavailable(STARTED)
+        }
         ended = client.packets(frames) => match ended {
             Ok(_end) => Status::unavailable("the member has closed the connection"),
             Err(status) => with_cause(status),
@@ -116,7 +125,7 @@ async fn connect(
     context: &Context,
     peer: &Peer,
     url: &str,
-) -> Result<PeersClient<Channel>, Status> {
+) -> Result<(PeersClient<Channel>, Introduction), Status> {
     let (Dialled { client, .. }, response) = reach(peer, url).await?;
     verify_process(context, peer, url, &response)?;
     record_introduction(context, peer, &response);
@@ -127,7 +136,7 @@ async fn connect(
     if has_read_directory && response.cluster_id == 0 {
         return Err(Status::unavailable("the member has no data yet"));
     }
-    Ok(client)
+    Ok((client, response))
 }
 
 /// Refuses a process that has the peer's id but must not be accepted as that member, such as a copy

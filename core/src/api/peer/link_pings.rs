@@ -20,6 +20,8 @@ use crate::clock;
 /// How often a link pings the peer to measure the round trip. The pings also tell a follower that
 /// the other followers are alive.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// Why a link that was opened during the peer's start reconnects.
+pub(super) const STARTED: &str = "the member has started since the connection was made";
 
 /// When a ping was sent, by the monotonic clock and by the wall clock.
 #[derive(Clone, Copy)]
@@ -50,7 +52,7 @@ pub(super) async fn ping_until_failure(
             // starting when the link connected. The link then reconnects, because it verifies the
             // identity of a process only when it connects.
             if response.boot != peer.boot() {
-                return Status::unavailable("the member has started since the connection was made");
+                return Status::unavailable(STARTED);
             }
             record_peer_state(context, peer, &response, pinged);
 

@@ -1,11 +1,13 @@
-//! A proxy between two members loses a message, and keeps the connection.
+//! A proxy between two members loses or outdates a message, and keeps the connection.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use metastore_messages::peer as pb;
 use metastore_tests::client::requests::put;
-use metastore_tests::cluster::{Members, launch, list};
+use metastore_tests::cluster::{LIMIT, Members, launch, list};
+use metastore_tests::eventually::eventually;
 use metastore_tests::member::free_port;
 use metastore_tests::operator::make_leader;
 use pb::peers_client::PeersClient;
@@ -15,10 +17,20 @@ use tokio_stream::StreamExt;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Passes all calls on. While `swallows` is set, it drops the next frame with a proposal.
+#[derive(Default)]
+struct Faults {
+    /// The next frame with a proposal is dropped.
+    swallows: AtomicBool,
+    /// The next link gets the responses of a member that is starting, but is not refused.
+    is_starting: AtomicBool,
+    /// The source of that link.
+    outdated_link: OnceLock<SocketAddr>,
+}
+
+/// Passes all calls on, except for the faults.
 struct Proxy {
     member: PeersClient<Channel>,
-    swallows: Arc<AtomicBool>,
+    faults: Arc<Faults>,
 }
 
 type RpcResult<T> = Result<Response<T>, Status>;
@@ -28,15 +40,26 @@ impl Peers for Proxy {
     type FilesStream = Streaming<pb::FilePart>;
 
     async fn packets(&self, request: Request<Streaming<pb::Frame>>) -> RpcResult<pb::PacketsEnd> {
-        let swallows = Arc::clone(&self.swallows);
+        let faults = Arc::clone(&self.faults);
+        if request.remote_addr().as_ref() == faults.outdated_link.get() {
+            return std::future::pending().await;
+        }
         let passes = move |frame: &pb::Frame| {
             let has_proposal = frame.packet.as_ref().is_some_and(|it| !it.forwarded.is_empty());
-            !(has_proposal && swallows.swap(false, Ordering::Relaxed))
+            !(has_proposal && faults.swallows.swap(false, Ordering::Relaxed))
         };
         self.member.clone().packets(request.into_inner().map_while(Result::ok).filter(passes)).await
     }
 
     async fn meet(&self, request: Request<pb::Introduction>) -> RpcResult<pb::Introduction> {
+        let source = request.remote_addr().unwrap();
+        let is_dialling = request.get_ref().member_id == 0;
+        if is_dialling && self.faults.is_starting.load(Ordering::Relaxed) {
+            self.faults.outdated_link.get_or_init(|| source);
+        }
+        if self.faults.outdated_link.get() == Some(&source) {
+            return Ok(Response::new(pb::Introduction::default()));
+        }
         self.member.clone().meet(request.into_inner()).await
     }
 
@@ -68,27 +91,47 @@ impl Peers for Proxy {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_is_lost_on_its_way_to_the_leader_is_sent_again() {
-    let list = list(3);
+/// Starts a cluster in which `m0` is behind a proxy, which runs until the tasks are dropped.
+async fn start(size: usize, faults: &Arc<Faults>) -> (Members, JoinSet<()>) {
+    let list = list(size);
     let hidden = format!("http://127.0.0.1:{}", free_port());
-    let swallows = Arc::<AtomicBool>::default();
     let member = PeersClient::new(Endpoint::from_shared(hidden.clone()).unwrap().connect_lazy());
-    let proxy = PeersServer::new(Proxy { member, swallows: Arc::clone(&swallows) });
+    let proxy = PeersServer::new(Proxy { member, faults: Arc::clone(faults) });
     let address = list[0].rsplit_once("http://").unwrap().1.parse().unwrap();
     let mut tasks = JoinSet::new();
-    tasks.spawn(Server::builder().add_service(proxy).serve(address));
+    tasks.spawn(async move { Server::builder().add_service(proxy).serve(address).await.unwrap() });
     let behind_proxy = [("METASTORE_LISTEN_PEER_URLS", hidden.as_str())];
     let cores =
-        (0..3).map(|index| launch(&list, index, if index == 0 { &behind_proxy } else { &[] }));
+        (0..size).map(|index| launch(&list, index, if index == 0 { &behind_proxy } else { &[] }));
     let mut members = Members { cores: cores.collect(), list };
     members.ready().await;
+    (members, tasks)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_is_lost_on_its_way_to_the_leader_is_sent_again() {
+    let faults = Arc::default();
+    let (members, _proxy) = start(3, &faults).await;
     make_leader(&members, 0).await;
 
     let follower = members.client(1);
     let before = follower.set("before", "1").await;
-    swallows.store(true, Ordering::Relaxed);
+    faults.swallows.store(true, Ordering::Relaxed);
     follower.put(put("swallowed", "1")).await.unwrap();
-    assert!(!swallows.load(Ordering::Relaxed), "the proxy has dropped a frame");
+    assert!(!faults.swallows.load(Ordering::Relaxed), "the proxy has dropped a frame");
     assert_eq!(follower.set("next", "1").await, before + 2, "each write happens once");
+}
+
+/// A member can finish its start between the two calls that open a link. The pings of that link
+/// never report the start here, so only the member's own call can reveal it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_to_a_starting_member_reconnects_when_that_member_calls() {
+    let faults = Arc::default();
+    let (mut members, _proxy) = start(2, &faults).await;
+    members.cores[0].stop().await;
+    faults.is_starting.store(true, Ordering::Relaxed);
+    eventually("m1 dials m0", LIMIT, async || faults.outdated_link.get()).await;
+
+    members.cores[0].restart().await;
+    members.client(0).set("after", "1").await;
 }

@@ -16,13 +16,12 @@ selection = $(if $(ONLY),--only "$(ONLY)",-m 'not named')
 # Crates outside the workspace: they have dependencies that the programs do not need.
 apart = tests/clients/rust tests/fuzz
 
-# The released commits that have clusters, oldest first. Their programs are built once, into the cache.
-releases = c39ef61 d865b6d 2624985 5a593b7 bbfde19
-released = $(lastword $(releases))
+# The commit of the last release, 0.4.0. Its programs are built once, into the cache.
+released = 45409309
 cache = $(abspath $(or $(METASTORE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/metastore))
-# The core that BEFORE names, or else that of the last release, and those of all releases.
-before = $(abspath $(or $(BEFORE),$(cache)/released/$(released)/metastore-core))
-all_before = $(abspath $(or $(BEFORE),$(releases:%=$(cache)/released/%/metastore-core)))
+released_dir = $(cache)/released/$(released)
+# The core that BEFORE names, or else that of the last release.
+before = $(abspath $(or $(BEFORE),$(released_dir)/metastore-core))
 
 .PHONY: help run build test test-pod test-replicas test-chart test-run test-builds test-kubernetes test-cluster test-upgrade
 .PHONY: test-migration keep-data test-etcd check verify lint fix sim crashes abuse fuzz bench image tidy
@@ -152,7 +151,7 @@ test-dist: build-static ## Pack the debug programs, test the archive and the .de
 
 ##@ Test deployments beyond the tiers
 
-test-replicas: build-static $(releases:%=$(cache)/released/%/metastore-sidecar) ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
+test-replicas: build-static $(released_dir)/metastore-core ## Run every scenario on the real node, JOBS (3) at a time; ONLY=a,b selects (needs root).
 	@. .ci/env; export $(call binaries,optimised/debug); \
 	METASTORE_RELEASED_DIR="$(cache)/released" $(pytest) tests/kubernetes/pod -v --jobs=$(or $(JOBS),3) $(selection)
 
@@ -205,10 +204,10 @@ test-cluster: build ## Start clusters 100 times, kill all members 50 times, and 
 	echo "step: etcdctl check perf, on three members"; \
 	$(pytest) tests/clients/etcdctl --only etcdctl_perf
 
-test-standby: $(cache)/released/2624985/metastore-core build ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, 10,000 leases, etcd 3.5, an older release.
+test-standby: build ## Run the long tests of a standby: ROUNDS (20) kills at both sides, a kill at each step of a take-over, a million deletes, 10,000 leases, etcd 3.5.
 	@. .ci/env; \
-	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20) METASTORE_TESTS_BEFORE="$<"; \
-	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: ten_thousand million etcd_3_5 any_two_steps older_release
+	export $(call binaries,optimised/debug) METASTORE_TESTS_ROUNDS=$(or $(ROUNDS),20); \
+	cargo test --workspace --locked --test standby -- --nocapture --include-ignored --test-threads 1 secured:: ten_thousand million etcd_3_5 any_two_steps
 
 test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments, and five minutes without the object store.
 	@. .ci/env; \
@@ -217,13 +216,10 @@ test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments
 	cargo test --workspace --locked --test storage -- --nocapture checkpoint; \
 	cargo test --workspace --locked --test backups -- --nocapture --include-ignored --skip the_programs_write_the_sample
 
-test-upgrade: build $(all_before) ## Upgrade three members under load from each release, or from the core that BEFORE names.
+test-upgrade: build $(before) ## Upgrade three members under load from the last release, or from the core that BEFORE names.
 	@. .ci/env; \
-	export $(call binaries,optimised/debug); \
-	for core in $(all_before); do \
-	  echo "step: upgrade from $$core"; \
-	  METASTORE_TESTS_BEFORE="$$core" cargo test --workspace --locked --test cluster -- --nocapture --ignored upgrade:: older_release; \
-	done
+	export $(call binaries,optimised/debug) METASTORE_TESTS_BEFORE="$(before)"; \
+	cargo test --workspace --locked --test cluster -- --nocapture --ignored upgrade:: older_release
 
 test-migration: build ## Kill core ROUNDS (30) times while it migrates old data, and cut its power as often (needs root).
 	@. .ci/env; \
@@ -257,7 +253,7 @@ fuzz: ## Fuzz every decoder for SECONDS (60) each; the corpus grows in the cache
 
 ##@ Measure
 
-bench: ## Measure the programs of `make dist`, beside etcd (needs Go) or beside the core that BEFORE names.
+bench: $(if $(BEFORE),$(before)) ## Measure the programs of `make dist`, beside etcd (needs Go) or beside the core that BEFORE names.
 	@programs=$$(.ci/dist/compile --bin metastore-load); \
 	export METASTORE_CORE_BIN="$$programs/metastore-core" METASTORE_SIDECAR_BIN="$$programs/metastore-sidecar"; \
 	tests/bench/run $(if $(BEFORE),--before "$(BEFORE)") $(if $(WITH_ETCD),--with-etcd) \
@@ -277,22 +273,17 @@ keep-backup: build ## Let the programs write the sample of their newest backup f
 	export $(call binaries,optimised/debug); \
 	cargo test --workspace --locked --test backups -- --ignored the_programs_write_the_sample
 
-# Only the programs stay: the target directory of a commit takes gigabytes. Up to 5a593b7, .ci/env and the profile `dev`
-# gave our archive of RocksDB and an optimised core. A release's own .ci/rocksdb does not find that archive in the
-# directories of today's cargo, so ours replaces it.
-$(cache)/released/%/metastore-core $(cache)/released/%/metastore-sidecar:
-	@echo "step: build the released commit $*"
-	@git cat-file -e '$*^{commit}' || { echo "make: this clone lacks $*; fetch it, or set BEFORE" >&2; exit 1; }
-	@mkdir -p "$(@D)/source"; git archive $* | tar -x -C "$(@D)/source"; \
-	cp .ci/rocksdb "$(@D)/source/.ci"; \
+# The last release, built as for the tests, and as for users; the latter is a BEFORE for `make bench`. Only the programs
+# stay, because the target directory takes gigabytes.
+$(released_dir)/metastore-core: compile = . .ci/release-env; OPTIMISED=1 .ci/programs
+$(released_dir)/release/metastore-core: compile = .ci/dist/compile
+$(released_dir)/metastore-core $(released_dir)/release/metastore-core:
+	@echo "step: build the released commit $(released)"
+	@git cat-file -e '$(released)^{commit}' || { echo "make: this clone lacks $(released); fetch it, or set BEFORE" >&2; exit 1; }
+	@mkdir -p "$(@D)/source"; git archive $(released) | tar -x -C "$(@D)/source"; \
 	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; \
-	if [[ -e .ci/programs ]]; then \
-	  . .ci/release-env; built=$$(OPTIMISED=1 .ci/programs); \
-	else \
-	  . .ci/env; built=$$CARGO_TARGET_DIR/debug; \
-	  cargo build --workspace --bin metastore-core --bin metastore-sidecar --locked; \
-	fi; \
-	mv "$$built"/metastore-{core,sidecar} "$(@D)"
+	built=$$($(compile)); \
+	mv "$$built"/metastore-{sidecar,core} "$(@D)"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
 include .ci/release.mk

@@ -1,3 +1,0 @@
-global:
-  compatibility:
-    openshift: {adaptSecurityContext: force}

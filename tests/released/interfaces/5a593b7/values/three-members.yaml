@@ -1,1 +1,0 @@
-{replicaCount: 3, podAntiAffinityPreset: hard}

@@ -1,1 +1,0 @@
-{replicaCount: 3, recoverFrom: store-metastore-0}

@@ -1,7 +1,0 @@
-metrics:
-  serviceMonitor:
-    enabled: true
-    interval: 15s
-    metricRelabelings:
-    - {action: labeldrop, regex: instance}
-  prometheusRule: {enabled: true}

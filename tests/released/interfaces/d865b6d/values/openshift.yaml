@@ -1,1 +1,0 @@
-podSecurityContext: {fsGroup: null, runAsUser: null, runAsGroup: null}

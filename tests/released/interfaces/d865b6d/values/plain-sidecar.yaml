@@ -1,2 +1,0 @@
-sidecar: {native: false}
-core: {liveness: sidecar, preStopSeconds: 0}

@@ -1,6 +1,7 @@
 //! What both programs say about settings and versions on their command line.
 
 use metastore_messages::ETCD_VERSION;
+use textwrap::{Options, WordSeparator, WordSplitter};
 
 use super::table::TABLE;
 use super::table::flags::Flag;
@@ -85,16 +86,17 @@ fn help_entry(row: &Variable) -> String {
 
 /// The text as indented lines of at most [`HELP_WIDTH`] columns.
 fn wrapped(text: &str, indent: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < HELP_WIDTH => {
-                line.extend([" ", word]);
-            }
-            _ => lines.push(format!("{indent}{word}")),
-        }
-    }
-    lines.join("\n") + "\n"
+    let options = wrapping(HELP_WIDTH).initial_indent(indent).subsequent_indent(indent);
+    textwrap::fill(text, options) + "\n"
+}
+
+/// The options for wrapping a text to `width` columns. Lines end only at spaces, so that a flag, a
+/// path or a URL can be copied. A word that is wider than `width` gets a line of its own.
+pub fn wrapping<'i>(width: usize) -> Options<'i> {
+    Options::new(width)
+        .word_separator(WordSeparator::AsciiSpace)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false)
 }
 
 #[cfg(test)]
@@ -108,6 +110,13 @@ mod tests {
         assert!(core.contains("\n  METASTORE_BALLAST_BYTES=128MiB\n"));
         assert!(!core.contains("METASTORE_PROBE_FAILURES"));
         assert!(help(Process::Sidecar).contains("METASTORE_KEEP_REVISIONS=100000\n"));
+    }
+
+    #[test]
+    fn a_flag_is_not_broken_at_its_hyphens() {
+        let start = "x".repeat(HELP_WIDTH - 12);
+        let text = wrapped(&format!("{start} --data-dir=a"), "  ");
+        assert_eq!(text, format!("  {start}\n  --data-dir=a\n"));
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub use effective::{Effective, ValueSource};
 pub use etcd::flags::{is_flag, split_arguments};
 pub use file::read_file;
 pub use finding::{ConfigError, Finding, Warning};
-pub use help::{HELP_WIDTH, MORE_HELP, help, version};
+pub use help::{HELP_WIDTH, MORE_HELP, help, version, wrapping};
 pub use password::{invisible_in_password, password_text, read_password};
 pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{

@@ -4,31 +4,24 @@
 //! replaces both files while the pod runs. This is cheap: outside a rollout there are only a few
 //! requests a minute.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use axum::body::Bytes;
-use axum::http::{Method, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use metastore_messages::cause::root;
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Client, Method, Response, StatusCode, Url, header};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
-/// Applies separately to connecting, to receiving the head of a response, and to reading a whole
-/// body. It does not apply to the body of a watch.
+/// Applies separately to connecting, which includes the TLS handshake, and to reading a whole body.
+/// It does not apply to the body of a watch.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The time from the start of a request to the head of its response. It exceeds [`TIMEOUT`], so
+/// that a failure to connect is reported as such.
+const HEAD_TIMEOUT: Duration = TIMEOUT.saturating_mul(2);
+const CA_FILE: &str = "ca.crt";
 /// The most bytes that are read for one object. The API server stores no larger object.
 pub(crate) const OBJECT_BYTES_MAX: usize = 3 << 20;
 
@@ -67,12 +60,6 @@ pub(crate) struct Api {
     service_account: PathBuf,
 }
 
-/// The body of a successful response. Its connection is closed when this is dropped.
-pub(crate) struct Body {
-    pub frames: Incoming,
-    _connection: JoinSet<hyper::Result<()>>,
-}
-
 impl Api {
     /// Uses `url` if it is given, and otherwise the address that kubelet puts in the environment.
     /// Returns `None` if there is neither, which means that the process does not run in Kubernetes.
@@ -86,37 +73,34 @@ impl Api {
         group: &str,
         resource: &str,
     ) -> Result<T, ApiError> {
-        let body = self.send(Method::GET, group, resource, String::new()).await?;
-        let json = body.read_to_end().await?;
+        let response = self.send(Method::GET, group, resource, String::new()).await?;
+        let json = timeout(TIMEOUT, read_object(response)).await.map_err(|_late| timed_out())??;
         serde_json::from_slice(&json).map_err(failed)
     }
 
-    /// Sends a request for `resource` in the pod's namespace.
+    /// Sends a request for `resource` in the pod's namespace, and returns the response if it is a
+    /// success. Dropping the response closes its connection.
     pub(crate) async fn send(
         &self,
         method: Method,
         group: &str,
         resource: &str,
         json: String,
-    ) -> Result<Body, ApiError> {
-        let server: Uri = self.url.parse().map_err(failed)?;
+    ) -> Result<Response, ApiError> {
         let namespace = self.read_account_file("namespace")?;
-        let token = self.read_account_file("token")?;
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("/{group}/namespaces/{namespace}/{resource}"))
-            .header(header::HOST, server.authority().map_or("", |it| it.as_str()))
-            .header(header::AUTHORIZATION, format!("Bearer {token}"))
-            .header(header::USER_AGENT, concat!("metastore-sidecar/", env!("CARGO_PKG_VERSION")))
+        let path = format!("/{group}/namespaces/{namespace}/{resource}");
+        let url = Url::parse(&self.url).and_then(|server| server.join(&path)).map_err(failed)?;
+        let request = self
+            .client(&url)?
+            .request(method, url)
+            .bearer_auth(self.read_account_file("token")?)
             .header(header::ACCEPT, "application/json")
             .header(header::CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(json)))
-            .map_err(failed)?;
-        let stream = connect(&server).await?;
-        let response = timeout(TIMEOUT, self.send_on(stream, &server, request)).await;
-        let response = response.unwrap_or_else(|_late| Err(timed_out()))?;
+            .body(json);
+        let sent = timeout(HEAD_TIMEOUT, request.send()).await.map_err(|_late| timed_out())?;
+        let response = sent.map_err(request_error)?;
         match response.status() {
-            status if status.is_success() => Ok(response.into_body()),
+            status if status.is_success() => Ok(response),
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
                 Err(ApiError::Denied(status))
             }
@@ -125,39 +109,45 @@ impl Api {
         }
     }
 
-    /// Sends the request over an open connection, with TLS unless the server's scheme is `http`.
-    async fn send_on(
-        &self,
-        stream: TcpStream,
-        server: &Uri,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, ApiError> {
-        if server.scheme_str() == Some("http") {
-            return exchange(stream, request).await;
-        }
-        let name = ServerName::try_from(host(server).to_owned()).map_err(failed)?;
-        let tls = connector(&self.service_account.join("ca.crt"))?;
-        let tls_stream = tls.connect(name, stream).await.map_err(failed)?;
-        exchange(tls_stream, request).await
+    /// Builds a client that trusts only the cluster's own CA. It uses no proxy and follows no
+    /// redirect, so that only the API server receives the token.
+    fn client(&self, url: &Url) -> Result<Client, ApiError> {
+        let is_plain = url.scheme() == "http";
+        let pem = if is_plain { String::new() } else { self.read_account_file(CA_FILE)? };
+        let invalid_ca = |error: reqwest::Error| self.unreadable(CA_FILE, &error);
+        Client::builder()
+            .tls_certs_only(Certificate::from_pem_bundle(pem.as_bytes()).map_err(invalid_ca)?)
+            .no_proxy()
+            .redirect(Policy::none())
+            .http1_only()
+            .connect_timeout(TIMEOUT)
+            .user_agent(concat!("metastore-sidecar/", env!("CARGO_PKG_VERSION")))
+            .build()
+            .map_err(invalid_ca)
     }
 
     /// Reads a file of the service account. The files are in memory (a projected volume), so the
     /// read does not block.
     fn read_account_file(&self, name: &str) -> Result<String, ApiError> {
+        let text = std::fs::read_to_string(self.service_account.join(name));
+        Ok(text.map_err(|error| self.unreadable(name, &error))?.trim().to_owned())
+    }
+
+    fn unreadable(&self, name: &str, error: &(dyn std::error::Error + 'static)) -> ApiError {
         let path = self.service_account.join(name);
-        let text = std::fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
-        Ok(text.trim().to_owned())
+        ApiError::Failed(format!("cannot read {}: {}", path.display(), root(error)))
     }
 }
 
-impl Body {
-    async fn read_to_end(self) -> Result<Bytes, ApiError> {
-        // The connection must stay open until the body has been read.
-        let Self { frames, _connection } = self;
-        let collected = timeout(TIMEOUT, Limited::new(frames, OBJECT_BYTES_MAX).collect()).await;
-        let collected = collected.map_err(|_late| timed_out())?;
-        Ok(collected.map_err(|error| ApiError::Failed(error.to_string()))?.to_bytes())
+async fn read_object(mut response: Response) -> Result<Vec<u8>, ApiError> {
+    let mut json = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        if json.len() + chunk.len() > OBJECT_BYTES_MAX {
+            return Err(ApiError::Failed("an object is too long".to_owned()));
+        }
+        json.extend_from_slice(&chunk);
     }
+    Ok(json)
 }
 
 fn url_from_environment() -> Option<String> {
@@ -168,48 +158,24 @@ fn url_from_environment() -> Option<String> {
     Some(format!("https://{host}:{port}"))
 }
 
-/// The server's host, without the brackets of an IPv6 address.
-fn host(server: &Uri) -> &str {
-    server.host().unwrap_or_default().trim_matches(['[', ']'])
-}
-
-async fn connect(server: &Uri) -> Result<TcpStream, ApiError> {
-    let connecting = TcpStream::connect((host(server), server.port_u16().unwrap_or(443)));
-    let stream = timeout(TIMEOUT, connecting).await;
-    let stream = stream.map_err(|_late| ApiError::Unreachable("timeout".to_owned()))?;
-    stream.map_err(|error| ApiError::Unreachable(error.to_string()))
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<Response<Body>, ApiError> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    // A `JoinSet` aborts its task when it is dropped, which closes the connection.
-    let mut task = JoinSet::new();
-    task.spawn(connection);
-    let response = sender.send_request(request).await.map_err(failed)?;
-    Ok(response.map(|frames| Body { frames, _connection: task }))
-}
-
-/// Trusts only the cluster's own CA.
-fn connector(ca: &Path) -> Result<TlsConnector, ApiError> {
-    let mut roots = RootCertStore::empty();
-    let certificates = CertificateDer::pem_file_iter(ca).map_err(|error| unreadable(ca, &error))?;
-    roots.add_parsable_certificates(certificates.flatten());
-    let provider = Arc::new(crypto::aws_lc_rs::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(failed)?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Ok(TlsConnector::from(Arc::new(config)))
-}
-
-fn unreadable(path: &Path, error: &dyn std::fmt::Display) -> ApiError {
-    ApiError::Failed(format!("cannot read {}: {error}", path.display()))
+/// Converts the error of a request that has received no response. The library also counts a refused
+/// certificate as a failure to connect, but no NetworkPolicy causes that.
+fn request_error(error: reqwest::Error) -> ApiError {
+    let cause = root(&error);
+    let is_os_error = cause.downcast_ref::<io::Error>().and_then(io::Error::raw_os_error).is_some();
+    if error.is_connect() && error.is_timeout() {
+        ApiError::Unreachable("timeout".to_owned())
+    } else if error.is_connect() && (is_os_error || error.is_dns()) {
+        ApiError::Unreachable(cause.to_string())
+    } else {
+        failed(error)
+    }
 }
 
 pub(crate) fn timed_out() -> ApiError {
     ApiError::Failed("timeout".to_owned())
 }
+
+#[cfg(test)]
+#[path = "api_tests.rs"]
+mod tests;

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::sync::{Notify, watch};
@@ -148,15 +147,12 @@ async fn watch_once(
     let resource = format!(
         "statefulsets?fieldSelector=metadata.name%3D{name}&watch=true&timeoutSeconds={WATCH_SECONDS}"
     );
-    let mut body = api.send(Method::GET, APPS_GROUP, &resource, String::new()).await?;
-    // Each event is one line, which may span several frames.
+    let mut response = api.send(Method::GET, APPS_GROUP, &resource, String::new()).await?;
+    // Each event is one line, which may span several chunks.
     let mut unparsed = Vec::new();
     let mut is_found = false;
-    while let Some(frame) = body.frames.frame().await {
-        let frame = frame.map_err(failed)?;
-        if let Some(data) = frame.data_ref() {
-            unparsed.extend_from_slice(data);
-        }
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        unparsed.extend_from_slice(&chunk);
         while let Some(end) = unparsed.iter().position(|byte| *byte == b'\n') {
             let line: Vec<_> = unparsed.drain(..=end).collect();
             if let Some(known) = parse(&line, read_began_at)? {

@@ -1,8 +1,10 @@
 //! Renders the status report for a terminal, in at most 80 columns and readable without colour.
 //! Strings from the report pass through `escape_unprintable`, which escapes control characters.
 
+use std::borrow::Cow;
+
 use metastore_messages::words::moment;
-use metastore_settings::escape_unprintable;
+use metastore_settings::{escape_unprintable, wrapping};
 
 use super::drawing::{Drawing, HEIGHT, WINDOW_NOTE, drawings};
 use super::headline::{Item, headline, items};
@@ -288,29 +290,12 @@ fn bar(point: u64) -> char {
     BARS.get(at).copied().unwrap_or('█')
 }
 
-/// Splits a text into lines of at most `width` columns, at spaces where possible, and escapes
-/// control characters. Returns at least one line.
+/// Escapes control characters, and splits the text into lines of at most `width` columns, at spaces
+/// where possible. Returns at least one line.
 fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut line = String::new();
     let text = escape_unprintable(text);
-    for piece in text.split_whitespace().flat_map(|word| split_long_word(word, width)) {
-        let columns_used = line.chars().count();
-        if columns_used > 0 && columns_used + 1 + piece.chars().count() > width {
-            lines.push(std::mem::take(&mut line));
-        }
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        line.push_str(&piece);
-    }
-    lines.push(line);
-    lines
-}
-
-fn split_long_word(word: &str, width: usize) -> Vec<String> {
-    let letters: Vec<char> = word.chars().collect();
-    letters.chunks(width).map(|piece| piece.iter().collect()).collect()
+    let options = wrapping(width).break_words(true);
+    textwrap::wrap(text.trim(), options).into_iter().map(Cow::into_owned).collect()
 }
 
 #[cfg(test)]

@@ -1,17 +1,14 @@
 use serde_json::Value;
+use textwrap::core::display_width;
 
 use super::*;
 use crate::report::samples::{HOSTILE_TEXT, Sample, hostile};
-
-fn longest(text: &str) -> usize {
-    text.lines().map(|line| line.chars().count()).max().unwrap_or_default()
-}
 
 #[test]
 fn no_line_is_longer_than_a_terminal() {
     for sample in [Sample::nothing(), Sample::healthy(), Sample::healthy().silent(90), hostile()] {
         let text = render(&sample.report(), Colour::Off);
-        assert!(longest(&text) <= WIDTH, "{} columns:\n{text}", longest(&text));
+        assert_eq!(text.lines().find(|line| display_width(line) > WIDTH), None);
         assert!(text.ends_with('\n') && !text.contains(" \n"), "{text}");
     }
 }
@@ -104,8 +101,14 @@ fn colour_adds_nothing_but_colour() {
 #[test]
 fn long_words_are_broken() {
     assert_eq!(wrap("", 5), [""]);
-    assert_eq!(wrap("a bc  def", 5), ["a bc", "def"]);
+    assert_eq!(wrap(" a bc  def", 5), ["a bc", "def"]);
     assert_eq!(wrap("ab cdefghijklm no", 5), ["ab", "cdefg", "hijkl", "m no"]);
+    assert_eq!(wrap("in /my-store/a", 12), ["in", "/my-store/a"]);
+}
+
+#[test]
+fn a_wide_character_counts_as_two_columns() {
+    assert_eq!(wrap("日本 語 a", 5), ["日本", "語 a"]);
 }
 
 #[test]

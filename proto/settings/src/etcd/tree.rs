@@ -42,7 +42,7 @@ pub(super) struct Malformed {
 
 /// The first document of the text; `None` if it has none.
 pub(super) fn parse(text: &str) -> Result<Option<Rc<Node>>, Malformed> {
-    let text = with_spaced_comments(text.strip_prefix('\u{feff}').unwrap_or(text));
+    let text = with_spaced_comments(text);
     Builder { parser: Parser::new_from_str(&text), anchors: BTreeMap::new(), bytes: 0 }.read_node(0)
 }
 

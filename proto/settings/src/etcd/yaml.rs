@@ -89,7 +89,7 @@ fn parse_root(content: &io::Result<String>) -> Result<Option<Rc<Node>>, Unusable
 /// Names the first invisible character outside comments. A text that was copied from a web page
 /// often contains no-break spaces.
 fn describe_invisible(content: &str) -> Option<String> {
-    (1..).zip(content.trim_start_matches('\u{feff}').lines()).find_map(|(number, line)| {
+    (1..).zip(content.lines()).find_map(|(number, line)| {
         let mut letters = line.chars().take_while(|it| *it != '#');
         // A soft hyphen and the joiners are legitimate in a name, but not in the syntax.
         let is_unseen = |letter: &char| {

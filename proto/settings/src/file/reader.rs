@@ -9,6 +9,8 @@ use std::sync::mpsc::channel;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use encoding_rs::{DecoderResult, UTF_8};
+
 use super::syntax;
 
 /// A file may be at most 1 MiB, which is the size limit of a ConfigMap.
@@ -43,9 +45,7 @@ pub fn read_file(path: &Path) -> io::Result<String> {
     if content.len() as u64 > BYTES_MAX {
         return Err(refuse("larger than 1 MiB"));
     }
-    decode_utf8(&from_utf16(&content).unwrap_or(content)).map_err(|line| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("line {line} is not text in UTF-8"))
-    })
+    decode(&content).map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))
 }
 
 fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
@@ -70,38 +70,63 @@ fn read_pipe(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The content in UTF-8, if it is valid UTF-16 with a byte order mark, as PowerShell writes it.
-fn from_utf16(content: &[u8]) -> Option<Vec<u8>> {
-    let (pairs, odd_byte) = content.as_chunks::<2>();
-    if !odd_byte.is_empty() {
-        return None;
-    }
-    let (&mark, units) = pairs.split_first()?;
-    let unit: fn([u8; 2]) -> u16 = match mark {
-        [0xff, 0xfe] => u16::from_le_bytes,
-        [0xfe, 0xff] => u16::from_be_bytes,
-        _ => return None,
-    };
-    let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
-    text.ok().map(String::into_bytes)
-}
+/// Decodes UTF-8, or the encoding that a byte order mark names, and removes that mark. The error
+/// names the first invalid line.
+fn decode(content: &[u8]) -> Result<String, String> {
+    let mut decoder = UTF_8.new_decoder();
+    let capacity = decoder.max_utf8_buffer_length_without_replacement(content.len());
+    let mut text = String::with_capacity(capacity.unwrap_or_default());
+    let (result, _read) = decoder.decode_to_string_without_replacement(content, &mut text, true);
 
-/// Decodes UTF-8, or returns the number of the first invalid line. A zero byte is invalid, because
-/// UTF-16 without a byte order mark would otherwise pass as UTF-8.
-fn decode_utf8(content: &[u8]) -> Result<String, usize> {
-    let valid = content.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    let valid = valid.split('\0').next().unwrap_or(valid);
-    if valid.len() == content.len() {
-        Ok(valid.to_owned())
-    } else {
-        let lines = syntax::split_lines(valid);
-        Err(lines.count())
+    let last_line = |text: &str| syntax::split_lines(text).count();
+    // No setting contains this character, and a parser could take it for the end of the file.
+    if let Some((before, _after)) = text.split_once('\0') {
+        return Err(format!("line {} contains a zero byte", last_line(before)));
     }
+    if result != DecoderResult::InputEmpty {
+        let encoding = decoder.encoding().name();
+        return Err(format!("line {} is not text in {encoding}", last_line(&text)));
+    }
+    Ok(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn utf16(text: &str, bytes_of: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes_of).collect()
+    }
+
+    #[test]
+    fn a_byte_order_mark_selects_the_encoding_and_is_removed() {
+        let text = "A=é\u{fffd}\u{1f600}\r\n";
+        let marked = format!("\u{feff}{text}");
+        for content in [
+            text.as_bytes().to_vec(),
+            marked.as_bytes().to_vec(),
+            utf16(&marked, u16::to_le_bytes),
+            utf16(&marked, u16::to_be_bytes),
+        ] {
+            assert_eq!(decode(&content).unwrap(), text);
+        }
+        assert_eq!(decode(b"").unwrap(), "");
+    }
+
+    #[test]
+    fn a_malformed_file_is_refused_with_its_line() {
+        let two_lines = utf16("\u{feff}A=1\nB=", u16::to_le_bytes);
+        for (content, expected) in [
+            (b"A=\xef\xbf\xbd\r\n\r\nB=caf\xe9\n".to_vec(), "line 3 is not text in UTF-8"),
+            (b"\xef\xbb".to_vec(), "line 1 is not text in UTF-8"),
+            ([two_lines.clone(), vec![b'2']].concat(), "line 2 is not text in UTF-16LE"),
+            ([two_lines, vec![0x00, 0xd8, b'2', 0]].concat(), "line 2 is not text in UTF-16LE"),
+            (utf16("A=1\n", u16::to_le_bytes), "line 1 contains a zero byte"),
+            (b"A=1\nB=\0\n\xff".to_vec(), "line 2 contains a zero byte"),
+        ] {
+            assert_eq!(decode(&content).unwrap_err(), expected);
+        }
+    }
 
     #[test]
     fn only_a_small_regular_file_is_read() {

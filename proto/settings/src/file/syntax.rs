@@ -53,7 +53,7 @@ pub(crate) fn split_lines(content: &str) -> impl Iterator<Item = &str> {
 
 /// Parses one line. Returns `None` if the line sets nothing, as a blank line or a comment does.
 fn parse_line(text: &str) -> Option<Line<'_>> {
-    // Some editors begin a file with a byte order mark, and `cat` moves it into the middle.
+    // If `cat` has joined two files, the byte order mark of the second one begins a line.
     let text = text.trim_start_matches('\u{feff}').trim();
     let refused = |name, reason, remedy| Line::Refused { name, refusal: refusal(reason, remedy) };
     // An editor may show the text after one of these characters as a separate line.

@@ -29,7 +29,6 @@ if platform.machine() == "x86_64":
 
 @needs_the_compilers
 def test_the_compilers_ignore_exported_flags():
-    # The manual of 0.2.0 exported such a flag.
     flags = "-Ctarget-cpu=x86-64-v2"
     exported = {"RUSTFLAGS": flags, "CARGO_ENCODED_RUSTFLAGS": flags, "TARGET_CXXFLAGS": "-march=x86-64-v2"}
     variables = with_toolchain(platform.machine(), "env", environment=exported).splitlines()

@@ -1,7 +1,6 @@
 //! Defines the command line, and converts a step's arguments to a [`Request`]. The doc comments of
 //! the clap types are the text of `--help`.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
@@ -46,8 +45,17 @@ pub(crate) enum Command {
     LeaveDropIn,
     /// Check that purging Debian's etcd-server deletes none of metastore's files
     CheckPurge,
-    #[command(flatten)]
-    ScriptCommand(ScriptCommand),
+    /// After a take-over: stop and disable etcd, and prevent it from starting
+    RetireEtcd,
+    /// If metastore cannot start: replace etcd's data with the snapshot FILE
+    Restore {
+        #[command(flatten)]
+        unit: UnitChoice,
+        /// The names and peer URLs of etcd's members
+        members: String,
+        /// The snapshot
+        file: PathBuf,
+    },
     /// Print the completion script for a shell
     Completions {
         /// The shell
@@ -65,11 +73,7 @@ impl Command {
     pub(crate) fn needs_lock(&self) -> bool {
         !matches!(
             self,
-            Self::Status
-                | Self::CheckPurge
-                | Self::Completions { .. }
-                | Self::ScriptCommand(_)
-                | Self::Undo(Undo::Stop)
+            Self::Status | Self::CheckPurge | Self::Completions { .. } | Self::Undo(Undo::Stop)
         )
     }
 }
@@ -163,55 +167,6 @@ impl UnitChoice {
     }
 }
 
-/// The parts of a migration, for scripts. They do not check the order of the steps.
-#[derive(Debug, Subcommand)]
-pub(crate) enum ScriptCommand {
-    /// For scripts: print the data directory that a unit uses
-    DataDir {
-        /// etcd or metastore
-        unit: String,
-    },
-    /// For scripts: check that etcd's data and settings can be converted
-    CheckEtcd {
-        #[command(flatten)]
-        unit: UnitChoice,
-        /// Require a single member
-        #[arg(long)]
-        alone: bool,
-    },
-    /// For scripts: check that metastore's units are ready to receive data
-    CheckMetastore,
-    /// For scripts: check that no member was added since the migration
-    CheckUndo,
-    /// For scripts: check that etcd can be restored as one of MEMBERS, and record the list
-    CheckRestore {
-        #[command(flatten)]
-        unit: UnitChoice,
-        /// The names and peer URLs of etcd's members
-        members: String,
-    },
-    /// For scripts: add etcd's settings to /etc/default/metastore
-    CopySettings,
-    /// For scripts: stop and disable etcd, and prevent it from starting
-    RetireEtcd,
-    /// For scripts: replace etcd's data with the snapshot FILE
-    Restore {
-        #[command(flatten)]
-        unit: UnitChoice,
-        /// The names and peer URLs of etcd's members
-        members: String,
-        /// The snapshot
-        file: PathBuf,
-    },
-    /// For scripts: move the contents of a data directory to DIRECTORY/left.*
-    SetAside {
-        /// The data directory of a stopped store
-        directory: PathBuf,
-        /// An entry that stays
-        name: Option<OsString>,
-    },
-}
-
 impl From<Step> for Request {
     fn from(step: Step) -> Self {
         Self {
@@ -300,21 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn the_released_command_lines_are_accepted() {
-        for line in [
-            "data-dir etcd",
-            "check-etcd --in-place --alone",
-            "check-metastore",
-            "check-undo",
-            "check-restore --in-place a=http://a:2380",
-            "copy-settings",
-            "retire-etcd",
-            "restore --in-place a=http://a:2380 /var/lib/metastore.db",
-            "set-aside /var/lib/etcd member.old",
-        ] {
-            assert!(matches!(parsed(line), Ok(Command::ScriptCommand(_))), "{line}");
-        }
-        for line in ["", "restore a", "check-etcd --wrong", "wrong"] {
+    fn a_wrong_command_line_is_an_error() {
+        for line in ["", "restore a", "move-in prepare --wrong", "wrong"] {
             assert!(parsed(line).unwrap_err().use_stderr(), "{line}");
         }
     }

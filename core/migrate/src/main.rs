@@ -18,10 +18,10 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
-use crate::arguments::{Arguments, Command, Kubeadm, ScriptCommand};
+use crate::arguments::{Arguments, Command, Kubeadm};
 use crate::failure::{Result, fail};
 use crate::host::{Invocation, records};
-use crate::steps::{drop_in, kubeadm, parts, purge};
+use crate::steps::{drop_in, kubeadm, purge, unordered};
 
 /// sysexits.h: the command line is wrong.
 const EX_USAGE: u8 = 64;
@@ -63,7 +63,10 @@ fn execute(command: Command) -> Result<()> {
         Command::Kubeadm(Kubeadm::ChangeImage { image }) => kubeadm::change_image(&image),
         Command::LeaveDropIn => drop_in::leave(),
         Command::CheckPurge => purge::check(),
-        Command::ScriptCommand(command) => execute_for_script(command),
+        Command::RetireEtcd => unordered::retire_etcd(),
+        Command::Restore { unit, members, file } => {
+            unordered::restore(unit.route(), &members, &file)
+        }
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(
@@ -74,27 +77,6 @@ fn execute(command: Command) -> Result<()> {
             );
             drop(stdout().write_all(&script));
             Ok(())
-        }
-    }
-}
-
-/// Runs a command for scripts. Each of these commands performs one part of a migration.
-fn execute_for_script(command: ScriptCommand) -> Result<()> {
-    match command {
-        ScriptCommand::DataDir { unit } => parts::data_dir(&unit),
-        ScriptCommand::CheckEtcd { unit, alone } => parts::check_etcd(unit.route(), alone),
-        ScriptCommand::CheckMetastore => parts::check_metastore(),
-        ScriptCommand::CheckUndo => parts::check_undo(),
-        ScriptCommand::CheckRestore { unit, members } => {
-            parts::check_restore(unit.route(), &members)
-        }
-        ScriptCommand::CopySettings => parts::copy_settings(),
-        ScriptCommand::RetireEtcd => parts::retire_etcd(),
-        ScriptCommand::Restore { unit, members, file } => {
-            parts::restore(unit.route(), &members, &file)
-        }
-        ScriptCommand::SetAside { directory, name } => {
-            parts::set_aside(&directory, name.as_deref())
         }
     }
 }

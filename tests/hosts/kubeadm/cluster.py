@@ -81,14 +81,14 @@ class Cluster:
         self.nodes.remove(host)
         self.kubectl(f"delete node {host.name}")
 
-    def upgrade(self, release: Kubernetes, flags: str = "") -> None:
+    def upgrade(self, release: Kubernetes) -> None:
         """Follows Kubernetes' manual, but drains no node, because none has other Pods."""
         for host in self.nodes:
             self.wait_until_ready()
             node.load_images(host, release)
             node.install(host, release, "kubeadm")
             verb = f"apply v{release.version} --yes" if host is self.first else "node"
-            host.run(f"kubeadm upgrade {verb} {IGNORED} {flags}", timeout=SECONDS)
+            host.run(f"kubeadm upgrade {verb} {IGNORED}", timeout=SECONDS)
         for host in self.nodes:
             node.install(host, release, "kubelet", "kubectl")
             host.run("systemctl restart kubelet")

@@ -1,7 +1,5 @@
 """Core in kubeadm's static Pod, as kubeadm.md describes."""
 
-import json
-
 import pytest
 from framework.pages import Page, filled
 from framework.waiting import until
@@ -24,14 +22,12 @@ PREPARE = filled(_BLOCKS[0], {"REGISTRY": supplies.REGISTRY})
 STOP_API_SERVER, START_API_SERVER, CONFIGURE = _BLOCKS[1], *_BLOCKS[5:]
 TO_CORE = Move(PREPARE, *_BLOCKS[2:5])
 CHANGE_IMAGE = filled(PAGE.block("Change the image"), {"REGISTRY": supplies.REGISTRY})
-# The block of the manual of 0.2.0, with commands in place of its comments "wait until".
-RELEASED = """
+# Restarts core with an image that `change-image` would refuse.
+EDIT_IMAGE = """
 cd /etc/kubernetes
 stop_pod kube-apiserver
 stop_pod etcd
-mv -T /var/lib/etcd/member /var/lib/etcd/member.old &&
-metastore-core restore /var/lib/etcd/member.old --data-dir /var/lib/etcd --bump-revision 0 &&
-sed -i.before 's|image: .*|image: {image}|' etcd.yaml &&
+sed -i 's|image: .*|image: {image}|' etcd.yaml &&
 mv etcd.yaml kube-apiserver.yaml manifests/
 """
 
@@ -43,8 +39,8 @@ def test_kubeadm_replaces_etcd(stage: Stage) -> None:
         writer.check("kubeadm's joins", is_core=False)
         for host in cluster.nodes:
             provide(host)
-        convert_only_the_first(cluster)
-        writer.check("the undo on the first node", is_core=False)
+        undo_after_the_conversion(cluster)
+        writer.check("the undo of an unfinished move", is_core=False)
         check_requirements(cluster)
         move_with_mistakes(cluster, TO_CORE)
         writer.check("the switch to core", is_core=True)
@@ -88,12 +84,13 @@ def test_kubeadm_grows_from_one_node(stage: Stage) -> None:
         move(cluster, TO_ETCD)
         writer.check("going back", is_core=False)
 
-        Reader().enter(first, RELEASED.format(image=supplies.image_names()[0]))
-        writer.check("the block of 0.2.0", is_core=True)
-        cluster.upgrade(supplies.NEW, "--etcd-upgrade=false")
-        writer.check("an upgrade that leaves etcd out", is_core=True)
-        operator(cluster).is_refused(first, CONFIGURE, "REPOSITORY/etcd:TAG")
-        operator(cluster).run(CHANGE_IMAGE, first, first)
+        hands = operator(cluster)
+        hands.move(TO_CORE, stop_clients=lambda: hands.run(STOP_API_SERVER))
+        hands.run(START_API_SERVER)
+        Reader().enter(first, EDIT_IMAGE.format(image=supplies.image_names()[0]))
+        writer.check("the edit of the manifest", is_core=True)
+        hands.is_refused(first, CONFIGURE, "REPOSITORY/etcd:TAG")
+        hands.run(CHANGE_IMAGE, first, first)
         configure(cluster, is_core=True)
         renew(cluster)
         writer.check("the change of the image", is_core=True)
@@ -106,21 +103,18 @@ def provide(host: Host) -> None:
     node.load_core(host, *supplies.image_names())
 
 
-def convert_only_the_first(cluster: Cluster) -> None:
-    """Core refuses to become a second store, and the page's undo brings etcd's member back."""
-    first = cluster.first
-    Reader().enter(first, RELEASED.format(image=supplies.image_names()[0]))
-
-    def exit_code() -> int:
-        latest = first.run("crictl ps --all --latest --quiet --name '^etcd$'").strip()
-        return int(json.loads(first.run(f"crictl inspect {latest}"))["status"]["exitCode"]) if latest else 0
-
-    until(lambda: exit_code() == 64, "core refuses to start without its peers")
+def undo_after_the_conversion(cluster: Cluster) -> None:
+    """Core has not served, so the undo requires no --discard-writes."""
     hands = operator(cluster)
-    hands.is_refused(first, UNDO_START, "metastore runs on this host")
-    hands.run(UNDO_STOP, first)
-    hands.run(UNDO_START, first, first)
-    hands.run(START_API_SERVER, first)
+    first, converter, last = hands.in_order()
+    hands.run(TO_CORE.prepare)
+    hands.run(STOP_API_SERVER)
+    hands.run(TO_CORE.stop, *first, converter, *last)
+    hands.run(TO_CORE.convert, converter)
+    hands.run(UNDO_STOP)
+    hands.run(UNDO_START)
+    hands.run(UNDO_START, converter)
+    hands.run(START_API_SERVER)
 
 
 def remove_a_lost_member(cluster: Cluster) -> None:

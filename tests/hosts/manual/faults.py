@@ -36,15 +36,12 @@ DROP_IN_FILE = "/etc/systemd/system/etcd.service.d/metastore.conf"
 
 CHECKSUMS = Fault("mv /root/*.sha256 /tmp", "mv /tmp/*.sha256 /root")
 CORE = without("/usr/bin/metastore-core")
-SCRIPT = without("/usr/bin/metastore-migrate")
 ETCDCTL = without("/usr/bin/etcdctl")
 ETCD_PROGRAM = without("/usr/bin/etcd")
 # Debian 12 restores with etcdctl, and Debian 13 could use either.
 RESTORE_TOOLS = Fault(
     "mkdir /root/tools; mv /usr/bin/etcd?tl /root/tools", "mv /root/tools/* /usr/bin; rmdir /root/tools"
 )
-DROP_IN = without(DROP_IN_FILE, then="systemctl daemon-reload")
-EXPORTED = without("/var/lib/metastore.db")
 # The unit uses another directory than the one with the data, and that directory is missing.
 ETCD_DATA = with_line("/etc/default/etcd", "ETCD_DATA_DIR=/var/lib/etcd/other")
 OWN_DATA = with_line("/etc/default/metastore", "METASTORE_DATA_DIR=/var/lib/other")
@@ -58,4 +55,4 @@ OWN_UNITS = (
     without_unit("metastore-sidecar"),
     without_user("metastore"),
 )
-ETCD_UNIT = (SCRIPT, CORE, without_unit("etcd"), without_user("etcd"))
+ETCD_UNIT = (CORE, without_unit("etcd"), without_user("etcd"))

@@ -3,7 +3,7 @@
 from hosts.manual import steps
 from hosts.manual.member import STATE
 from hosts.manual.migration import Move, Operator
-from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, expect, purging
+from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, expect, purging, write
 
 TO_OWN_UNITS = Move(*(it.text() for it in steps.TO_OWN_UNITS))
 TO_ETCDS_UNIT = Move(*(it.text() for it in steps.TO_ETCDS_UNIT))
@@ -34,6 +34,16 @@ def undo(members: Members, contents: str) -> None:
     operator(members).run(UNDO_STOP)
     operator(members).run(UNDO_DISCARDING)
     expect(members, ETCD, contents)
+
+
+def leave_drop_in(members: Members) -> None:
+    """One host at a time, while the others serve. Each runs the command twice."""
+    before = members[0].status()["header"]["cluster_id"]
+    for member in members:
+        operator(members).run(steps.LEAVE_THE_DROP_IN.text(), member.host, member.host)
+        write([member], f"after-{member.host.name}")
+    expect(members, OWN_UNITS, members[0].contents())
+    assert members[0].status()["header"]["cluster_id"] == before
 
 
 def purge(members: Members) -> None:

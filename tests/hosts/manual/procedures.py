@@ -2,14 +2,14 @@
 
 import concurrent.futures
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 from framework.pages import filled
 from framework.waiting import until
 
 from hosts.manual import steps
 from hosts.manual.faults import DROP_IN_FILE
-from hosts.manual.member import Member, hashes
+from hosts.manual.member import Member
 from hosts.manual.steps import Step
 from hosts.stage import Stage
 
@@ -18,12 +18,8 @@ UNITS = ("metastore-core", "metastore-sidecar")
 ETCD = "etcd.service runs etcd"
 IN_PLACE = "etcd.service runs metastore-core"
 OWN_UNITS = "metastore-core.service runs metastore-core"
+ETCD_DIR = "/var/lib/etcd/default"
 Members = Sequence[Member]
-
-MOVE_IN = (steps.MOVE_IN_PREPARE, steps.MOVE_IN_STOP, steps.MOVE_IN_CONVERT, steps.MOVE_IN_START)
-MOVE_OUT = (steps.MOVE_OUT_CHECK, steps.MOVE_OUT_STOP, steps.MOVE_OUT_EXPORT, steps.MOVE_OUT_RESTORE)
-REPLACE_SEVERAL = (steps.REPLACE_CHECK, steps.REPLACE_STOP, steps.REPLACE_CONVERT, steps.REPLACE_START)
-GO_BACK = (steps.GO_BACK_CHECK, steps.GO_BACK_STOP, steps.GO_BACK_EXPORT, steps.GO_BACK_RESTORE)
 
 
 def listed(members: Members) -> str:
@@ -99,10 +95,10 @@ def with_history(members: list[Member]) -> list[Member]:
     return members
 
 
-def together(members: Members, step: Step, placeholders: Mapping[str, object] | None = None) -> list[str]:
+def together(members: Members, step: Step) -> list[str]:
     """One terminal for each host. A careless reader's is among them, so the others may wait for it."""
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        return list(pool.map(lambda it: it.follow(step, placeholders), members))
+        return list(pool.map(lambda it: it.follow(step), members))
 
 
 def leader_last(members: Members) -> list[Member]:
@@ -123,72 +119,31 @@ def expect(members: Members, server: str, contents: str) -> None:
     assert len({it.status()["header"]["cluster_id"] for it in members}) == 1
 
 
-@contextlib.contextmanager
-def moving(members: Members, server: str) -> Iterator[list[str]]:
-    """Yields a list for the blocks' outputs, which must show the same hash before and after."""
+def stop_by_hand(member: Member) -> None:
+    """Steps 4 and 5 of "Replace etcd in a cluster". A drop-in then makes etcd's unit run core."""
+    member.run(f"systemctl stop etcd; mv -T {ETCD_DIR}/member {ETCD_DIR}/member.old")
+    member.host.put(DROP_IN_FILE, steps.WRITTEN_DROP_IN.text())
+    member.run("systemctl daemon-reload")
+
+
+def convert_and_start_by_hand(members: Members, leader: Member) -> None:
+    """Steps 6 and 7 of "Replace etcd in a cluster"."""
+    leader.run(f"metastore-core restore {ETCD_DIR}/member.old --data-dir {ETCD_DIR} --bump-revision 0")
+    leader.run(f"chown -R etcd: {ETCD_DIR}")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        list(pool.map(lambda it: it.run("systemctl start etcd"), members))
+
+
+def replace_by_hand(members: Members) -> None:
+    """Leaves core in etcd's unit, without a record of metastore-migrate."""
     contents = members[0].contents()
-    expect(members, members[0].server(), contents)
     before = members[0].hash()
-    outputs: list[str] = []
-    yield outputs
-    expect(members, server, contents)
-    assert hashes("".join(outputs)) == [before] * 2 * len(members), f"the hash was {before}: {outputs}"
-
-
-def leave_etcd(members: Members, server: str, check: Step, stop: Step, convert: Step, start: Step) -> None:
-    with moving(members, server) as outputs:
-        outputs += together(members, check)
-        ordered = leader_last(members)
-        for member in ordered:
-            member.follow(stop)
-        ordered[-1].follow(convert)
-        outputs += together(members, start)
-
-
-def move_in(members: Members) -> None:
-    leave_etcd(members, OWN_UNITS, *MOVE_IN)
-    assert all(it.unit("metastore-sidecar") == "active" for it in members)
-
-
-def replace_in_place(members: Members) -> None:
-    for member in members:
-        member.host.put(DROP_IN_FILE, steps.DROP_IN_TEXT.text())
-    if len(members) > 1:
-        leave_etcd(members, IN_PLACE, *REPLACE_SEVERAL)
-        return
-    with moving(members, IN_PLACE) as outputs:
-        outputs.append(members[0].follow(steps.REPLACE_ONE))
-
-
-def _return_to_etcd(members: Members, check: Step, stop: Step, export: Step, restore: Step) -> None:
-    names = {steps.MEMBERS: listed(members)}
-    with moving(members, ETCD) as outputs:
-        outputs += together(members, check, names)
-        *followers, leader = leader_last(members)
-        for member in [*followers, leader]:
-            member.follow(stop, names)
-        leader.follow(export)
-        for member in followers:
-            leader.host.send("/var/lib/metastore.db", member.host)
-        outputs += together(members, restore, names)
-
-
-def move_out(members: Members) -> None:
-    _return_to_etcd(members, *MOVE_OUT)
-
-
-def go_back(members: Members) -> None:
-    _return_to_etcd(members, *GO_BACK)
-
-
-def leave_drop_in(members: Members) -> None:
-    """One host at a time, while the others serve."""
-    before = members[0].status()["header"]["cluster_id"]
-    for member in members:
-        member.follow(steps.LEAVE_DROP_IN)
-        write([member], f"after-{member.host.name}")
-    expect(members, OWN_UNITS, members[0].contents())
-    assert members[0].status()["header"]["cluster_id"] == before
+    ordered = leader_last(members)
+    for member in ordered:
+        stop_by_hand(member)
+    convert_and_start_by_hand(members, ordered[-1])
+    expect(members, IN_PLACE, contents)
+    assert [it.hash() for it in members] == [before] * len(members)
 
 
 @contextlib.contextmanager
@@ -203,26 +158,10 @@ def purging(members: Members) -> Iterator[None]:
     assert [it.unit("metastore-core", "MainPID") for it in members] == processes
 
 
-def purge(members: Members) -> None:
-    with purging(members):
-        together(members, steps.PURGE)
-
-
 def reboot(members: Members) -> None:
     """The same unit must serve the same data afterwards."""
     server = members[0].server()
     contents = members[0].contents()
     for member in members:
         member.host.reboot()
-    expect(members, server, contents)
-
-
-def paste_again(members: Members, *blocks: Step) -> None:
-    """A reader repeats a completed procedure after later writes, and ignores its errors."""
-    write(members, "later")
-    server = members[0].server()
-    contents = members[0].contents()
-    for step in blocks:
-        for member in members:
-            member.paste(step, {steps.MEMBERS: listed(members)} if steps.MEMBERS in step.text() else {})
     expect(members, server, contents)

@@ -44,7 +44,7 @@ def test_a_scenario_runs_every_block_for_hosts():
     users = "".join(it.read_text() for it in files)
     used = [getattr(steps, it) for it in set(re.findall(r"\bsteps\.([A-Z_]+)\b", users))]
     used = [step for it in used for step in (it if isinstance(it, list) else [it]) if isinstance(step, Step)]
-    known = {(it.page, it.heading, it.number) for it in used if it.language == "sh" and it.page != steps.RELEASED}
+    known = {(it.page, it.heading, it.number) for it in used if it.language == "sh"}
     known |= set(LEFT_OUT)
     found = set()
     for page in (*FOR_SYSTEMD, COMPOSE, BACKUP):

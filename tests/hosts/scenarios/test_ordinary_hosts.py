@@ -14,7 +14,6 @@ from hosts.manual.moves import (
     TO_ETCDS_UNIT,
     TO_OWN_UNITS,
     UNDO_DISCARDING,
-    UNDO_START,
     UNDO_STOP,
     move,
     operator,
@@ -28,7 +27,6 @@ from hosts.manual.procedures import (
     debian_etcd,
     expect,
     installed,
-    together,
     write,
 )
 from hosts.stage import Stage
@@ -53,10 +51,77 @@ def test_a_separate_log_moves_in_and_out(stage: Stage) -> None:
         member.run("test ! -e /var/lib/etcd/default/member/wal; ls /srv/wal/etcd/left.*/old/*.wal")
         procedures.reboot(members)
 
-    member.run(f"rm {EXPORT}")
+
+def test_a_data_directory_may_be_a_mount_point(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage, plain=["/srv/etcd"])
+    # A stale copy remains in the default directory.
+    member.run("systemctl stop etcd; cp -a /var/lib/etcd/default/. /srv/etcd")
+    configure_etcd(member, "ETCD_DATA_DIR=/srv/etcd\n")
+    member.run("systemctl start etcd")
+    move(members, TO_ETCDS_UNIT)
+    write(members, "b")
+    move(members, TO_ETCD)
+
+    before = member.contents()
+    move(members, TO_ETCDS_UNIT)
+    write(members, "undone")
+    moves.undo(members, before)
+
+    move(members, TO_ETCDS_UNIT)
+    assert "retired.conf" in member.is_refused(steps.CHECK_AND_PURGE)
+    moves.leave_drop_in(members)
+
+
+def test_flags_and_yaml_files_name_the_data_directory(stage: Stage) -> None:
+    [member] = members = debian_etcd(stage, plain=["/srv/by-flag", "/var/lib/metastore"])
+    # A stale copy remains in the default directory.
+    member.run("chown metastore: /var/lib/metastore; systemctl stop etcd; cp -a /var/lib/etcd/default/. /srv/by-flag")
+    member.run("sed -i /ETCD_DATA_DIR/d /usr/lib/systemd/system/etcd.service; systemctl daemon-reload")
+    configure_etcd(member, 'DAEMON_ARGS="--data-dir /srv/by-flag --max-txn-ops=500"\n')
+    member.run("systemctl start etcd")
+    write(members, "b")
     move(members, TO_OWN_UNITS)
-    member.run("etcdctl put key newer")
-    procedures.move_out(members)
+    assert "METASTORE_MAX_TXN_OPS='500'" in member.run(f"cat {SETTINGS}")
+    write(members, "c")
+
+    member.host.put("/etc/etcd.yaml", "name: host-a\ndata-dir: /var/lib/etcd/by-yaml\n")
+    configure_etcd(member, 'DAEMON_ARGS="--config-file /etc/etcd.yaml"\nETCD_DATA_DIR=/var/lib/etcd/default\n')
+    move(members, TO_ETCD)
+    member.run("test -d /var/lib/etcd/by-yaml/member")
+    write(members, "d")
+
+    configure_etcd(member, "DAEMON_ARGS=\n")
+    done = member.host.paste(TO_OWN_UNITS.prepare)
+    assert done.status == 1 and "uses another directory" in done.errors, done
+    member.run("sed -i '$d' /etc/default/etcd")
+    move(members, TO_OWN_UNITS)
+
+
+def test_an_empty_etcd_and_an_old_export_do_not_harm_a_move_out(stage: Stage) -> None:
+    """The host has begun with metastore, so nothing prevents etcd's package from starting an empty etcd."""
+    member = installed(stage)
+    members = [member]
+    member.follow(steps.INSTALL_ETCD)
+    # That etcd keeps running at other ports.
+    configure_etcd(member, "ETCD_LISTEN_PEER_URLS=http://localhost:12380\n")
+    configure_etcd(member, "ETCD_LISTEN_CLIENT_URLS=http://localhost:12379\n")
+    configure_etcd(member, "ETCD_ADVERTISE_CLIENT_URLS=http://localhost:12379\n")
+    member.run("systemctl restart etcd; sed -i /localhost:123/d /etc/default/etcd")
+    member.run("systemctl enable --now metastore-core metastore-sidecar")
+    before = procedures.with_history(members)[0].contents()
+
+    prepare = f"{TO_ETCD.prepare.strip()} --initial-cluster {procedures.listed(members)}"
+    member.run(f"touch {EXPORT}")
+    operator(members).is_refused(member.host, prepare, f"{EXPORT} already exists")
+    member.run(f"rm {EXPORT}")
+    operator(members).run(prepare)
+    operator(members).run(TO_ETCD.stop)
+    assert member.unit("etcd") == "inactive"
+    operator(members).run(TO_ETCD.convert)
+    member.host.reboot()
+    assert member.unit("etcd") == "inactive", "the empty etcd does not serve between the steps"
+    operator(members).run(TO_ETCD.start)
+    expect(members, ETCD, before)
 
 
 def grant_expiring_leases(member: Member) -> None:
@@ -86,19 +151,17 @@ def test_leases_expire_while_etcd_is_being_stopped(stage: Stage) -> None:
 
 
 def test_a_leader_without_its_followers_logs_revocations(stage: Stage) -> None:
-    """It can never commit them. The blocks of 0.3.0 convert that leader's data."""
+    """It can never commit them. A conversion by hand uses that leader's data."""
     members = debian_etcd(stage, 3)
     grant_expiring_leases(members[0])
-    together(members, steps.MOVE_IN_PREPARE)
     *followers, leader = procedures.leader_last(members)
     for member in followers:
-        member.follow(steps.MOVE_IN_STOP)
+        procedures.stop_by_hand(member)
     pending = "curl -sSf localhost:2379/metrics | grep '^etcd_server_proposals_pending [1-9]'"
     until(lambda: leader.run(pending), "the leader has proposed a revocation")
-    leader.follow(steps.MOVE_IN_STOP)
-    leader.follow(steps.MOVE_IN_CONVERT)
-    together(members, steps.MOVE_IN_START)
-    expect_leases(members, OWN_UNITS)
+    procedures.stop_by_hand(leader)
+    procedures.convert_and_start_by_hand(members, leader)
+    expect_leases(members, procedures.IN_PLACE)
 
 
 def test_a_store_on_etcds_disk_survives_the_purge(stage: Stage) -> None:
@@ -154,9 +217,8 @@ def test_an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
     second, third = (add_member(stage, first) for _ in range(2))
 
     hands = operator([first, second, third])
-    hands.is_refused(first.host, steps.UNDO_MOVE.text(), "has more members")
+    # The undo requires no login.
     first.run("etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable")
-    hands.is_refused(first.host, steps.UNDO_MOVE.text(), "cannot list the members")
 
     start = UNDO_DISCARDING
     hands.run(UNDO_STOP, first.host)
@@ -225,7 +287,6 @@ def test_the_rehearsal_lists_all_problems_at_once(stage: Stage) -> None:
 
     in_place = first.host.paste(TO_ETCDS_UNIT.prepare)
     assert in_place.status == 1 and f"set it to {procedures.listed(members)}" in in_place.errors, in_place
-    assert "names other members" in members[1].paste(steps.MOVE_IN_PREPARE).errors
     own = first.host.paste(TO_OWN_UNITS.prepare)
     assert own.status == 1 and "v2 API, which are not carried over" in own.output, own
     for problem in ("2 problems", "/var/log/etcd/etcd.log is not writable", "would listen on the same port"):
@@ -234,27 +295,3 @@ def test_the_rehearsal_lists_all_problems_at_once(stage: Stage) -> None:
 
     first.run(f"sed -i -e s/:2381$/:2382/ -e 's|/var/log/etcd/etcd.log|stderr|' {SETTINGS}")
     move(members, TO_OWN_UNITS)
-
-
-def test_a_killed_conversion_of_0_3_0_does_not_block_the_next_attempt(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage)
-    before = member.contents()
-    for undo in (steps.UNDO_MOVE.text(), UNDO_STOP + UNDO_START):
-        member.follow(steps.MOVE_IN_PREPARE)
-        member.follow(steps.MOVE_IN_STOP)
-        member.run("""
-            metastore-core restore /var/lib/etcd/default --data-dir /var/lib/metastore &
-            until [[ -e /var/lib/metastore/restoring ]]; do :; done
-            kill -KILL $!; ! wait $!
-        """)
-        operator(members).run(undo)
-        expect(members, ETCD, before)
-    member.run("test ! -e /var/lib/metastore/restoring")
-    procedures.move_in(members)
-    write(members, "b")
-
-    # After the leader's step 4, the message on another host says where the export is.
-    procedures.move_out(members)
-    missing = member.host.attempt(f"metastore-migrate restore {procedures.listed(members)} {EXPORT}")
-    assert "left.*/old" in missing.errors, missing
-    member.run("ls /var/lib/etcd/default/left.*/old/metastore.db")

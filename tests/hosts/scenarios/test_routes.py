@@ -4,7 +4,7 @@ import pytest
 
 from hosts.machine.host import Host
 from hosts.manual import faults, moves, procedures, steps
-from hosts.manual.migration import EXPORT, PROGRAM, RECORD, Move
+from hosts.manual.migration import EXPORT, Move
 from hosts.manual.moves import (
     TO_ETCD,
     TO_ETCDS_UNIT,
@@ -15,7 +15,7 @@ from hosts.manual.moves import (
     move,
     operator,
 )
-from hosts.manual.procedures import ETCD, IN_PLACE, OWN_UNITS, Members, debian_etcd, expect, together, write
+from hosts.manual.procedures import ETCD, Members, debian_etcd, expect, together, write
 from hosts.manual.tls import MUTUAL_TLS, ROOT_LOGIN, secure_with_a_lease, serve_tls
 from hosts.stage import Stage
 
@@ -86,9 +86,7 @@ def test_mistakes_with_etcds_unit_lose_nothing(stage: Stage) -> None:
     first, second, _third = members
     first.run("systemctl stop etcd")
     operator(members).is_refused(second.host, leave, "host-a does not respond")
-    for member in members:
-        operator(members).run(leave, member.host, member.host)
-        write([member], f"after-{member.host.name}")
+    moves.leave_drop_in(members)
     moves.purge(members)
     procedures.reboot(members)
 
@@ -160,26 +158,18 @@ def test_three_members_keep_their_certificates_users_and_leases(stage: Stage) ->
     operator(members).is_refused(members[0].host, wrong, "refuses the user or the password")
     move(members, TO_OWN_UNITS)
     moves.purge(members)
+    procedures.reboot(members)
     write(members, "b")
     together(members, steps.INSTALL_ETCD)
+    alone = f"{TO_ETCD.prepare.strip()} --initial-cluster {procedures.listed(members[:1])}"
+    for block, problem in [(TO_ETCD.prepare, "only on localhost"), (alone, "must name one member for each")]:
+        done = operator(members).attempt(members[0].host, block)
+        assert done.status == 1 and problem in done.errors, done
     for member in members:
         serve_tls(stage, member, MUTUAL_TLS + procedures.cluster_settings(member, members))
     move(members, TO_ETCD)
     assert "leased" in members[0].run(f"etcdctl lease timetolive {lease} --keys")
-
-
-@pytest.mark.extended
-def test_hosts_that_moved_with_the_blocks_of_0_3_0_go_back(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage)
-    for released, server in [(procedures.move_in, OWN_UNITS), (procedures.replace_in_place, IN_PLACE)]:
-        before = member.contents()
-        member.run(f"rm -f {RECORD} {EXPORT}")
-        released(members)
-        assert "is complete" in member.run(f"{PROGRAM} status") and member.server() == server
-        moves.undo(members, before)
-        released(members)
-        write(members, "kept")
-        move(members, TO_ETCD)
+    assert "invalid user ID or password" in members[0].run("! ETCDCTL_PASSWORD=wrong etcdctl get a 2>&1")
 
 
 @pytest.mark.extended
@@ -194,9 +184,9 @@ def test_the_rehearsal_stops_on_a_host_that_lacks_something(stage: Stage) -> Non
             member.run(fault.end)
         move(members, blocks)
 
-    both = (*faults.ETCD_UNIT[2:], *faults.OWN_UNITS, faults.ETCD_PROGRAM, faults.INVALID_ETCD)
+    both = (*faults.ETCD_UNIT[1:], *faults.OWN_UNITS, faults.ETCD_PROGRAM, faults.INVALID_ETCD)
     check(TO_OWN_UNITS, *both, faults.ETCD_DATA)
     check(TO_ETCD, *both, faults.OWN_DATA, faults.RESTORE_TOOLS, faults.OTHER_NAME)
     member.run(f"rm {EXPORT}")
-    check(TO_ETCDS_UNIT, *faults.ETCD_UNIT[1:], faults.ETCD_DATA, faults.INVALID_ETCD)
-    check(TO_ETCD, *faults.ETCD_UNIT[1:], faults.ETCD_PROGRAM, faults.RESTORE_TOOLS)
+    check(TO_ETCDS_UNIT, *faults.ETCD_UNIT, faults.ETCD_DATA, faults.INVALID_ETCD)
+    check(TO_ETCD, *faults.ETCD_UNIT, faults.ETCD_PROGRAM, faults.RESTORE_TOOLS)

@@ -22,7 +22,7 @@ pub(crate) use advice::advice;
 pub(crate) use decide::{decide, reads_cluster};
 pub(crate) use facts::{Facts, Local, Other, Seen, View};
 pub(crate) use forward::obstacles;
-pub(crate) use order::{Order, quorum};
+pub(crate) use order::Order;
 pub(crate) use progress::pending_step;
 pub(crate) use record::{Details, Direction, Member, Record, Route, Server, Stage};
 pub(crate) use step::{Advice, EXPORT_FILE, Hosts, Refusal, Step, Task};

@@ -9,6 +9,7 @@
 //! quorum runs. Each write reaches only a quorum, and if possible not the *converter*, the member
 //! whose data is converted. Converting outdated data therefore fails an assertion.
 
+use super::order::quorum;
 use super::*;
 
 const SERVERS: [Server; 2] = [Server::Etcd, Server::Metastore];

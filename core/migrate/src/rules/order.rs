@@ -9,7 +9,7 @@ use std::fmt;
 
 use super::record::{Member, Record};
 
-pub(crate) fn quorum(members: usize) -> usize {
+pub(super) fn quorum(members: usize) -> usize {
     members / 2 + 1
 }
 

@@ -45,20 +45,13 @@ pub(super) fn lacks_store(metastore: &Service) -> Refusal {
     ))
 }
 
-pub(super) fn require_store(metastore: &Service) -> Result<()> {
-    if !files::has_store(&metastore.data) {
-        return Err(lacks_store(metastore));
-    }
-    Ok(())
-}
-
 /// Fails if the data directory already contains a store, or if core is running.
 pub(super) fn require_no_store(metastore: &Service) -> Result<()> {
     let data = metastore.data.display();
     if files::has_store(&metastore.data) {
         fail!(
-            "{data} already contains a store; if it is obsolete, stop metastore and run \
-             metastore-migrate set-aside {data}"
+            "{data} already contains a store; if it is obsolete, stop metastore, and move the \
+             contents of that directory elsewhere"
         );
     }
     if systemd::is_running(CORE)? {

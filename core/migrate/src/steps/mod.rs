@@ -6,9 +6,8 @@
 //! `etcd_data.rs` (restores a snapshot for etcd), `switch.rs` and `kubeadm.rs`.
 //! `report.rs` prints the status and the next command.
 //!
-//! `drop_in.rs`, `purge.rs` and `parts.rs` contain commands that need no record. `checks.rs`
-//! contains the checks that these commands share with the rehearsal. `member_list.rs` compares a
-//! list of members with the running cluster.
+//! `drop_in.rs`, `purge.rs` and `unordered.rs` contain commands that need no record. `checks.rs`
+//! contains the checks that the steps and these commands share.
 
 mod checks;
 pub(crate) mod drop_in;
@@ -16,9 +15,7 @@ mod etcd_data;
 mod gather;
 mod health;
 pub(crate) mod kubeadm;
-mod member_list;
 mod members;
-pub(crate) mod parts;
 mod perform;
 pub(crate) mod purge;
 mod rehearsal;
@@ -29,6 +26,7 @@ mod request;
 mod run;
 mod settings;
 mod switch;
+pub(crate) mod unordered;
 
 pub(crate) use request::Request;
 pub(crate) use run::{run, status};

@@ -20,7 +20,7 @@ ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
 # CA certificates in /etc/ssl/certs, without which no object store of a cloud can be reached.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot
 # Only for etcdctl and etcdutl.
-ARG ETCD_IMAGE=gcr.io/etcd-development/etcd:v3.7.1
+ARG ETCD_IMAGE=gcr.io/etcd-development/etcd:v3.7.5
 
 FROM ${BUILD_IMAGE} AS builder
 # hadolint ignore=DL3008

@@ -338,5 +338,5 @@ def measure_page(size: Any, programs: Programs, directory: Path, quick: bool, sv
     bars |= of_nodes
     bars |= measure_volume(programs, directory, quick)
     if svg:
-        svg.write_text(plot.advantages("metastore compared with etcd 3.7.1", bars))
+        svg.write_text(plot.advantages("metastore compared with etcd 3.7.5", bars))
     measure_move(size, programs["etcd"], directory)

@@ -241,7 +241,7 @@ mod tests {
             ("--help", "METASTORE_DATA_DIR="),
             ("help", "Exit codes:"),
             ("--name a -help", "Examples:"),
-            ("-version", "\netcd Version: 3.7.1\n"),
+            ("-version", "\netcd Version: 3.7.5\n"),
             ("-h wrong", "Run with --help"),
             ("probe dead --help", "Usage: metastore-core probe"),
             ("prestop 5 now -h", "Usage: metastore-core prestop"),

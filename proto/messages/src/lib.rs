@@ -32,7 +32,7 @@ pub mod web;
 pub mod words;
 
 /// The release of etcd whose API is served.
-pub const ETCD_VERSION: &str = "3.7.1";
+pub const ETCD_VERSION: &str = "3.7.5";
 
 /// A gRPC metadata key. A command such as `probe` sends it on the admin socket, so that core does
 /// not mistake the command for a sidecar.

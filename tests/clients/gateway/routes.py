@@ -34,6 +34,8 @@ def kv(client: Client) -> None:
         {"min_mod_revision": 5, "max_create_revision": 4},
     ):
         post("kv/range", {"key": A, "range_end": END} | options)
+    post("kv/range", {"key": A, "range_end": ""})
+    post("kv/deleterange", {"key": b64("aa"), "range_end": ""})
     post("kv/deleterange", {"key": END})
     post("kv/deleterange", {"key": B, "range_end": END, "prev_kv": True})
     post("kv/deleterange", {})

@@ -134,7 +134,7 @@ async fn help_version_and_completions_are_printed() {
         let misspelt = Command::new(&program).arg("valdiate").output().unwrap();
         assert_eq!(misspelt.status.code(), Some(64));
         assert!(String::from_utf8(misspelt.stderr).unwrap().contains("'validate'"));
-        assert!(version.contains("\nCommit: ") && version.ends_with("\netcd Version: 3.7.1\n"));
+        assert!(version.contains("\nCommit: ") && version.ends_with("\netcd Version: 3.7.5\n"));
         for shell in ["bash", "zsh", "fish"] {
             let script = printed(&format!("completions {shell}"));
             assert!(

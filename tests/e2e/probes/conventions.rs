@@ -1,4 +1,4 @@
-//! The probes of kubeadm's manifests have the responses of etcd 3.7.1, from the sidecar and on
+//! The probes of kubeadm's manifests have the responses of etcd 3.7.5, from the sidecar and on
 //! core's client port.
 //!
 //! With `METASTORE_TESTS_ENDPOINT=http://…` the same table is checked against that server, such as

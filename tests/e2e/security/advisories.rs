@@ -17,10 +17,12 @@ use std::time::Duration;
 
 use metastore_messages::authpb::permission::Type::{Read, Readwrite, Write};
 use metastore_messages::etcdserverpb as pb;
+use metastore_messages::etcdserverpb::compare::{CompareResult, TargetUnion};
+use metastore_messages::etcdserverpb::response_op::Response;
 use metastore_tests::client::TIMEOUT;
 use metastore_tests::client::raw::framed;
 use metastore_tests::client::requests::{
-    OPEN, Operation, branches, bytes, delete, key, missing, put, txn, watch,
+    OPEN, Operation, branches, bytes, compare, delete, key, missing, put, txn, watch,
 };
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
@@ -30,6 +32,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::harness::caller::Caller;
 use crate::harness::files::Files;
 use crate::harness::hello::{AES_128_GCM, TLS_1_2, is_accepted};
 use crate::harness::jwt::{SECRET, hmac_settings, signed};
@@ -272,6 +275,56 @@ async fn cve_2026_73499_a_right_on_one_key_allows_no_watch_from_that_key_on() {
         let onwards = pb::WatchCreateRequest { range_end: bytes(OPEN), ..watch(first) };
         assert_eq!(watches.add(onwards).await, Err(cancel_reason(DENIED)));
     }
+}
+
+/// The fields that hold `range_end`, or the messages around it.
+const RANGE_END: u8 = 2;
+const TXN_COMPARE: u8 = 1;
+const TXN_SUCCESS: u8 = 2;
+const OPERATION_RANGE: u8 = 1;
+/// Field 64 of a comparison, its `range_end`, with a length of 0.
+const EMPTY_COMPARE_END: &[u8] = &[0x82, 0x04, 0];
+
+/// Encodes a short field of bytes. Unlike prost, it also encodes an empty one.
+fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    let head = [(number << 3) | 2, u8::try_from(content.len()).unwrap()];
+    [head.as_slice(), content].concat()
+}
+
+async fn response_to<T: Message + Default>(caller: &Caller, method: &str, request: Vec<u8>) -> T {
+    let path = format!("/etcdserverpb.KV/{method}");
+    caller.begin::<T>(&path, request, true).await.unwrap().next().await.unwrap()
+}
+
+/// The changelog of etcd 3.7.5 names no advisory for this.
+#[tokio::test]
+async fn a_range_end_that_is_present_but_empty_selects_only_the_permitted_key() {
+    let (_server, root) = Server::with_auth(&Settings::default()).await;
+    root.add_user("alice", &[permission(Readwrite, "a", "")]).await;
+    let alice = root.login("alice").await;
+    root.set("a", "own").await.unwrap();
+    root.set("b", "foreign").await.unwrap();
+    let empty_end = field(RANGE_END, &[]);
+
+    let read = [key("a").encode_to_vec(), empty_end.clone()].concat();
+    let range: pb::RangeResponse = response_to(&alice, "Range", read.clone()).await;
+    assert_eq!((range.count, range.kvs.len()), (1, 1));
+
+    let is_own = compare("a", CompareResult::Equal, TargetUnion::Value(bytes("own")));
+    let condition = [is_own.encode_to_vec().as_slice(), EMPTY_COMPARE_END].concat();
+    let operation = field(OPERATION_RANGE, &read);
+    let request = [field(TXN_COMPARE, &condition), field(TXN_SUCCESS, &operation)].concat();
+    let done: pb::TxnResponse = response_to(&alice, "Txn", request).await;
+    assert!(done.succeeded, "the comparison covers only its key");
+    let Some(Response::ResponseRange(nested)) = &done.responses[0].response else {
+        panic!("the transaction returns no range: {done:?}");
+    };
+    assert_eq!(nested.kvs, range.kvs);
+
+    let removal = [delete("a").encode_to_vec(), empty_end].concat();
+    let removed: pb::DeleteRangeResponse = response_to(&alice, "DeleteRange", removal).await;
+    assert_eq!(removed.deleted, 1);
+    assert_eq!(root.get("b").await.unwrap(), "foreign");
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {

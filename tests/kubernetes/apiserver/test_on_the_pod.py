@@ -263,7 +263,7 @@ def test_validation(at: Cluster) -> None:
     number = 0
     for values in VALUE_SETS:
         for tool in HELMS:
-            text = rendered(release(value_set(values), kube="1.37.2", helm=tool))
+            text = rendered(release(value_set(values), kube="1.38.0", helm=tool))
             said = at.plane.kubectl("apply", "--dry-run=server", "--validate=strict", "--namespace=shop", "--filename=-", stdin=text)
             number += len(said.splitlines())
     denied = refusal(at.api.post, "/api/v1/namespaces/shop/pods", {"metadata": {"name": "bad"}, "spec": {"containers": [{"name": "a", "image": "b"}]}})
@@ -284,6 +284,6 @@ def monitoring_definition(kind: str, plural: str) -> dict:
 
 def restricted_warnings(at: Cluster) -> str:
     """A StatefulSet whose pods would be refused is accepted with a warning: kubectl prints it on stderr."""
-    text = rendered(release(kube="1.37.2"))
+    text = rendered(release(kube="1.38.0"))
     words = ["kubectl", "apply", "--dry-run=server", "--namespace=shop", "--filename=-", f"--kubeconfig={at.plane.kubeconfig()}"]
     return subprocess.run(words, input=text, capture_output=True, text=True, timeout=60).stderr

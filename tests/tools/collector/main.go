@@ -28,7 +28,7 @@ func factories() (otelcol.Factories, error) {
 func main() {
 	providers := []confmap.ProviderFactory{yamlprovider.NewFactory()}
 	command := otelcol.NewCommand(otelcol.CollectorSettings{
-		BuildInfo: component.BuildInfo{Command: "collector", Version: "0.165.0"},
+		BuildInfo: component.BuildInfo{Command: "collector", Version: "0.166.0"},
 		Factories: factories,
 		ConfigProviderSettings: otelcol.ConfigProviderSettings{
 			ResolverSettings: confmap.ResolverSettings{ProviderFactories: providers, DefaultScheme: "yaml"},

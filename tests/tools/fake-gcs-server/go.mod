@@ -1,6 +1,6 @@
 module metastore/tests/tools/fake-gcs-server
 
-go 1.26.8
+go 1.27
 
 tool github.com/fsouza/fake-gcs-server
 

@@ -1,4 +1,4 @@
-//! metastore accepts every flag of etcd 3.7.1, with its default and another value that
+//! metastore accepts every flag of etcd 3.7.5, with its default and another value that
 //! etcd accepts.
 
 use std::ffi::OsString;

@@ -309,12 +309,6 @@ def schema() -> dict:
         for name in groups:
             group = group["properties"].setdefault(name, {"type": "object", "properties": {}, "additionalProperties": False})
         group["properties"][key] = {**field, "description": "Of Bitnami's chart: see files/bitnami.yaml."}
-    for path in yaml.safe_load((CHART / "files" / "retired.yaml").read_text()):
-        *groups, key = path.split(".")
-        group = root
-        for name in groups:
-            group = group["properties"][name]
-        group["properties"][key] = {"description": "Of an earlier version, without effect: files/retired.yaml."}
     return titled(root)
 
 

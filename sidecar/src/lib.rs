@@ -32,7 +32,6 @@ pub mod kubernetes;
 pub mod metrics;
 pub mod report;
 
-pub mod earlier_releases;
 pub mod reload;
 pub mod tunable;
 pub mod wall_clock;

@@ -1,5 +1,5 @@
-//! Helpers for wall-clock time. The sidecar uses it for timestamps that people read, and to
-//! interpret the times that an older core records for its revisions. Ages use monotonic time.
+//! Helpers for wall-clock time. The sidecar uses it for timestamps that people read. Ages use
+//! monotonic time.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -5,7 +5,7 @@ from typing import Any, Protocol
 
 import report
 import servers
-from servers import Server, fill, fresh, say
+from servers import Server, fill, fresh
 
 JSON_WORK = {
     "JSON get, 100": "json-get --in-flight 100",
@@ -43,14 +43,15 @@ def measure_locks(size: Size, programs: dict[str, Path], directory: Path) -> Non
 
 def compare(size: Size, both: list[Server], title: str, work: dict[str, str], ops_min: float) -> None:
     """Measures each work at the servers in turns, prints the table, and stops the servers."""
-    serving = [server for server in both if serves(server, next(iter(work.values())))]
+    for server in both:
+        require_service(server, next(iter(work.values())))
     print(f"\n{title}")
     report.head(*report.WORK_HEAD)
     generator_us = []
     for label, asked in work.items():
-        runs: dict[str, list[dict[str, Any]]] = {server.name: [] for server in serving}
+        runs: dict[str, list[dict[str, Any]]] = {server.name: [] for server in both}
         for number in range(size.rounds):
-            for server in serving if number % 2 == 0 else reversed(serving):
+            for server in both if number % 2 == 0 else reversed(both):
                 runs[server.name].append(server.measure(f"{asked} --keys {size.keys} {size.timed()}"))
         report.work_rows(label, runs, (ops_min, None))
         generator_us += [run["load_cpu_s"] * 1e6 / max(run["ops"], 1) for run in runs["metastore"]]
@@ -59,11 +60,6 @@ def compare(size: Size, both: list[Server], title: str, work: dict[str, str], op
         server.stop()
 
 
-def serves(server: Server, work: str) -> bool:
-    """Only an earlier build may lack the feature."""
-    error = server.load(f"{work} --keys 1 --warmup 0 --seconds 0.2")["first_error"]
-    if error and server.name != "before":
+def require_service(server: Server, work: str) -> None:
+    if error := server.load(f"{work} --keys 1 --warmup 0 --seconds 0.2")["first_error"]:
         raise servers.Failed(f"{server.name}: {work}: {error}")
-    if error:
-        say(f"SKIPPED: {work} of the earlier build: {error}")
-    return not error

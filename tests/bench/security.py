@@ -81,17 +81,11 @@ def make_certificates(directory: Path) -> Path:
 
 
 def started(size: Size, programs: dict[str, Path], directory: Path, certificates: Path) -> list[Server]:
-    """A server with TLS and keys for each program. An earlier build without TLS is left out."""
+    """A server with TLS and keys for each program."""
     directory.mkdir()
     serving = []
     for name, program in programs.items():
-        try:
-            server = Server(name, directory, program, certificates=certificates)
-        except servers.Failed as failure:
-            if name != "before":
-                raise
-            say(f"SKIPPED: security of the earlier build: {failure}")
-            continue
+        server = Server(name, directory, program, certificates=certificates)
         server.load(fill(size.keys))
         serving.append(server)
     return serving

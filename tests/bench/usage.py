@@ -117,7 +117,7 @@ def thread_cpu_s(server: Server) -> float:
         with contextlib.suppress(OSError):  # another thread has ended
             if (task / "comm").read_text() == "usage\n":
                 return int((task / "schedstat").read_text().split()[0]) / 1e9
-    raise Failed("core has no thread `usage`; measure version 0.2.0 or later")
+    raise Failed("core has no thread `usage`")
 
 
 def start_command(server: Server, wait_s: int = 3600) -> Step:

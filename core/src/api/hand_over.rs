@@ -10,7 +10,6 @@
 use metastore_domain::alarm::AlarmKind;
 use metastore_domain::auth::Caller;
 use metastore_domain::command::Follow;
-use metastore_domain::machine::level::LEVEL_HAND_OVER;
 use metastore_domain::role::{AuthVersion, Claim, HandOver, Phase, Standing, Successor};
 use metastore_domain::{Command, Rejection};
 use metastore_messages::failpoints::Failpoint;
@@ -34,7 +33,7 @@ pub(super) async fn describe(
 ) -> Result<EncodedResponse, Status> {
     let (obstacles, warnings) = match request.check_for {
         0 => (Vec::new(), Vec::new()),
-        successor => tokio::join!(obstacles(&call.worker), warnings(&call.worker, successor)),
+        successor => (obstacles(&call.worker), warnings(&call.worker, successor).await),
     };
     // The description must reflect every acknowledged change of the role.
     call.linearize().await?;
@@ -50,7 +49,7 @@ pub(super) async fn hand_over(
     let worker = &*call.worker;
     let replica = &call.worker.context.replica;
     let claim = parse_claim(&request, worker.context.identity.cluster_id)?;
-    let obstacles = obstacles(worker).await;
+    let obstacles = obstacles(worker);
     call.linearize().await?;
     if obstacles.is_empty() && !replica.status.is_standby() {
         Failpoint::BeforeHandOver.reach();
@@ -133,12 +132,9 @@ fn description(worker: &Worker, obstacles: Vec<String>) -> pb::Description {
 }
 
 /// The reasons why this cluster cannot hand over now.
-async fn obstacles(worker: &Worker) -> Vec<String> {
+fn obstacles(worker: &Worker) -> Vec<String> {
     let member_status = &worker.context.replica.status;
     let mut obstacles = Vec::new();
-    if let Err(unready) = worker.check_level(LEVEL_HAND_OVER).await {
-        obstacles.push(unready.obstacle("source", "upgrade the source first"));
-    }
     if member_status.has_alarm(AlarmKind::Corrupt) {
         obstacles.push("the source has the alarm CORRUPT; repair it first".to_owned());
     }

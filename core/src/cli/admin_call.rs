@@ -16,7 +16,7 @@ use metastore_messages::socket_path::ShortPath;
 use metastore_settings::{Settings, environment};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{self, Channel, Endpoint};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 /// Reads the settings from this command's environment, which should be the same as core's. Returns
 /// `None` if they contain errors. The errors are not printed, because core reports them itself.
@@ -106,12 +106,11 @@ where
 }
 
 fn describe_failure(status: &Status) -> String {
-    match status.code() {
-        Code::Unimplemented => "the running core is of an older release".to_owned(),
-        // A status has a source only if it was made from a transport error, and not sent by core.
-        _ if status.source().is_some() => "the connection to core has ended".to_owned(),
-        _ => status.message().to_owned(),
+    // A status has a source only if it was made from a transport error, and not sent by core.
+    if status.source().is_some() {
+        return "the connection to core has ended".to_owned();
     }
+    status.message().to_owned()
 }
 
 async fn connect(socket: &Path) -> Result<Channel, NoResponse> {

@@ -70,8 +70,7 @@ impl Driver {
 
     /// While this member syncs its vote and knows no leader, restarts its election timeout and asks
     /// the candidate to wait. The request is a heartbeat response, because that message
-    /// acknowledges neither a vote nor an entry, and candidates of earlier releases ignore it. The
-    /// requests stop when the sync counts as hung.
+    /// acknowledges neither a vote nor an entry. The requests stop when the sync counts as hung.
     fn tick_unsynced_vote(&mut self) {
         let raft = &mut self.node.raft;
         if !self.unsynced.has_unsynced_vote() || raft.leader_id != 0 {

@@ -6,8 +6,7 @@
 //!
 //! A leader attaches its lineage to appends until the follower has accepted one, and to ordinary
 //! heartbeats. A candidate attaches its lineage to each request for a vote. The receiver refuses a
-//! message from another history, so the history of the majority wins. Members of earlier releases
-//! neither send nor check a lineage.
+//! message from another history, so the history of the majority wins.
 
 use metastore_messages::peer as wire;
 use raft::eraftpb::{Message, MessageType};

@@ -169,9 +169,8 @@ pub(super) fn open(opening: &Opening) -> Result<Opened, Fault> {
     assemble(opening, &identity, parts)
 }
 
-/// Turns the compression of the log on or off. Earlier releases would mistake a compressed segment
-/// for damage. So while the log may contain one, the file `IDENTITY` declares a storage format that
-/// those releases refuse.
+/// Turns the compression of the log on or off. While the log may contain a compressed segment, the
+/// file `IDENTITY` declares the storage format that allows one.
 fn set_log_compression(
     opening: &Opening,
     (store, mut log): (Store, FileLog),
@@ -187,16 +186,13 @@ fn set_log_compression(
     if compresses {
         if !declares_compression {
             directory.write_identity(&Identity { format: FORMAT_COMPRESSED_LOG, ..identity })?;
-            tracing::info!(
-                "the raft log is compressed from now on; before a rollback, start once with \
-                 METASTORE_RAFT_LOG_COMPRESSION=none"
-            );
+            tracing::info!("the raft log is compressed from now on");
         }
         log.compress()?;
     } else if declares_compression {
         log = log.decompress()?;
         directory.write_identity(&Identity { format: FORMAT, ..identity })?;
-        tracing::info!("the raft log is decompressed, so earlier releases can read it");
+        tracing::info!("the raft log is decompressed");
     }
     Ok((store, log))
 }

@@ -67,7 +67,7 @@ impl CallFailure {
 }
 
 /// Whether an `Unimplemented` status says that the service exists, but the method does not. This
-/// distinguishes an older metastore from etcd, which responds "unknown service".
+/// distinguishes an unsupported release of metastore from etcd, which responds "unknown service".
 pub(super) fn lacks_only_method(status: &Status) -> bool {
     status.message().starts_with("unknown method /")
 }

@@ -14,7 +14,7 @@ use metastore_messages::{etcdserverpb as pb, source as wire};
 use pb::alarm_request::AlarmAction;
 use pb::cluster_client::ClusterClient;
 use pb::maintenance_client::MaintenanceClient;
-use tonic::{Code, Request, Response};
+use tonic::{Code, Request, Response, Status};
 use wire::source_client::SourceClient as Client;
 
 use super::client::{RESPONSE_BYTES_MAX, SourceClient, TIMEOUT};
@@ -31,12 +31,13 @@ const VOTER_URL_SUFFIX: &str = "@127.0.0.1:1";
 /// that it is still missing.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
 
+const UNSUPPORTED_SOURCE: &str = "the source runs a release of metastore before 0.4.0; upgrade it \
+    first: docs/operations/upgrade-notes.md#from-an-earlier-release";
+
 /// The kind of server that responds at a URL.
 #[derive(Debug)]
 pub enum Described {
     Etcd,
-    /// A release of metastore that cannot hand over.
-    OlderMetastore,
     Metastore(wire::Description),
 }
 
@@ -86,9 +87,11 @@ impl SourceClient {
         let send = async |channel, request| match Client::new(channel).describe(request).await {
             Ok(response) => Ok(response.map(Described::Metastore)),
             Err(status) if status.code() == Code::Unimplemented => {
-                let is_older = failure::lacks_only_method(&status);
-                let kind = if is_older { Described::OlderMetastore } else { Described::Etcd };
-                Ok(Response::new(kind))
+                // A take-over would fence such a source as if it were etcd.
+                if failure::lacks_only_method(&status) {
+                    return Err(Status::failed_precondition(UNSUPPORTED_SOURCE));
+                }
+                Ok(Response::new(Described::Etcd))
             }
             Err(other) => Err(other),
         };
@@ -173,7 +176,7 @@ impl SourceClient {
                 )));
             }
             Described::Metastore(primary) => Some(primary.source_bump).filter(|bump| *bump > 0),
-            Described::Etcd | Described::OlderMetastore => None,
+            Described::Etcd => None,
         };
         // A linearizable read succeeds only if the source has a quorum.
         self.revision().await?;

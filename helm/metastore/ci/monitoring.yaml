@@ -6,7 +6,7 @@ metrics:
     enabled: true
     additionalLabels: {release: prometheus}
     alertLabels: {team: storage}
-    runbookUrl: https://example.org/operations.md
+    runbookUrl: https://example.org/operations/alerts.md
     disabled: [MetastoreDiskWarn]
     extraRules: [{record: metastore:keys, expr: max(etcd_debugging_mvcc_keys_total)}]
   dashboard: {enabled: true, annotations: {grafana_folder: Storage}}

@@ -72,7 +72,7 @@ alerts:
     summary: The leader changes often.
     description: "{{ $labels.pod }}: {{ $value }} changes of leader in 15 minutes; with one member, these are restarts."
 
-  # A finding names the member. If a pod reports none, as with an older sidecar or core alone, its failed connections count,
+  # A finding names the member. If a pod reports none, as when only its core is scraped, its failed connections count,
   # and the name is that of the pod that last had the id, or else the id. A member that is cut off from the leader would name
   # all the healthy members, so it is ignored.
   - alert: MetastoreMembersDown

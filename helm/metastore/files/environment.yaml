@@ -9,8 +9,8 @@
 #          Core has its part a moment after it has started. So settings with which it would refuse requests until
 #          then, such as METASTORE_MAX_REQUEST_BYTES, are not there, although core can reload them.
 #   chart: where the value comes from, if there is none in values.yaml.
-#   extra: `extraEnvVars` may have it all the same, because a released chart allowed that. Of the variables for TLS and
-#          the password, files/bitnami.yaml refuses those that the chart sets, unless they are false or empty.
+#   extra: `extraEnvVars` may contain it nevertheless; only beside `chart`. Of the variables for TLS and the password,
+#          files/bitnami.yaml refuses those that the chart sets, unless they are false or empty.
 variables:
   METASTORE_NAME: {chart: it is the name of the pod}
   METASTORE_DATA_DIR: {chart: it is the directory `data` in persistence.mountPath}
@@ -28,7 +28,7 @@ variables:
   METASTORE_INITIAL_ADVERTISE_PEER_URLS: {chart: it is the name of the pod in DNS}
   METASTORE_INITIAL_CLUSTER: {chart: the members are the pods of the StatefulSet; set replicaCount instead}
   METASTORE_INITIAL_CLUSTER_TOKEN: {value: initialClusterToken, into: start}
-  METASTORE_INITIAL_CLUSTER_STATE: {value: initialClusterState, into: start, extra: true}
+  METASTORE_INITIAL_CLUSTER_STATE: {value: initialClusterState, into: start}
   METASTORE_FORCE_NEW_CLUSTER: {chart: every pod would become a cluster of its own; set recoverFrom instead}
   METASTORE_STATEFUL_SET: {chart: it is the name of the StatefulSet}
   METASTORE_REPLICAS: {chart: it is replicaCount}
@@ -74,9 +74,9 @@ variables:
   METASTORE_MAX_REQUEST_BYTES: {value: core.maxRequestBytes, into: start}
   METASTORE_MAX_TXN_OPS: {value: core.maxTxnOps, into: start}
   METASTORE_MAX_CONCURRENT_STREAMS: {value: core.maxConcurrentStreams, into: start}
-  METASTORE_ENABLE_GRPC_GATEWAY: {value: core.enableGrpcGateway, into: start, extra: true}
-  METASTORE_CORS: {value: core.cors, into: start, extra: true}
-  METASTORE_HOST_WHITELIST: {value: core.hostWhitelist, into: start, extra: true}
+  METASTORE_ENABLE_GRPC_GATEWAY: {value: core.enableGrpcGateway, into: start}
+  METASTORE_CORS: {value: core.cors, into: start}
+  METASTORE_HOST_WHITELIST: {value: core.hostWhitelist, into: start}
   METASTORE_LOG_OUTPUTS: {chart: a pod logs to standard error, extra: true}
   METASTORE_ENABLE_LOG_ROTATION: {chart: kubelet rotates the log, extra: true}
   METASTORE_LOG_ROTATION_CONFIG_JSON: {chart: kubelet rotates the log, extra: true}
@@ -109,13 +109,13 @@ variables:
   METASTORE_PEER_AUTO_TLS: {chart: it is auth.peer.useAutoTLS, extra: true}
   METASTORE_PEER_CERT_ALLOWED_CN: {chart: it is auth.peer.allowedCommonNames, extra: true}
   METASTORE_PEER_SKIP_CLIENT_SAN_VERIFICATION: {chart: it is auth.peer.skipClientSANVerification, extra: true}
-  METASTORE_SELF_SIGNED_CERT_VALIDITY: {value: auth.certificates.autoTLSYears, into: start, extra: true}
-  METASTORE_CIPHER_SUITES: {value: auth.tls.cipherSuites, into: start, extra: true}
-  METASTORE_TLS_MIN_VERSION: {value: auth.tls.minVersion, into: start, extra: true}
-  METASTORE_TLS_MAX_VERSION: {value: auth.tls.maxVersion, into: start, extra: true}
+  METASTORE_SELF_SIGNED_CERT_VALIDITY: {value: auth.certificates.autoTLSYears, into: start}
+  METASTORE_CIPHER_SUITES: {value: auth.tls.cipherSuites, into: start}
+  METASTORE_TLS_MIN_VERSION: {value: auth.tls.minVersion, into: start}
+  METASTORE_TLS_MAX_VERSION: {value: auth.tls.maxVersion, into: start}
   METASTORE_AUTH_TOKEN: {chart: it is made of auth.token, extra: true}
-  METASTORE_AUTH_TOKEN_TTL: {value: auth.token.idleTimeout, into: start, extra: true}
-  METASTORE_BCRYPT_COST: {value: auth.rbac.bcryptCost, into: start, extra: true}
+  METASTORE_AUTH_TOKEN_TTL: {value: auth.token.idleTimeout, into: start}
+  METASTORE_BCRYPT_COST: {value: auth.rbac.bcryptCost, into: start}
   METASTORE_ROOT_PASSWORD: {chart: the password comes as a file, extra: true}
   METASTORE_ROOT_PASSWORD_FILE: {chart: it is in the Secret of auth.rbac, extra: true}
   METASTORE_RATE_LIMITS: {value: rateLimits, into: run}

@@ -54,18 +54,16 @@ pub fn retention(settings: &CompactionSettings) -> Retention {
 /// has an explicit retention, the result keeps whatever either process keeps. If core has only its
 /// defaults, the sidecar's retention applies, because the operator may have configured only the
 /// sidecar.
-///
-/// Returns `None` if the sidecar is from a release that does not report its retention.
-pub fn of_member(core: &Settings, last_call: Option<&ObserveRequest>) -> Option<Retention> {
+pub fn of_member(core: &Settings, last_call: Option<&ObserveRequest>) -> Retention {
     let core_policy = &core.sidecar.compaction;
-    let Some(last_call) = last_call else { return Some(retention(core_policy)) };
-    let sidecar_retention = last_call.retention?;
-    Some(match keeping_both(core_policy, &sidecar_retention) {
+    let Some(last_call) = last_call else { return retention(core_policy) };
+    let sidecar_retention = last_call.retention.unwrap_or_default();
+    match keeping_both(core_policy, &sidecar_retention) {
         // One of the two processes has automatic compaction turned off.
         None => Retention { auto_compact: false, ..sidecar_retention },
         Some(merged) if has_explicit_retention(core) => retention(&merged),
         Some(_) => sidecar_retention,
-    })
+    }
 }
 
 /// Whether the operator has set a retention, either with etcd's setting
@@ -101,7 +99,7 @@ pub fn overdue(history: &History, settings: &CompactionSettings, ago: Duration) 
 }
 
 /// The revision to compact to: it stays readable, older ones do not. `None` if there is nothing to
-/// compact. `at_ms` is the time of the compaction, normally the result of [`now_ms`].
+/// compact. `at_ms` is the time of the compaction, normally `history.now_ms`.
 pub fn target(history: &History, settings: &CompactionSettings, at_ms: i64) -> Option<i64> {
     let by_count = history.revision.saturating_sub(settings.keep_revisions);
     let by_time = if settings.keep_duration.is_zero() {
@@ -118,12 +116,6 @@ pub fn removed(history: &History, target: i64) -> u64 {
     u64::try_from(target.saturating_sub(oldest_readable(history))).unwrap_or(0)
 }
 
-/// Returns the present time by the clock of the marks. An older core does not report that time, and
-/// stamps its marks with its wall clock; the caller's wall clock `wall_ms` is then used.
-pub fn now_ms(history: &History, wall_ms: i64) -> i64 {
-    if history.now_ms > 0 { history.now_ms } else { wall_ms }
-}
-
 /// The oldest readable revision.
 fn oldest_readable(history: &History) -> i64 {
     history.compacted_revision.max(FIRST_REVISION)
@@ -136,8 +128,8 @@ fn time_before(ago: Duration, moment_ms: i64) -> i64 {
 /// Returns the revision of the last mark that was made at or before `moment_ms`, or `None` if all
 /// marks are later.
 ///
-/// Marks are ordered by creation, not by time: those that an older core stamped with its wall clock
-/// may go backward. The search therefore runs from the end instead of bisecting.
+/// Marks are ordered by creation, not by time: a store may still contain marks that were stamped
+/// with a wall clock, and go backward. The search therefore runs from the end instead of bisecting.
 fn revision_at(marks: &[TimeMark], moment_ms: i64) -> Option<i64> {
     let mark = marks.iter().rev().find(|mark| mark.unix_ms <= moment_ms);
     mark.map(|mark| mark.revision)

@@ -79,13 +79,6 @@ fn what_a_compaction_removes() {
     }
 }
 
-#[test]
-fn the_time_is_cores_and_only_for_an_older_core_the_wall_clocks() {
-    let history = |now_ms| History { now_ms, ..History::default() };
-    assert_eq!(now_ms(&history(5), 1_000_000), 5);
-    assert_eq!(now_ms(&history(0), 1_000_000), 1_000_000);
-}
-
 /// A store that makes marks as core does, and knows when each revision was written.
 struct Store {
     random: TestRng,
@@ -238,8 +231,8 @@ fn a_member_keeps_what_its_sidecar_kept_and_what_was_set_for_its_core() {
         let variables = variable.map(|(name, value)| (name.into(), value.into()));
         let core = crate::review(variables, crate::read_file).settings;
         let call = sent.map(|sent| ObserveRequest { retention: Some(sent), ..Default::default() });
-        let found = of_member(&core, call.as_ref()).unwrap();
+        let found = of_member(&core, call.as_ref());
         assert_eq!(found.auto_compact.then_some(found.keep_revisions), expected, "{variable:?}");
-        assert_eq!(of_member(&core, Some(&ObserveRequest::default())), None, "an older sidecar");
+        assert!(!of_member(&core, Some(&ObserveRequest::default())).auto_compact, "nothing sent");
     }
 }

@@ -4,7 +4,6 @@
 use super::table::TABLE;
 use super::table::etcd::{self, Fate};
 use super::table::flags::Flag;
-use super::table::retired::RETIRED;
 use super::variable::{Process, Variable};
 
 const INTRODUCTION: &str = "\
@@ -190,20 +189,10 @@ The error shows both paths:
 |---|---|---|
 | an empty directory, through `ETCD_` variables, a YAML file or etcd's defaults | `./data` or `METASTORE_DEFAULT_DATA_DIR` | Set the data directory explicitly, or move the store |
 | an empty `./data` | `NAME.etcd` | The same |
-| a path that is written with a comment, `~` or `$` | the directory with that literal name, such as `/srv/store  # on the SSD` or `./~/store` | Move the store, or write its path in single quotes |
 
 Core's first log line shows the absolute data directory, the member's name, the settings file and the revision. If opening the
 data takes longer than 2 s, that line omits the revision, and a later line, `the data is open`, shows all four.
 "#;
-
-const RETIRED_TABLE_HEAD: &str = "
-## Variables without effect
-
-These obsolete variables are accepted with a warning.
-
-| variable | what applies instead |
-|---|---|
-";
 
 const VALIDATION_SECTION: &str = "
 ## Check the settings
@@ -272,13 +261,10 @@ pub fn markdown() -> String {
         );
         text.extend(TABLE.iter().filter(|row| row.process == process).map(variable_row));
     }
-    let retired = RETIRED.iter().map(|(name, instead)| format!("| `{name}` | {instead} |\n"));
     text + ETCD_SOURCES_SECTION
         + FIRST_START_SECTION
         + SETTINGS_FILE_SECTION
         + VALIDATION_SECTION
-        + RETIRED_TABLE_HEAD
-        + &retired.collect::<String>()
         + UNSUPPORTED_TABLE_HEAD
         + &etcd::SETTINGS.iter().map(unsupported_row).collect::<String>()
 }

@@ -38,7 +38,8 @@ const CHART_VARIABLES: [&str; 4] = [
     "METASTORE_SIDECAR_LISTEN",
 ];
 
-/// Pods of older releases start with these variables set, so in a pod they cause only a warning.
+/// A ConfigMap that was written for another chart may set these variables. A pod does not read
+/// them, so there they cause only a warning.
 const TOLERATED_IN_PODS: [&str; 2] = ["ETCD_PROXY", "ETCD_START_FROM_SNAPSHOT"];
 
 /// The variables that have been read so far, and the findings about them.

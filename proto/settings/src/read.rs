@@ -151,8 +151,8 @@ fn fields_of(known: &EffectiveValues) -> Fields {
     fields_from_texts(known.iter().map(|(name, it)| ((*name).to_owned(), it.text.clone())))
 }
 
-/// Whether an invalid value in this variable causes only a warning. That is the case where etcd, or
-/// an earlier release of metastore, starts with any value.
+/// Whether an invalid value in this variable causes only a warning. That is the case where etcd
+/// starts with any value, or where the member does not use the value.
 fn tolerates_invalid_value(variable: &str, settings: &Settings) -> bool {
     match variable {
         "METASTORE_METRICS" => true,

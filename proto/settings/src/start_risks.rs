@@ -24,8 +24,7 @@ pub(crate) fn record(
 ) -> Vec<Warning> {
     settings.suspects = Suspects {
         findings: take_suspicious_findings(given, settings, invalid),
-        is_data_dir_setting_invalid: is_data_dir_setting_invalid(given),
-        legacy_data_dir: legacy_data_dir(given, settings),
+        is_data_dir_setting_invalid: given.settings_file.reported_invalid.contains(&DATA_DIR),
         other_data_dir: other_data_dir(given, known),
         ..Suspects::default()
     };
@@ -94,61 +93,33 @@ fn take_suspicious_findings(
     findings
 }
 
-/// Returns the directory that older releases derive from the same settings file, unless it is known
-/// to be the current data directory. Those releases took quotes and comments literally.
-fn legacy_data_dir(given: &Given, settings: &Settings) -> Option<PathBuf> {
-    let data_dir = effective_data_dir(settings);
-    let source = data_dir.map_or(ValueSource::Default, |it| it.source);
-    let has_etcd_spelling = data_dir.is_some_and(|it| it.written.is_some());
-    let is_unknown = is_data_dir_setting_invalid(given);
-    let depends_on_file = match source {
-        // The process environment overrides the settings file.
-        ValueSource::Process => false,
-        ValueSource::Default => true,
-        ValueSource::EnvFile if !has_etcd_spelling => true,
-        _ => is_unknown,
-    };
-    if !depends_on_file {
-        return None;
-    }
-
-    let text = given.settings_file.legacy_data_dir.as_deref()?;
-    let legacy = PathBuf::from(if text.is_empty() { own_default_data_dir() } else { text });
-    (is_unknown || legacy != settings.member.data_dir).then_some(legacy)
-}
-
 /// Returns the directory in which the store would be if the data directory has changed by accident.
-/// That happens when an upgrade gives effect to settings that older releases ignored, or when the
-/// last of etcd's settings is removed. Returns `None` if the operator has chosen the directory
-/// knowingly.
+/// That happens when a setting that selects a directory is added to an existing installation, or
+/// when the last of etcd's settings is removed. Returns `None` if the operator has chosen the
+/// directory knowingly.
 fn other_data_dir(given: &Given, known: &EffectiveValues) -> Option<PathBuf> {
     let source_of = |name| known.get(name).map_or(ValueSource::Default, |it| it.source);
     match source_of(DATA_DIR) {
         // metastore's default is in effect, so the other directory is etcd's default.
         ValueSource::Default => Some(defaults::data_dir(known).into()),
-        // Older releases refuse flags, so a flag cannot be left over from one of them.
+        // A flag is written for this program, whereas a variable or a file may be left from etcd.
         ValueSource::Flag | ValueSource::Installation => None,
         ValueSource::ConfigFile if source_of(CONFIG_FILE) == ValueSource::Flag => None,
-        _ => data_dir_before_upgrade(given, known).map(PathBuf::from),
+        _ => replaced_default(given, known).map(PathBuf::from),
     }
 }
 
-/// Returns the default directory that an older release may have used in spite of these settings.
-fn data_dir_before_upgrade<'k>(given: &Given, known: &'k EffectiveValues) -> Option<&'k str> {
+/// Returns the default directory that these settings may have replaced by accident.
+fn replaced_default<'k>(given: &Given, known: &'k EffectiveValues) -> Option<&'k str> {
     // A container image or a systemd unit sets this default.
     let installation_default = known.get(DEFAULT_DATA_DIR).map(Effective::text);
     match given.source_of(DATA_DIR) {
-        // In an older image, the image's directory overrode the one in the settings file.
+        // A settings file that was written for another machine may lead away from the volume.
         Some(ValueSource::EnvFile) => installation_default,
         Some(_) => None,
-        // One of etcd's settings or defaults selects the directory, and older releases ignore them.
+        // One of etcd's settings or defaults selects the directory.
         None => installation_default.or(Some(own_default_data_dir())),
     }
-}
-
-/// Whether the value of the data directory could not be read.
-fn is_data_dir_setting_invalid(given: &Given) -> bool {
-    given.settings_file.reported_invalid.contains(&DATA_DIR)
 }
 
 fn effective_data_dir(settings: &Settings) -> Option<&Effective> {

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::path::Path;
 
+use metastore_messages::admin::RemoveMemberResponse;
 use metastore_messages::admin::admin_server::{Admin, AdminServer};
-use metastore_messages::admin::{AlarmRequest, AlarmResponse, RemoveMemberResponse};
 use metastore_messages::admin::{
     CompactResponse, DrainRequest, DrainResponse, MetricsResponse, TimeMark,
 };
@@ -56,10 +56,6 @@ impl Admin for Core {
             return Err(Status::out_of_range("a future revision"));
         }
         Ok(Response::new(CompactResponse { compacted_revision }))
-    }
-
-    async fn alarm(&self, _: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        Err(Status::unimplemented("the sidecar raises no alarm"))
     }
 
     async fn metrics(

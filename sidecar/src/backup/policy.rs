@@ -46,8 +46,6 @@ pub struct OwnMember {
     pub boot_id: u64,
     pub name: String,
     pub applied_index: u64,
-    /// The highest index that the member knows to be committed.
-    pub commit_index: u64,
     pub revision: i64,
     pub has_leader: bool,
     /// Whether the member is a voter, has a leader, and does not lag.
@@ -79,7 +77,6 @@ impl OwnMember {
             boot_id: process.boot_id,
             name: consensus.name.clone(),
             applied_index: consensus.applied_index,
-            commit_index: consensus.commit_index.max(consensus.leader_commit_index),
             revision: response.history.as_ref().map_or(0, |history| history.revision),
             has_leader: consensus.leader_id != 0,
             is_current: consensus.leader_id != 0
@@ -220,14 +217,7 @@ mod tests {
     /// One of the members 1, 2 and 3, which has applied index 100.
     fn own(id: u64) -> OwnMember {
         let voters = (1..=3).map(|id| Voter { id, name: format!("m{id}") }).collect();
-        OwnMember {
-            id,
-            applied_index: 100,
-            commit_index: 100,
-            is_current: true,
-            voters,
-            ..OwnMember::default()
-        }
+        OwnMember { id, applied_index: 100, is_current: true, voters, ..OwnMember::default() }
     }
 
     /// The index that every member has applied at `second`: ten more entries each second.

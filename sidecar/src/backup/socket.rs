@@ -16,19 +16,13 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::member::{Checkpoint, Consistency, Log, Member};
-use super::policy::OwnMember;
 use crate::admin::client::{CoreError, SocketCore, within};
 
 /// The timeout of a read of the log. Core serves it between two iterations of its consensus loop.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// An earlier release of core cannot linearize a read. The read is then repeated at most this many
-/// times, until core has caught up.
-const APPLY_ATTEMPTS: usize = 10;
-/// The pause between those attempts.
-const APPLY_PAUSE: Duration = Duration::from_millis(50);
 /// The timeout of a request to keep the log.
 const KEEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a checkpoint. It is long, because core hashes all its data before it responds.
@@ -142,38 +136,12 @@ impl Member for SocketMember {
 impl Log for SocketMember {
     fn read_log(&self, from_index: u64, consistency: Consistency) -> Result<ReadLogResponse> {
         let linearizable = consistency == Consistency::Linearizable;
-        let read = || {
-            let mut client = self.client.clone();
-            let call = client.read_log(ReadLogRequest { from_index, linearizable });
-            self.runtime.block_on(within(READ_TIMEOUT, call)).map_err(unavailable_error)
-        };
-        let response = read()?;
-        if !linearizable || response.is_linearized.is_some() {
-            return Ok(response);
-        }
-
-        // An earlier release of core cannot linearize the read. It only reports whether it has a
-        // leader, and that leader's commit index, so this waits until core has applied that index.
-        let Some(own) = OwnMember::of(&self.observe()?).filter(|own| own.is_current) else {
-            return Ok(response);
-        };
-        for _ in 0..APPLY_ATTEMPTS {
-            let repeated = read()?;
-            if repeated.applied_index >= own.commit_index {
-                return Ok(ReadLogResponse { is_linearized: Some(true), ..repeated });
-            }
-            std::thread::sleep(APPLY_PAUSE);
-        }
-        Ok(response)
+        let mut client = self.client.clone();
+        let call = client.read_log(ReadLogRequest { from_index, linearizable });
+        self.runtime.block_on(within(READ_TIMEOUT, call)).map_err(unavailable_error)
     }
 }
 
 fn unavailable_error(error: CoreError) -> Error {
-    let message = match error {
-        CoreError::Refused { code: Code::Unimplemented, .. } => {
-            "this release of core cannot make backups: upgrade it".to_owned()
-        }
-        error => error.to_string(),
-    };
-    Error::new(ErrorKind::Unavailable, message)
+    Error::new(ErrorKind::Unavailable, error.to_string())
 }

@@ -39,8 +39,8 @@ const STALE_RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// have restarted a member. The other members learn of its new connections within this time.
 const REFUSAL_RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 
-const TOO_OLD: &str = "the running sidecar or its core is of a release that cannot answer this; \
-    use status without this option";
+const NO_DECISION: &str = "core has not reported a decision that the sidecar understands; use the \
+    same version of core and the sidecar";
 const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
 
 /// Decides the exit code.
@@ -48,8 +48,8 @@ const LISTEN: &str = "METASTORE_SIDECAR_LISTEN";
 enum Outcome {
     Healthy,
     Unhealthy,
-    /// Nothing responds, another program responds, or the sidecar limits the rate of requests or is
-    /// too old for the option.
+    /// Nothing responds, another program responds, the sidecar limits the rate of requests, or it
+    /// cannot say whether the member may stop.
     NoUsableResponse,
 }
 
@@ -167,7 +167,7 @@ fn whole_report(address: SocketAddr, format: Format, colour: Colour) -> Result<R
 /// The findings. They pass if none is a problem.
 fn check(address: SocketAddr, format: Format, colour: Colour) -> Result<Rendered, String> {
     let (_body, report) = fetch_report(address)?;
-    let findings = report.findings.as_ref().ok_or(TOO_OLD)?;
+    let findings = &report.findings;
     let text = match format {
         Format::Text => render_findings(&report, colour),
         Format::Json => json_line(&BTreeMap::from([("findings", findings)])),
@@ -195,7 +195,7 @@ fn poll_for_final_answer(address: SocketAddr) -> Result<(Report, MayStop), Strin
     loop {
         let asked_at = Instant::now();
         let (_body, report) = fetch_report(address)?;
-        let answer = report.may_stop.clone().ok_or(TOO_OLD)?;
+        let answer = report.may_stop.clone().ok_or(NO_DECISION)?;
         let waited = asked_at.duration_since(started_at);
         match StopPermission::of(&answer, asked_at, facts_cutoff) {
             StopPermission::Granted => return Ok((report, answer)),
@@ -293,13 +293,12 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_of_an_earlier_release_neither_passes_a_check_nor_allows_a_stop() {
-        let mut report = serde_json::to_value(Sample::healthy().report()).unwrap();
-        let fields = report.as_object_mut().unwrap();
-        fields.retain(|name, _| !["findings", "advice", "may_stop"].contains(&name.as_str()));
+    fn a_report_without_a_decision_allows_no_stop() {
+        let report = Report { may_stop: None, ..Sample::healthy().report() };
+        let report = serde_json::to_string(&report).unwrap();
         for (check, may_stop, expected) in [
             (false, false, Outcome::Healthy),
-            (true, false, Outcome::NoUsableResponse),
+            (true, false, Outcome::Healthy),
             (false, true, Outcome::NoUsableResponse),
         ] {
             let address = server(format!("HTTP/1.0 200 OK\r\n\r\n{report}"));

@@ -44,22 +44,14 @@ pub fn execute(usage: Usage) -> ExitCode {
         prefix: prefix.into(),
         limit: limit.unwrap_or_default(),
     };
-    with_settings(|settings| {
-        match fetch(&settings.admin.socket, request) {
-            // An earlier release of core ignores the prefix and the limit. It is recognized by its
-            // empty list `omitted`, in which later releases send a count for each level.
-            Ok(report) if needs_dedicated_scan && report.omitted.is_empty() => {
-                complain("error", "this core supports neither a prefix nor --limit; upgrade it");
-                ExitCode::from(EXIT_UNAVAILABLE)
-            }
-            Ok(report) if json || format == Format::Json => {
-                output(&(json::text(&report.to_depth(depth)) + "\n"))
-            }
-            Ok(report) => output(&text(&report.to_depth(depth), limit)),
-            Err(Failure { exit_code, message }) => {
-                complain("error", &message);
-                ExitCode::from(exit_code)
-            }
+    with_settings(|settings| match fetch(&settings.admin.socket, request) {
+        Ok(report) if json || format == Format::Json => {
+            output(&(json::text(&report.to_depth(depth)) + "\n"))
+        }
+        Ok(report) => output(&text(&report.to_depth(depth), limit)),
+        Err(Failure { exit_code, message }) => {
+            complain("error", &message);
+            ExitCode::from(exit_code)
         }
     })
 }
@@ -88,9 +80,6 @@ fn explain_error(error: &CoreError, socket: &str) -> Failure {
             "no core listens on {socket}; pass the flags or variables of the running core, or \
              read a stopped store with `metastore-core inspect DIRECTORY`"
         ),
-        CoreError::Refused { code: Code::Unimplemented, .. } => {
-            "this core does not measure usage; upgrade it to 0.2.0".to_owned()
-        }
         CoreError::Refused { code: Code::DeadlineExceeded, .. } => {
             "the scan has not finished; raise --wait".to_owned()
         }

@@ -27,7 +27,7 @@ use crate::health::observation::Observation;
 use crate::health::response::lag;
 use crate::health::verdict::Probe;
 use crate::tunable::Tunable;
-use crate::wall_clock::{WallClock, ms, unix_ms};
+use crate::wall_clock::{WallClock, ms};
 
 /// The time from a failure to the next run. It doubles with each failure, up to the interval.
 const RETRY: Duration = Duration::from_secs(10);
@@ -175,7 +175,6 @@ impl<C: CoreClient> Scheduler<C> {
             return None;
         }
         let history = response.history.as_ref()?;
-        let now_ms = policy::now_ms(history, unix_ms((self.clock)()));
         // A follower that compacts in place of the leader ignores its own shortage of space,
         // because one full disk must not shorten the history of the whole cluster.
         let retention = match stand_in::retention(response, settings) {
@@ -183,7 +182,7 @@ impl<C: CoreClient> Scheduler<C> {
             None if needs_space(response) => policy::urgent(settings),
             None => settings.clone(),
         };
-        policy::target(history, &retention, now_ms)
+        policy::target(history, &retention, history.now_ms)
     }
 
     /// Whether core is short of disk space and there is history to compact. False after a failed

@@ -14,8 +14,7 @@ pub fn is_silent(sidecar: &Sidecar) -> bool {
     sidecar.silent_ms >= SILENCE_MAX_MS
 }
 
-/// What the leader's core has recently reported about its sidecar. A leader of an older release
-/// reports nothing.
+/// What the leader's core has recently reported about its sidecar.
 pub fn of_leader(response: &ObserveResponse) -> Option<&Sidecar> {
     let consensus = response.consensus.as_ref()?;
     let leader = consensus.members.iter().find(|member| member.id == consensus.leader_id)?;

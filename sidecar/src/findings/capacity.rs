@@ -144,18 +144,18 @@ fn store_quota(
     let (quota, name) = quotas.iter().filter_map(|it| Some((it.bytes?, it.member_name))).min()?;
 
     let used = disk.logical_bytes.unsigned_abs();
-    let history = disk.history_bytes.map(i64::unsigned_abs);
+    let history = disk.history_bytes().unsigned_abs();
     let permille = used.saturating_mul(1000) / quota;
     if permille < WARN_PERMILLE {
         return None;
     }
 
     let evidence = format!(
-        "the store uses {} % of its quota: {} of {}{}",
+        "the store uses {} % of its quota: {} of {}, of which {} are history",
         permille / 10,
         bytes(used),
         bytes(quota),
-        history.map(|size| format!(", of which {} are history", bytes(size))).unwrap_or_default()
+        bytes(history)
     );
     let remedy = quota_remedy(facts, used, history);
     let advice = format!(
@@ -168,22 +168,18 @@ fn store_quota(
 }
 
 /// How to free space in a store that uses `used` bytes. `history` is the part of them that is
-/// history, or `None` if core has not reported it.
-fn quota_remedy(facts: &Facts<'_>, used: u64, history: Option<u64>) -> String {
-    match history {
-        _ if facts.is_standby() => "A standby needs the quota of its source".to_owned(),
-        None => {
-            "Run metastore-sidecar usage to see whether a compaction or deletes would free more"
-                .to_owned()
-        }
-        Some(history) if history > used / 2 => format!(
+/// history.
+fn quota_remedy(facts: &Facts<'_>, used: u64, history: u64) -> String {
+    if facts.is_standby() {
+        "A standby needs the quota of its source".to_owned()
+    } else if history > used / 2 {
+        format!(
             "Most of it is history, and the retention is \"{}\". Compact now with etcdctl compact, \
              and lower METASTORE_KEEP_REVISIONS, METASTORE_KEEP_DURATION or METASTORE_CHECK_INTERVAL",
             policy_in_words(&facts.tunable.compaction)
-        ),
-        Some(_) => {
-            "Find the largest prefixes with metastore-sidecar usage, and delete keys".to_owned()
-        }
+        )
+    } else {
+        "Find the largest prefixes with metastore-sidecar usage, and delete keys".to_owned()
     }
 }
 

@@ -52,6 +52,8 @@ fn cut(all: &mut [ClusterMember], from: usize, to: usize) {
     link.works = false;
     if from == 0 {
         all[to].waits_for = "a connection: timeout".to_owned();
+        all[to].is_disconnected = Some(true);
+        all[to].connection_failure = "timeout".to_owned();
     }
 }
 
@@ -300,17 +302,6 @@ fn the_quota_of_the_store_is_a_problem_at_80_percent_and_history_names_the_reten
     assert!(findings(&store(95, 10))[0].advice.contains("metastore-sidecar usage"));
     let advice = findings(&store(95, 90)).remove(0).advice;
     assert!(advice.contains("history") && advice.contains("newest 100,000 revisions"), "{advice}");
-
-    let older = Sample::with(|response| {
-        let disk = response.disk.as_mut().unwrap();
-        disk.quota_bytes = 100 << 20;
-        disk.logical_bytes = 80 << 20;
-    });
-    let found = findings(&older).remove(0);
-    assert!(
-        !found.evidence.contains("history") && found.advice.contains("compaction"),
-        "{found:?}"
-    );
 
     let smaller = CommonSettings { quota_bytes: 1_400_000_000, ..settings() };
     let found = lines(&linked(|all| reported(&mut all[2]).settings = Some(smaller)));

@@ -12,7 +12,7 @@ pub struct Diagnosis {
     pub findings: Vec<Finding>,
     /// Advice about the settings and the machine, one sentence each. It is not urgent.
     pub advice: Vec<String>,
-    /// The same content as plain sentences, for the older field `warnings` of the report: all
+    /// The same content as plain sentences, for the field `warnings` of the report: all
     /// findings except the one about a failing probe, and then the advice.
     pub warnings: Vec<String>,
 }

@@ -98,8 +98,7 @@ impl<'a> Facts<'a> {
         consensus.map_or(&[], |it| &it.members)
     }
 
-    /// The members whose reports are recent, this one too. A member of an older release is never
-    /// among them.
+    /// The members whose reports are recent, this one too.
     pub(super) fn reporting(&self) -> Vec<Reporting<'a>> {
         if self.observation.is_core_absent() {
             return Vec::new();

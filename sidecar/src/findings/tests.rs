@@ -16,7 +16,7 @@ const RUNBOOKS: &str = include_str!("../../../docs/operations/findings.md");
 
 /// Also checks that each finding has advice and a runbook.
 pub(super) fn findings(sample: &Sample) -> Vec<Finding> {
-    let findings = sample.report().findings().to_vec();
+    let findings = sample.report().findings;
     for Finding { kind, advice, runbook, .. } in &findings {
         assert_eq!(*runbook, format!("docs/operations/findings.md#{kind}"));
         assert!(RUNBOOKS.contains(&format!("# {kind}\n")) && !advice.is_empty(), "{kind}");
@@ -246,7 +246,7 @@ fn backups_are_a_problem_after_two_missed_turns() {
         sample.backup.failures.extend(step.map(|step| (step, "403".to_owned())));
         assert_eq!(levels(&sample), expected, "{step:?} {age_minutes:?}");
         assert_eq!(headline(&sample.report()).title == "Healthy", !expected.contains(&Warning));
-        for finding in sample.report().findings() {
+        for finding in &sample.report().findings {
             let warns_of_loss = finding.advice.contains("would lose");
             assert_eq!(warns_of_loss, step != Some(BackupStep::Retention), "{finding:?}");
         }
@@ -265,7 +265,7 @@ fn advice_has_a_list_of_its_own_and_leaves_the_banner_green() {
                 or remove one";
     let report = sample.report();
     assert_eq!(report.advice, [even, "of the settings", "of core"]);
-    assert_eq!((&report.warnings, report.findings()), (&report.advice, &[][..]));
+    assert_eq!((&report.warnings, &report.findings[..]), (&report.advice, &[][..]));
     assert_eq!(headline(&report).title, "Healthy");
     assert_eq!(sample.silent(5).report().advice, ["of the settings"], "core's response is old");
 }

@@ -26,7 +26,7 @@
 //! member too early.
 //!
 //! A missing leader or a failed local read counts after several consecutive responses (`trend.rs`);
-//! all other facts count at once. A field that an older core does not send is `unknown`, which
+//! all other facts count at once. A check whose field core has not sent is `unknown`, which
 //! fails no probe. In a phase that this sidecar does not know, core is not ready, but it is not
 //! restarted.
 

@@ -273,12 +273,12 @@ fn other_versions() {
         ("without liveness", Situation::but(|response| response.liveness = None), [None; 4]),
         ("without the disk", Situation::but(|response| response.disk = None), [None; 4]),
     ]);
-    let older = Situation::but(|response| {
+    let incomplete = Situation::but(|response| {
         response.consensus = None;
         response.liveness = None;
         response.disk = None;
     });
-    let verdict = older.verdict();
+    let verdict = incomplete.verdict();
     let unknown = verdict.checks.iter().filter(|check| check.status == Status::Unknown);
     let unknown: Vec<_> = unknown.map(|check| check.name).collect();
     let expected = [

@@ -6,8 +6,6 @@ use metastore_messages::admin::{
 use metastore_messages::words::{bytes, count, id};
 use tokio::time::Instant;
 
-use crate::earlier_releases;
-
 /// A member is unreachable after this much silence. Running members have contact every 2 s.
 const SILENCE_MAX_MS: u64 = 10_000;
 
@@ -59,20 +57,7 @@ fn may_wait(phase: Phase) -> bool {
 
 /// Whether core runs in a pod that has no data yet, and is waiting to join or create a cluster.
 pub fn has_no_data(response: &ObserveResponse) -> bool {
-    let Some(consensus) = &response.consensus else { return false };
-    let by_text = || earlier_releases::has_no_data(&consensus.waits_for);
-    may_wait(phase(response)) && consensus.has_no_data.unwrap_or_else(by_text)
-}
-
-/// Whether core, which has no data, is waiting for `pod` because `pod` may have data and does not
-/// respond.
-pub fn waits_for_silent_pod(consensus: &Consensus, pod: &str) -> bool {
-    // Only an earlier release leaves `has_no_data` unset, and it does not fill `silent_pods`
-    // either.
-    if consensus.has_no_data.is_none() {
-        return earlier_releases::names_silent_pod(&consensus.waits_for, pod);
-    }
-    consensus.silent_pods.iter().any(|silent| silent == pod)
+    may_wait(phase(response)) && response.consensus.as_ref().is_some_and(Consensus::has_no_data)
 }
 
 pub fn alarm_name(kind: AlarmKind) -> &'static str {
@@ -178,11 +163,7 @@ pub fn unreachable_voters(members: &[ClusterMember]) -> Vec<String> {
 
 /// Why core has no connection to a member.
 pub fn connection_failure(member: &ClusterMember) -> Option<&str> {
-    match member.is_disconnected {
-        Some(true) => Some(&member.connection_failure),
-        Some(false) => None,
-        None => earlier_releases::connection_failure(&member.waits_for),
-    }
+    member.is_disconnected().then_some(member.connection_failure.as_str())
 }
 
 /// Whether a member is silent, or core has no connection to it.

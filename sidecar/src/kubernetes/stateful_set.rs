@@ -109,7 +109,7 @@ struct Spec {
 }
 
 /// The value of this pod's label `controller-revision-hash`. The variable lacks the prefix
-/// `METASTORE_`, because earlier releases refuse unknown variables with that prefix.
+/// `METASTORE_`, because it is not a setting.
 pub(crate) fn own_revision() -> Option<String> {
     std::env::var("POD_REVISION").ok().filter(|it| !it.is_empty())
 }

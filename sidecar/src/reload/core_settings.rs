@@ -77,13 +77,6 @@ impl<C: CoreClient> CoreSettings<C> {
                     self.publish_result(is_effective, &warnings_of(&delivery.settings, &response));
                     delivered = Some(delivery);
                 }
-                Err(CoreError::Refused { code: Code::Unimplemented, .. }) => {
-                    let names = names(&delivery.settings);
-                    // An older core cannot reload settings, which matters only if there are any.
-                    let is_effective = names.is_empty();
-                    self.publish_result(is_effective, &older_core_warnings(&names));
-                    delivered = Some(delivery);
-                }
                 Err(error) => {
                     self.warn_not_applied(&error);
                     sleep(RETRY).await;
@@ -143,22 +136,6 @@ impl<C: CoreClient> CoreSettings<C> {
             self.publish_result(false, &[warning]);
         }
     }
-}
-
-fn names(settings: &[Setting]) -> Vec<&str> {
-    settings.iter().map(|setting| setting.name.as_str()).collect()
-}
-
-fn older_core_warnings(names: &[&str]) -> Vec<String> {
-    if names.is_empty() {
-        return Vec::new();
-    }
-    let sentence = format!(
-        "core is older than the sidecar and cannot reload settings; possibly not \
-         effective: {}; use images of the same version",
-        names.join(", ")
-    );
-    vec![sentence]
 }
 
 /// Converts core's response to warnings: errors, settings that require a restart, settings that

@@ -101,19 +101,6 @@ async fn a_core_that_is_not_ready_is_asked_again() {
     assert_eq!(bench.calls.len(), 4);
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_older_core_is_named() {
-    let message = String::new();
-    let mut bench = Bench::start([Err(CoreError::Refused { code: Code::Unimplemented, message })]);
-    bench.wants("METASTORE_RATE_LIMITS=Put=5");
-    bench.observe_boot(7);
-    let [sentence] = bench.next_findings().await.try_into().unwrap();
-    assert!(
-        sentence.starts_with("core is older") && sentence.contains(": METASTORE_RATE_LIMITS; ")
-    );
-    assert_eq!(bench.metrics.applied.get(), 0);
-}
-
 #[test]
 fn a_setting_that_is_not_effective_has_its_reason() {
     let settings =

@@ -86,7 +86,7 @@ pub fn compose(facts: &Facts<'_>) -> Report {
         backup: backup(facts.backup, unix_ms(facts.time)),
         standby: response.and_then(|it| it.standby.as_ref()).map(standby),
         alarms: list_from(response, |response| alarms(facts, response)),
-        findings: Some(findings.clone()),
+        findings: findings.clone(),
         may_stop: may_stop(facts.observation, verdict, findings),
         advice: facts.diagnosis.advice.clone(),
         warnings: facts.diagnosis.warnings.clone(),

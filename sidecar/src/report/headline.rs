@@ -10,23 +10,19 @@ pub struct Headline {
     pub level: Level,
     /// For example, `Healthy` or `2 of 3 members`.
     pub title: String,
-    /// Describes what this member serves, or why a probe fails. It is set only if no finding is a
-    /// problem, that is, a warning or worse.
+    /// Describes what this member serves. It is set only if no finding is a problem, that is, a
+    /// warning or worse.
     pub sentence: Option<String>,
 }
 
 /// The headline is the title of the most serious problem, or of the first one if several are
 /// equally serious.
 pub fn headline(report: &Report) -> Headline {
-    let problems = report.findings().iter().filter(|finding| finding.is_problem());
+    let problems = report.findings.iter().filter(|finding| finding.is_problem());
     // Among equal elements, `max_by_key` would return the last.
     let worst = problems.min_by_key(|finding| std::cmp::Reverse(finding.level));
-    let reason = report.probes.iter().find_map(|probe| probe.reason.clone());
     let (level, title, sentence) = match worst {
         Some(finding) => (level(finding), finding.title.as_str(), None),
-        // A report from an earlier release has no findings, so only a failing probe shows a
-        // problem.
-        None if reason.is_some() => (Level::Bad, "Not healthy", reason),
         None => (Level::Good, "Healthy", Some(describe_service(report).to_owned())),
     };
     Headline { level, title: title.to_owned(), sentence }
@@ -64,7 +60,7 @@ pub struct Item<'r> {
 pub fn items(report: &Report) -> impl Iterator<Item = Item<'_>> {
     let share_advice =
         |one: &Finding, next: &Finding| one.kind == next.kind && one.advice == next.advice;
-    report.findings().chunk_by(share_advice).flat_map(|group| {
+    report.findings.chunk_by(share_advice).flat_map(|group| {
         (1..).zip(group).map(|(number, finding)| Item {
             finding,
             level: level(finding),

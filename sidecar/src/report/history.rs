@@ -42,7 +42,7 @@ pub struct CoreSample {
     /// Over the last minute; `None` without requests.
     pub read_p99_ms: Option<u64>,
     pub write_p99_ms: Option<u64>,
-    /// `None` for a core of an earlier release.
+    /// `None` until core has opened its store.
     pub failed_per_minute: Option<u64>,
 }
 

@@ -12,15 +12,13 @@ use crate::health::{Observation, Verdict};
 use crate::wall_clock::ms;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct MayStop {
     pub allowed: bool,
     pub reason: String,
     /// What an allowed stop would cost.
     pub warning: Option<String>,
     /// The voters that do not count towards the quorum because they store no new entries or lack a
-    /// connection to another voter. The rollout controller acts on this list, so members of an
-    /// older release are never listed.
+    /// connection to another voter. The rollout controller acts on this list.
     pub impaired: Vec<String>,
     /// The age of the oldest fact on which the answer relies.
     pub age_ms: u64,
@@ -37,7 +35,7 @@ impl MayStop {
 }
 
 /// Returns `None` if core's response contains no `consensus` or no decision, for example because
-/// core's release is too old to make one.
+/// a later release of core has made one that this sidecar does not know.
 pub(super) fn may_stop(
     observation: &Observation,
     verdict: &Verdict,
@@ -86,11 +84,11 @@ pub(super) fn may_stop(
 /// The names for [`MayStop::impaired`]. A voter that is only not ready or behind
 /// (`Absence::Unavailable`) is not impaired.
 fn impaired_voters(consensus: &Consensus, check: &StopCheck) -> Vec<String> {
-    // Members of an older release send no facts about themselves.
-    let sends_facts =
+    // A member that has not reported yet, as after a start, is not known to be impaired.
+    let has_reported =
         |name: &str| consensus.members.iter().any(|it| it.name == name && it.facts.is_some());
     let is_impaired =
-        |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && sends_facts(&voter.name);
+        |voter: &&AbsentVoter| voter.absence() != Absence::Unavailable && has_reported(&voter.name);
     check.absent.iter().filter(is_impaired).map(|it| it.name.clone()).collect()
 }
 
@@ -190,6 +188,6 @@ mod tests {
         let now = silent.start + silent.age;
         silent.observation.record_failure(now, now, CoreError::Absent);
         assert!(silent.report().may_stop.unwrap().allowed);
-        assert_eq!(Sample::with(|older| members(older, 3, 0)).report().may_stop, None);
+        assert_eq!(Sample::with(|it| members(it, 3, 0)).report().may_stop, None);
     }
 }

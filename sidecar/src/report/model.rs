@@ -30,66 +30,43 @@ pub struct Report {
     pub disk: Disk,
     pub database: Option<Database>,
     /// The key prefixes that use the most space; `null` before core's first scan.
-    #[serde(default)]
     pub usage: Option<UsageReport>,
     pub work: Option<Work>,
     /// `null` if core does not report its memory.
-    #[serde(default)]
     pub memory: Option<Memory>,
     /// All members of the cluster, including this one. Empty if core does not report them.
-    #[serde(default)]
     pub cluster: Vec<ClusterMember>,
     /// `null` if core does not report the members.
-    #[serde(default)]
     pub quorum: Option<Quorum>,
     /// `null` if core does not report its requests.
-    #[serde(default)]
     pub requests: Option<Requests>,
     /// Quotas by prefix; trial quotas come last.
-    #[serde(default)]
     pub quotas: Vec<PrefixQuota>,
     /// Rate limits; trial limits come last.
-    #[serde(default)]
     pub limits: Vec<Limit>,
     /// The busiest clients: by calls, by bytes, by calls in flight, or by watchers.
-    #[serde(default)]
     pub clients: Vec<Client>,
     /// The newest first.
-    #[serde(default)]
     pub slow_calls: Vec<SlowCall>,
     /// The ports that have TLS.
-    #[serde(default)]
     pub tls: Vec<TlsPort>,
     /// `null` if backups are off.
-    #[serde(default)]
     pub backup: Option<Backup>,
     /// `null` unless the cluster is a standby.
-    #[serde(default)]
     pub standby: Option<Standby>,
     pub alarms: Vec<Alarm>,
-    /// What is wrong at any member, with each cause listed before its symptoms. A report from an
-    /// earlier release lacks this field.
-    #[serde(default)]
-    pub findings: Option<Vec<Finding>>,
-    /// Whether this member can be stopped safely; `null` if core is from an earlier release.
-    #[serde(default)]
+    /// What is wrong at any member, with each cause listed before its symptoms.
+    pub findings: Vec<Finding>,
+    /// Whether this member can be stopped safely; `null` if core's decision is unknown here.
     pub may_stop: Option<MayStop>,
     /// Advice about the settings and the machine, one sentence each.
-    #[serde(default)]
     pub advice: Vec<String>,
     /// Findings for which no probe fails, one sentence each. Advice on settings comes last.
     pub warnings: Vec<String>,
     /// The most recent events of each kind since the sidecar started, the newest first.
-    #[serde(default)]
     pub events: Vec<Event>,
     pub sidecar: Sidecar,
     pub last_hour: Hour,
-}
-
-impl Report {
-    pub fn findings(&self) -> &[Finding] {
-        self.findings.as_deref().unwrap_or_default()
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,9 +98,7 @@ pub struct Standby {
     pub hashes_agree: Option<bool>,
     pub compared_revision: Option<i64>,
     /// This member forwards writes to the source.
-    #[serde(default)]
     pub forwards: bool,
-    #[serde(default)]
     pub taking_over: bool,
 }
 
@@ -195,19 +170,13 @@ pub struct ClusterMember {
     /// What the member waits for; `null` if it does not wait.
     pub waits_for: Option<String>,
     /// Why the reporting member cannot connect to the member; `null` if they are connected.
-    /// Releases up to 0.3.0 omit this field.
-    #[serde(default)]
     pub connection_failure: Option<String>,
     /// The duration of the newest sync of its log.
-    #[serde(default)]
     pub sync_us: Option<u64>,
     /// The round-trip time of the newest ping from the reporting member to the member.
-    #[serde(default)]
     pub round_trip_us: Option<u64>,
-    #[serde(default)]
     pub applied_index: Option<u64>,
     /// Whether a finding about this member is a problem.
-    #[serde(default)]
     pub has_problem: bool,
 }
 
@@ -249,7 +218,6 @@ pub struct Probe {
 pub struct Check {
     pub name: String,
     /// What is true when the check succeeds.
-    #[serde(default)]
     pub meaning: String,
     pub status: Status,
     pub reason: Option<String>,
@@ -294,9 +262,7 @@ pub struct Core {
     pub version: String,
     /// Core's phase in words, with the progress of a replay, or with core's fault.
     pub phase: String,
-    /// Whether core runs in a pod without data, and waits for other pods. Releases up to 0.3.0 omit
-    /// this field.
-    #[serde(default)]
+    /// Whether core runs in a pod without data, and waits for other pods.
     pub has_no_data: bool,
     pub uptime_ms: u64,
     pub pid: u32,
@@ -312,12 +278,10 @@ pub struct Member {
     pub term: u64,
     /// `null` when the member knows no leader.
     pub leader_id: Option<String>,
-    #[serde(default)]
     pub leader_name: Option<String>,
     pub commit_index: u64,
     pub applied_index: u64,
     /// Where clients reach the member.
-    #[serde(default)]
     pub client_urls: Vec<String>,
 }
 
@@ -347,7 +311,6 @@ pub struct Compaction {
     /// Negative for a time in the past.
     pub next_due_in_ms: Option<i64>,
     /// Whether this sidecar compacts in place of the leader's, because the leader has no sidecar.
-    #[serde(default)]
     pub stands_in: bool,
 }
 
@@ -369,7 +332,6 @@ pub struct Run {
 pub struct Disk {
     /// The absolute path of core's data directory. Until core has opened its store, the path comes
     /// from the sidecar's own settings.
-    #[serde(default)]
     pub directory: String,
     /// `null` when the measurement fails.
     pub space: Option<Space>,
@@ -383,14 +345,11 @@ pub struct Disk {
     pub kept: Option<u64>,
     /// The time until the disk is full, at the growth rate of the last minutes; `null` if the disk
     /// is not filling up.
-    #[serde(default)]
     pub full_in_ms: Option<u64>,
     /// Whether core raises the alarm NOSPACE before the disk is full. It is true exactly if `kept`
     /// is set.
-    #[serde(default)]
     pub guard: bool,
     /// When core last raised or cleared that alarm, in words.
-    #[serde(default)]
     pub last_action: Option<String>,
 }
 
@@ -403,7 +362,6 @@ pub struct Space {
     /// in bytes.
     pub warn: Option<u64>,
     /// For bytes, the same value as `Disk::kept`; `null` for inodes.
-    #[serde(default)]
     pub low: Option<u64>,
 }
 
@@ -440,7 +398,6 @@ pub struct Work {
     pub lagging_watchers: u64,
     pub connections: u64,
     /// `null` where core does not report it.
-    #[serde(default)]
     pub leases: Option<u64>,
 }
 
@@ -479,13 +436,10 @@ pub struct Client {
     pub calls_waiting: u64,
     /// In the last minute.
     pub calls_refused: u64,
-    #[serde(default)]
     pub watchers: u64,
-    #[serde(default)]
     pub has_lagging_watchers: bool,
     /// A key prefix that the client listed in the last ten seconds, cut to the levels that
     /// unauthenticated callers may see.
-    #[serde(default)]
     pub listed_prefix: Option<String>,
 }
 
@@ -521,10 +475,8 @@ pub struct Alarm {
     pub cause: String,
     pub member_id: String,
     /// `null` if no member with a name has that id.
-    #[serde(default)]
     pub member_name: Option<String>,
     /// Shell commands that clear the alarm.
-    #[serde(default)]
     pub commands: Vec<String>,
 }
 
@@ -545,7 +497,6 @@ pub struct Sidecar {
     pub version: String,
     pub uptime_ms: u64,
     /// Whether it runs in Kubernetes.
-    #[serde(default)]
     pub in_pod: bool,
 }
 
@@ -563,10 +514,7 @@ pub struct Hour {
     pub revision: Vec<Option<u64>>,
     /// Each latency covers the minute before its sample. It is also `null` if there were no
     /// requests, and 10,000 stands for more than 8 s.
-    #[serde(default)]
     pub read_p99_ms: Vec<Option<u64>>,
-    #[serde(default)]
     pub write_p99_ms: Vec<Option<u64>>,
-    #[serde(default)]
     pub failed_per_minute: Vec<Option<u64>>,
 }

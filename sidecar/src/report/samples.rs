@@ -193,6 +193,8 @@ pub(crate) fn members(response: &mut ObserveResponse, voters: u64, down: u64) {
         name: format!("m{number}"),
         contact_age_ms: (number > 0).then_some(100),
         waits_for: if is_up(number) { "" } else { "a connection: refused" }.to_owned(),
+        is_disconnected: Some(!is_up(number)),
+        connection_failure: if is_up(number) { "" } else { "refused" }.to_owned(),
         ..ClusterMember::default()
     };
     consensus.members = (0..voters).map(member).collect();

@@ -21,7 +21,7 @@ fn row(report: &Report, section: &str, label: &str) -> (String, String) {
 fn words(sample: &Sample) -> (String, String) {
     let report = sample.report();
     let headline = headline(&report);
-    (headline.title, headline.sentence.unwrap_or_else(|| report.findings()[0].evidence.clone()))
+    (headline.title, headline.sentence.unwrap_or_else(|| report.findings[0].evidence.clone()))
 }
 
 #[test]
@@ -89,9 +89,9 @@ fn every_failure_of_core_has_advice() {
         Sample::with(|response| response.process.as_mut().unwrap().set_phase(Phase::Draining));
     for sample in [phase, Sample::healthy().silent(5), Sample::healthy().silent(61), hostile()] {
         let report = sample.report();
-        assert!(!report.findings()[0].advice.is_empty(), "{:?}", report.findings);
+        assert!(!report.findings[0].advice.is_empty(), "{:?}", report.findings);
     }
-    assert_eq!(Sample::healthy().report().findings(), []);
+    assert_eq!(Sample::healthy().report().findings, []);
     for sample in [Sample::healthy().silent(70), hostile()] {
         for check in sample.report().checks.iter().filter(|check| check.status == Status::Failed) {
             assert!(!checks::advice(&check.name, false).is_empty(), "{}", check.name);
@@ -345,6 +345,8 @@ fn every_member_is_shown_with_its_version_and_what_it_waits_for() {
                 round_trip_us: Some(30_400),
                 contact_age_ms: Some(12_000),
                 waits_for: "a connection: Connection refused".to_owned(),
+                is_disconnected: Some(true),
+                connection_failure: "Connection refused".to_owned(),
                 ..member(2, "b", "0.1.0")
             },
             member(0xab, "", ""),
@@ -376,7 +378,7 @@ fn a_quiet_member_has_requests_with_the_same_rows() {
 }
 
 #[test]
-fn an_older_core_has_no_tables_no_requests_and_no_memory() {
+fn what_core_has_not_reported_has_no_table_and_no_section() {
     let report = Sample::with(|response| {
         response.memory = None;
         response.requests = None;

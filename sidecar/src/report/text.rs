@@ -222,13 +222,11 @@ impl Page {
     }
 
     fn advice(&mut self, report: &Report) {
-        // The report of an earlier release has only its warnings.
-        let sentences = if report.findings.is_some() { &report.advice } else { &report.warnings };
         self.title("ADVICE");
-        if sentences.is_empty() {
+        if report.advice.is_empty() {
             self.line("  none");
         }
-        for sentence in sentences {
+        for sentence in &report.advice {
             self.paragraph("  - ", Level::Plain, sentence);
         }
     }

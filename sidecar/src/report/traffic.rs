@@ -2,14 +2,13 @@
 //! busiest clients and slow calls. No I/O.
 //!
 //! Each part of the report becomes a [`Table`]. A table without lines is left out, for example if
-//! an older core does not report its data.
+//! core has not opened its store yet.
 
 use metastore_messages::words::{self, bytes, count, counted, microseconds, milliseconds};
 
 use super::convert::{ROLE_NOT_STARTED, ROLE_VOTER};
 use super::model::{Client, ClusterMember, Event, Limit, Report, SlowCall};
 use super::rows::Level;
-use crate::earlier_releases;
 
 /// Stages shorter than 1 ms are left out of the table of slow calls.
 const STAGE_MIN_US: u64 = 1000;
@@ -62,7 +61,7 @@ pub fn members(report: &Report) -> Option<Table> {
     })
 }
 
-/// The table of recent events; `None` if there are none, as in the report of an earlier release.
+/// The table of recent events; `None` if there are none.
 pub fn events(report: &Report) -> Option<Table> {
     (!report.events.is_empty()).then(|| Table {
         id: "events",
@@ -137,9 +136,7 @@ fn is_silent(member: &ClusterMember) -> bool {
 /// The text of the column `status`; `None` if the role `not started` already says everything.
 fn member_status(member: &ClusterMember) -> Option<String> {
     if let Some(missing) = &member.waits_for {
-        // Up to 0.3.0, the reason for a failed connection is only part of `waits_for`.
-        let by_text = || earlier_releases::connection_failure(missing);
-        return Some(match member.connection_failure.as_deref().or_else(by_text) {
+        return Some(match &member.connection_failure {
             Some(why) => format!("unreachable: {why}"),
             None => format!("needs {missing}"),
         });

@@ -92,7 +92,6 @@ impl World {
             boot_id: pod.boot_id,
             name: format!("m{at}"),
             applied_index: pod.applied,
-            commit_index: if has_leader { log.len() as u64 } else { pod.applied },
             revision: log[pod.applied as usize - 1].entry.revision,
             has_leader,
             is_current: has_leader,

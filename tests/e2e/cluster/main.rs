@@ -40,4 +40,5 @@ mod slow_reads;
 mod slow_syncs;
 mod stalled_disks;
 mod stepping_aside;
+mod unsupported;
 mod upgrade;

@@ -2,7 +2,6 @@
 //! (`make test-upgrade`).
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
@@ -126,18 +125,6 @@ impl Upgrade {
         let request = pb::AuthUserAddRequest { name, password, ..Default::default() };
         AuthClient::new(self.members.client(index).channel()).user_add(request).await.map(drop)
     }
-
-    /// These members are new, and refuse to change users and roles.
-    async fn assert_no_users(&self, indexes: &[usize]) {
-        for &index in indexes {
-            let mut auth = AuthClient::new(self.members.client(index).channel());
-            let role = auth.role_add(pb::AuthRoleAddRequest { name: "role".into() }).await;
-            for status in [self.add_root(index).await.unwrap_err(), role.unwrap_err()] {
-                let says_why = status.message().starts_with("metastore: users and roles need");
-                assert!(status.code() == Code::FailedPrecondition && says_why, "{status}");
-            }
-        }
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -214,16 +201,13 @@ async fn the_errors_between_two_releases_are_understood_in_both_directions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of a release: make test-upgrade"]
-async fn a_release_refuses_a_compressed_log_and_reads_it_after_decompression() {
+async fn a_rollback_reads_the_log_with_each_compression() {
     const SETTING: &str = "METASTORE_RAFT_LOG_COMPRESSION";
     let mut cluster = Upgrade::start().await;
     cluster.upgrade(0).await;
     let Upgrade { mut members, load, _data } = cluster;
     load.stop().await;
-    // A release that compresses its own log also reads a compressed one.
-    let identity = std::fs::read_to_string(members.cores[1].data().join("IDENTITY")).unwrap();
-    let lacks_lz4 = identity.contains(r#""format": 2"#);
-    for (compression, is_refused) in [("auto", false), ("lz4", lacks_lz4), ("none", false)] {
+    for compression in ["auto", "lz4", "none"] {
         let core = &mut members.cores[0];
         core.kill();
         core.set_program(&Version::New.program());
@@ -235,66 +219,17 @@ async fn a_release_refuses_a_compressed_log_and_reads_it_after_decompression() {
         core.set_program(&Version::Released.program());
         core.unset(SETTING);
         core.launch_again();
-        if is_refused {
-            assert_eq!(core.process().ended().await.code(), Some(65));
-            assert!(core.output().contains("run the newer version"), "{}", core.output());
-        } else {
-            members.ready().await;
-            members.assert_same_history().await;
-        }
+        members.ready().await;
+        members.assert_same_history().await;
     }
     assert_eq!(members.client(0).value("lz4").await, "large".repeat(2000));
 }
 
+/// Each member leads once with each number of upgraded members, and changes users meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of a release: make test-upgrade"]
-async fn users_work_during_an_upgrade_or_after_its_last_member() {
+async fn users_and_tokens_outlast_the_upgrade() {
     let cluster = Upgrade::start().await;
-    let mut auth = AuthClient::new(cluster.members.client(0).channel());
-    // A release without users has no such RPC. This role does not exist, so nothing changes.
-    let refusal = auth.role_get(pb::AuthRoleGetRequest { role: "none".into() }).await.unwrap_err();
-    if refusal.code() == Code::Unimplemented {
-        users_come_when_the_last_member_is_upgraded(cluster).await;
-    } else {
-        users_and_tokens_outlast_the_upgrade(cluster).await;
-    }
-}
-
-async fn users_come_when_the_last_member_is_upgraded(mut cluster: Upgrade) {
-    cluster.upgrade(0).await;
-    make_leader(&cluster.members, 2).await;
-    cluster.assert_no_users(&[0]).await;
-    cluster.upgrade(1).await;
-    make_leader(&cluster.members, 0).await;
-    cluster.assert_no_users(&[0, 1]).await;
-    // The refusals have left nothing in the log or the snapshot that the release cannot read.
-    cluster.settle("the release follows a new leader").await;
-    cluster.join(2, Version::Released, 0).await;
-    // A member that is down may come back as the release.
-    assert!(cluster.members.cores[2].stop().await.success());
-    cluster.assert_no_users(&[0, 1]).await;
-    cluster.members.cores[2].launch_again();
-    cluster.settle("the release is back").await;
-    cluster.upgrade(2).await;
-    eventually("a user is added", LIMIT, async || cluster.add_root(1).await.ok()).await;
-    cluster.settle("there is a user").await;
-
-    let Upgrade { members, load, _data } = cluster;
-    load.stop().await;
-    assert_that_auth_works(&members).await;
-}
-
-async fn assert_that_auth_works(members: &Members) {
-    let token = enable_auth(&members.client(2)).await;
-    for client in members.cores.iter().map(Core::client) {
-        client.kv().range(with(&token, key("a"))).await.unwrap();
-        let no_user = "etcdserver: user name is empty";
-        assert_refused(client.range(key("a")).await, Code::InvalidArgument, no_user);
-    }
-}
-
-/// Each member leads once with each number of upgraded members, and changes users meanwhile.
-async fn users_and_tokens_outlast_the_upgrade(cluster: Upgrade) {
     eventually("a user is added", LIMIT, async || cluster.add_root(0).await.ok()).await;
     let Upgrade { mut members, load, _data } = cluster;
     load.stop().await;
@@ -392,37 +327,10 @@ async fn stop_without_errors(members: &mut Members) {
     }
 }
 
-/// On a host, the programs are replaced before core is restarted.
-#[tokio::test]
-#[ignore = "needs the program of a release: make test-upgrade"]
-async fn the_new_undo_deletes_no_key_that_only_a_released_core_takes_for_its_segment() {
-    let directory = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
-    let mut core = Core::launch_program(&released_binary(), &directory.path().join("data"), &[]);
-    core.ready().await;
-    let client = core.client();
-    for key in ["/registry/namespaces/registry", "/registry/namespaces/shop"] {
-        client.set(key, "v").await;
-    }
-    let snapshot = directory.path().join("snapshot.db");
-    std::fs::write(&snapshot, client.snapshot().await.unwrap().concat()).unwrap();
-    let mut undo = Command::new(core_binary());
-    undo.env_clear().args(["undo", "/registry/", "--segment=registry", "--delete", "--apply"]);
-    let ran =
-        undo.arg("--from").arg(&snapshot).arg("--data-dir").arg(core.data()).output().unwrap();
-    // The oldest releases do not support an undo.
-    assert!(matches!(ran.status.code(), Some(0 | 69)), "{ran:?}");
-    assert_eq!(client.value("/registry/namespaces/shop").await, "v");
-}
-
-/// Such a standby expects the responses of its source in the order of the requests.
+/// A standby expects the responses of its source in the order of the requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of a release: make test-upgrade"]
 async fn a_released_standby_gives_each_renewal_its_own_response_while_one_is_blocked() {
-    let help = Command::new(released_binary()).arg("--help").output().unwrap();
-    // The oldest releases have no standby.
-    if !String::from_utf8_lossy(&help.stdout).contains("take-over") {
-        return;
-    }
     let Some(volume) = Volume::new(2048, "a volume of three members") else { return };
     let source = start_on(&volume, 3).await;
     let url = source.cores[0].url();

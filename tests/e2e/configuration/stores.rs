@@ -65,7 +65,7 @@ async fn a_setting_that_begins_to_count_never_leaves_a_store_behind() {
     let mut site = Site::new();
     make_store(&site, "data").await;
     fs::write(site.root.join("c.yml"), "data-dir: of-file").unwrap();
-    let released = site.variables.clone();
+    let original = site.variables.clone();
     for (name, value, new) in [
         ("ETCD_DATA_DIR", "ROOT/etcd", "'ROOT/etcd'"),
         ("ETCD_NAME", "a", "'ROOT/a.etcd'"),
@@ -73,14 +73,14 @@ async fn a_setting_that_begins_to_count_never_leaves_a_store_behind() {
         ("ETCD_CONFIG_FILE", "c.yml", "'ROOT/of-file'"),
         ("METASTORE_CONFIG_FILE", "c.yml", "'ROOT/of-file'"),
     ] {
-        site.variables.clone_from(&released);
+        site.variables.clone_from(&original);
         site.set(name, value);
         site.assert_refused(&[new, "there is one in 'ROOT/data'"]).await;
         site.set("METASTORE_DATA_DIR", "data");
         assert_serves_the_store(&site).await;
     }
     // The way back: the last of etcd's settings is removed.
-    site.variables = released;
+    site.variables = original;
     move_store(&site, "data", "default.etcd");
     site.assert_refused(&["'ROOT/data'", "there is one in 'ROOT/default.etcd'"]).await;
 }
@@ -124,58 +124,20 @@ async fn etcds_data_directory_beside_ours_is_only_a_warning() {
 }
 
 #[tokio::test]
-async fn a_store_of_an_old_misreading_is_named() {
+async fn single_quotes_select_a_store_whose_path_looks_like_shell_syntax() {
     let mut site = Site::new();
     make_store(&site, "moved").await;
-    for (content, misread) in [
-        ("METASTORE_DATA_DIR=ROOT/srv/store  # on the SSD", "ROOT/srv/store  # on the SSD"),
-        ("METASTORE_DATA_DIR=ROOT/srv/store # on /dev/sdb", "ROOT/srv/store # on /dev/sdb"),
-        ("METASTORE_DATA_DIR=\"ROOT/srv/store\" # SSD", "ROOT/\"ROOT/srv/store\" # SSD"),
-        ("METASTORE_DATA_DIR=~/srv/store", "ROOT/~/srv/store"),
-        ("METASTORE_DATA_DIR=${STATE_DIRECTORY}/store", "ROOT/${STATE_DIRECTORY}/store"),
+    for path in [
+        "ROOT/srv/store  # on the SSD",
+        "ROOT/\"ROOT/srv/store\" # SSD",
+        "ROOT/~/srv/store",
+        "ROOT/${STATE_DIRECTORY}/store",
     ] {
-        move_store(&site, "moved", misread);
-        let named = format!("created a store in '{misread}'");
-        site.write(content);
-        site.assert_refused(&[&named, "move "]).await;
-        // The line is corrected, and the store is still where it was.
-        site.write("METASTORE_DATA_DIR=ROOT/srv/store");
-        site.assert_refused(&[
-            &named,
-            "the settings mean 'ROOT/srv/store'",
-            "move the store there",
-        ])
-        .await;
-        site.write(&format!("METASTORE_DATA_DIR='{misread}'"));
+        move_store(&site, "moved", path);
+        site.write(&format!("METASTORE_DATA_DIR='{path}'"));
         assert_serves_the_store(&site).await;
-        move_store(&site, misread, "moved");
+        move_store(&site, path, "moved");
     }
-    move_store(&site, "moved", "srv/store");
-    site.write("METASTORE_DATA_DIR=ROOT/srv/store  # on the SSD");
-    assert_serves_the_store(&site).await;
-}
-
-#[tokio::test]
-async fn a_store_in_the_default_directory_is_named_if_the_line_had_no_effect() {
-    let mut site = Site::new();
-    make_store(&site, "data").await;
-    for content in ["# CR\rMETASTORE_DATA_DIR=ROOT/store\r", "metastore_data_dir=ROOT/store"] {
-        site.write(content);
-        site.assert_refused(&["created a store in 'ROOT/data'"]).await;
-    }
-}
-
-#[tokio::test]
-async fn of_two_stores_the_operator_chooses() {
-    let mut site = Site::with_file("METASTORE_DATA_DIR=store # new");
-    make_store(&site, "store").await;
-    make_store(&site, "store # new").await;
-    site.assert_refused(&["'ROOT/store # new'", "'ROOT/store', which has another store"]).await;
-    site.write("METASTORE_DATA_DIR=store");
-    assert_serves_the_store(&site).await;
-    // The store of another member is no reason to stop.
-    site.write("METASTORE_DATA_DIR=other");
-    site.serve().await;
 }
 
 #[tokio::test]

@@ -4,8 +4,9 @@ use metastore_messages::etcdserverpb::AlarmType;
 use metastore_messages::etcdserverpb::alarm_request::AlarmAction::{Activate, Deactivate};
 use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::Core;
+use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::volume::Volume;
+use serde_json::Value;
 
 use crate::filler;
 use crate::pod::{LIMIT, Pod};
@@ -28,6 +29,29 @@ async fn the_alarm_comes_and_goes_with_the_disk() {
         pod.assert_takes_writes().await;
     }
     pod.core.kill();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sidecar_reports_each_change_of_the_alarm() {
+    let Some(mut pod) = Pod::start("a disk that is low for a while").await else { return };
+    let sidecar = pod.sidecar().await;
+    filler::fill_at_once(&pod.volume(), LEFT);
+    until_reported(&sidecar, "raise", "raised").await;
+    filler::free(&pod.volume());
+    until_reported(&sidecar, "clear", "cleared").await;
+    pod.core.kill();
+}
+
+async fn until_reported(sidecar: &Sidecar, action: &str, said: &str) {
+    let counted = format!("disk_alarm_actions_total{{action=\"{action}\",result=\"done\"}} 1");
+    eventually("the sidecar has seen it", LIMIT, async || {
+        let report: Value = serde_json::from_str(&sidecar.probe("/report.json").await.body).ok()?;
+        let disk = &report["disk"];
+        disk["last_action"].as_str()?.starts_with(said).then_some(())?;
+        assert!(disk["guard"] == true && disk["space"]["low"] == disk["kept"], "{disk}");
+        sidecar.probe("/metrics").await.body.contains(&counted).then_some(())
+    })
+    .await;
 }
 
 /// More than the default part of what is left.

@@ -1,4 +1,4 @@
-//! What released commits offered still works. `tests/released/interfaces` has a folder for each.
+//! What supported releases offered still works. `tests/released/interfaces` has a folder for each.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 
 use metastore_tests::checkout;
 
-/// The folders of all released commits.
+/// The folders of the supported releases.
 fn releases() -> Vec<PathBuf> {
     let mut folders = entries(&checkout::path("tests/released/interfaces"));
     folders.retain(|path| path.is_dir());
-    assert!(folders.len() >= 2, "{folders:?}");
+    assert!(!folders.is_empty());
     folders
 }
 

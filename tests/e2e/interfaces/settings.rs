@@ -36,10 +36,7 @@ fn effective(directory: &Path, words: &str) -> BTreeSet<String> {
 
 #[test]
 fn each_released_configuration_keeps_its_values() {
-    let mut folders: Vec<_> = releases().iter().map(|release| release.join("settings")).collect();
-    folders.retain(|folder| folder.exists());
-    assert!(!folders.is_empty());
-    for folder in folders {
+    for folder in releases().iter().map(|release| release.join("settings")) {
         for file in files(&folder, "txt") {
             let text = read(&file);
             let (words, kept) = text.split_once("\n\n").unwrap();

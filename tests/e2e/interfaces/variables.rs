@@ -14,8 +14,6 @@ async fn serve(variables: &[(&str, &str)]) -> [String; 2] {
     let is_own = |name: &str| own.contains(&name.trim_start_matches("METASTORE_"));
     let mut variables: Vec<_> = variables.iter().copied().filter(|it| !is_own(it.0)).collect();
     variables.push(("METASTORE_ADMIN_SOCKET", socket.to_str().unwrap()));
-    // A release ignored this variable, so its value there is any text, and would name a file.
-    variables.push(("METASTORE_LOG_OUTPUTS", "stderr"));
     let core = Core::start_with(&variables).await;
     let mut sidecar = Sidecar::start(&core, &variables).await;
     assert_eq!(core.client().set("key", "value").await, 2);
@@ -40,21 +38,6 @@ async fn the_variables_of_each_values_file_start_both_programs() {
         if !needs_pod(&read(&file)) && seen.insert(read(&file)) {
             serve(&[("METASTORE_ENV_FILE", file.to_str().unwrap())]).await;
         }
-    }
-}
-
-#[tokio::test]
-async fn a_variable_without_effect_says_what_holds_instead() {
-    let variables = [
-        ("METASTORE_DISK_GUARD", "false"),
-        ("METASTORE_DISK_LOW_FREE", "10GiB"),
-        ("METASTORE_DISK_CLEAR_FREE", "15%"),
-        ("METASTORE_DISK_CLEAR_AFTER", "60s"),
-        ("METASTORE_DISK_FLOOR_FREE", "2%"),
-    ];
-    let [core, _] = serve(&variables).await;
-    for (name, _) in variables {
-        assert!(core.contains(&format!("WARN {name}: it has no effect any more: core ")), "{core}");
     }
 }
 

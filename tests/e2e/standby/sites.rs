@@ -11,12 +11,12 @@ use metastore_tests::cluster::{self, LIMIT, Members};
 use metastore_tests::etcd::site::Ended;
 use metastore_tests::eventually::eventually;
 use metastore_tests::load::{Impatient, Load};
-use metastore_tests::member::{Core, Process, released_binary};
+use metastore_tests::member::{Core, Process};
 use metastore_tests::operator::{ROOT, enable_auth, logged};
 use metastore_tests::relay::Relays;
 use metastore_tests::seed::seeded;
 use tokio::time::timeout;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::crashes::{Stayed, lock_at};
 use crate::harness::{FORWARD, assert_equal, check, cluster_id, shows};
@@ -219,35 +219,50 @@ async fn only_root_may_ask_and_a_change_of_users_undoes_the_attempt() {
 }
 
 #[tokio::test]
-async fn a_source_with_a_dead_member_is_refused_in_words() {
+async fn the_first_take_over_needs_only_a_quorum_at_each_site() {
     let mut source = Members::start(3, &[]).await;
-    let standby = standby_of(&urls(&source).join(","), &[]).await;
-    let leader = source.leader().await;
-    let id = cluster_id(&source.cores[0].client()).await;
-    source.cores[(leader + 1) % 3].kill();
-    let refused = eventually("the member is missed", LIMIT, async || {
-        Some(check(&standby).await).filter(|it| it.code != Some(0))
-    });
-    refused.await.assert(69, "does not respond; start it, or remove it");
-    Ended::of(take_over(&standby, id)).await.assert(69, "nothing was changed");
-    shows(
-        &standby,
-        "etcd_debugging_mvcc_current_revision",
-        source.client(leader).set("a", "").await,
-    )
+    let list = cluster::list(3);
+    let follow = urls(&source).join(",");
+    let cores = (0..3).map(|at| cluster::launch(&list, at, &[(FOLLOW, &follow)])).collect();
+    let mut standby = Members { list, cores };
+    standby.ready().await;
+    standby.all_vote().await;
+    let id = cluster_id(&source.client(0)).await;
+    source.client(0).set("before", "1").await;
+    let mut absent = Vec::new();
+    for site in [&mut source, &mut standby] {
+        let follower = (site.leader().await + 1) % 3;
+        site.cores[follower].kill();
+        absent.push(follower);
+    }
+    let present = (absent[1] + 1) % 3;
+    Ended::of(take_over(&standby.cores[present], id)).await.assert(0, DONE);
+    standby.client(present).set("after", "1").await;
+
+    standby.cores[absent[1]].restart().await;
+    standby.assert_same_history().await;
+    assert_eq!(standby.client(absent[1]).value("before").await, "1");
+    let returned = &mut source.cores[absent[0]];
+    returned.launch_again();
+    eventually("the member of the source refuses writes", LIMIT, async || {
+        let refusal = returned.client().put(put("split", "")).await.unwrap_err();
+        refusal.message().contains("read-only standby").then_some(())
+    })
     .await;
 }
 
+/// Such a source lacks only the method, whereas etcd lacks the service.
 #[tokio::test]
-#[ignore = "needs a released program: make test-standby"]
-async fn a_source_of_an_older_release_is_followed_and_refused_in_words() {
-    let data = tempfile::tempdir().unwrap();
-    let mut source = Core::launch_program(&released_binary(), data.path(), &[]);
-    source.ready().await;
-    let standby = standby_of(&source.url(), &[]).await;
-    let id = cluster_id(&source.client()).await;
-    check(&standby).await.assert(69, "runs an older release of metastore");
-    Ended::of(take_over(&standby, id)).await.assert(69, "nothing was changed");
-    source.client().set("a", "").await;
+async fn a_source_of_an_unsupported_release_is_not_taken_for_etcd() {
+    let source = Core::start().await;
+    let proxies = Proxies::start(&[source.url()]).await;
+    let standby = standby_of(&proxies.urls, &[]).await;
+    let revision = source.client().set("a", "").await;
+    shows(&standby, "etcd_debugging_mvcc_current_revision", revision).await;
+    let held = proxies.hold(When::Before, "Describe", 0);
+    let command = take_over(&standby, cluster_id(&source.client()).await);
+    held.await.fail(Status::unimplemented("unknown method /metastore.source.v1.Source/Describe"));
+    Ended::of(command).await.assert(69, "a release of metastore before 0.4.0; upgrade it first");
+    source.client().set("b", "").await;
     assert_equal(&standby, &source.client()).await;
 }

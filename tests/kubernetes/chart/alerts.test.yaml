@@ -315,7 +315,7 @@ tests:
         exp_alerts:
           - exp_labels: {namespace: shop, member: host-c, severity: warning}
       - {eval_time: 15m, alertname: MetastoreFinding, exp_alerts: []}
-  - name: older members, or cores alone, name a dead member by its pod
+  - name: cores alone name a dead member by its pod
     interval: 1m
     input_series:
       - {series: 'etcd_network_peer_sent_failures_total{namespace="shop",pod="store-metastore-0",To="c3"}', values: '0+60x90'}
@@ -333,7 +333,7 @@ tests:
         alertname: MetastoreMembersDown
         exp_alerts:
           - exp_labels: {namespace: shop, member: store-metastore-2, severity: warning}
-  - name: an older and a newer member raise one alert
+  - name: a member with a sidecar and one without raise one alert
     interval: 1m
     input_series:
       - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="member_unreachable",member="store-metastore-2"}', values: '1x20'}

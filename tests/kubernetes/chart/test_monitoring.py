@@ -111,12 +111,6 @@ def test_operations_describes_no_other_alert():
     assert sorted(described) == sorted(it["alert"] for it in ALERTS)
 
 
-def test_a_runbook_url_that_names_the_index_leads_to_each_alert():
-    index = (ROOT / "docs" / "operations.md").read_text()
-    linked = re.findall(r'<a id="(\w+)"></a>\[\w+\]\(operations/alerts\.md#\1\)', index)
-    assert sorted(linked) == sorted(it["alert"].lower() for it in ALERTS)
-
-
 def test_the_alert_for_findings_follows_the_alerts_that_it_reads() -> None:
     *others, last = ALERTS
     assert last["alert"] == "MetastoreFinding"
@@ -147,7 +141,7 @@ def test_rules_are_chosen_labelled_and_linked():
     assert "MetastoreDiskWarn" not in found and "metastore:keys" in found
     down = found["MetastoreCoreDown"]
     assert down["labels"] == {"severity": "critical", "team": "storage"}
-    assert down["annotations"]["runbook_url"] == "https://example.org/operations.md#metastorecoredown"
+    assert down["annotations"]["runbook_url"] == "https://example.org/operations/alerts.md#metastorecoredown"
     basic = rules({"metrics": {"prometheusRule": {"enabled": True}}})
     assert "MetastoreGRPCRequestsSlow" not in [it["alert"] for it in basic], "not measured"
 

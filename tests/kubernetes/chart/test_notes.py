@@ -32,7 +32,6 @@ def test_notes_say_what_to_do_next():
         ({"replicaCount": 0}, "Scale it back to the previous number first"),
         ({"replicaCount": 3, "sidecar": {"readinessMode": "local"}}, "a rollout or a drain can take the quorum"),
         ({"core": {"blockCacheBytes": "257MiB"}}, "Set core.resources.limits.memory to 513Mi or more"),
-        ({"sidecar": {"disk": {"guard": False, "lowFree": "5%"}}}, "no effect any more: sidecar.disk.guard, sidecar.disk.lowFree."),
         ({"persistence": {"enabled": False}}, "persistence is disabled"),
         ({"networkPolicy": {"enabled": False}}, "every pod of the cluster can read and write all keys"),
         ({"service": {"type": "LoadBalancer"}}, "every client that reaches it can read and write all keys"),

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -38,7 +39,6 @@ def test_a_second_recovery_has_a_number():
 
 @pytest.mark.parametrize("helm", HELMS)
 def test_the_variables_about_the_leader_are_written_only_if_they_are_set(helm):
-    """The programs of 0.3.0 refuse them."""
     assert "LEADER" not in str(release(THREE, helm=helm).one("ConfigMap", "-run")["data"])
     chart = release({**THREE, "core": {"leaderPriority": -1, "autoMoveLeader": False}}, helm=helm)
     written = "".join(chart.one("ConfigMap", "-run")["data"].values())
@@ -161,24 +161,42 @@ def running(chart):
     return [pod, *(it for it in chart.objects() if it["kind"] in ("StatefulSet", "ConfigMap"))]
 
 
-def released():
-    """The shape of a release of c39ef61: no peer port, and its variables in one ConfigMap."""
-    pod, *others = running(release())
-    core = pod["spec"]["containers"][0]
-    core.update(ports=core["ports"][:1], envFrom=[{"configMapRef": {"name": NAME}}])
-    metadata = {"name": NAME, "labels": selector(release())["matchLabels"]}
-    return [pod, *others, {"kind": "ConfigMap", "metadata": metadata, "data": {"METASTORE_DATA_DIR": "/old"}}]
+def installed_by(label: str, replicas: int, tmp_path: Path) -> Path:
+    """A copy of the chart that finds a StatefulSet with this label `helm.sh/chart`."""
+    stateful_set = release({"replicaCount": replicas}).one("StatefulSet")
+    stateful_set["metadata"]["labels"]["helm.sh/chart"] = label
+    return in_cluster(tmp_path, [stateful_set])
 
 
 @pytest.mark.parametrize("helm", HELMS)
-def test_a_released_pod_keeps_its_configmap_and_may_be_replaced(helm, tmp_path):
-    chart = in_cluster(tmp_path, released())
-    three = release(THREE, chart=chart, helm=helm)
-    assert three.by_id()[f"ConfigMap/{NAME}"]["data"] == {"METASTORE_DATA_DIR": "/old"}
-    assert three.pod() == release(THREE, helm=helm).pod()
-    assert three.one("Role", NAME) == release(THREE, helm=helm).one("Role", NAME)
-    assert "has no peer port" not in notes(release(THREE, chart=chart))
-    assert f"delete pod {NAME}-0\n" in notes(release({**THREE, "rbac": {"create": False}}, chart=chart))
+@pytest.mark.parametrize(
+    ("label", "before", "after"),
+    [("metastore-0.3.0", 3, 3), ("metastore-0.2.0_1a2b", 3, 1), ("etcd-0.1.0", 1, 3)],
+)
+def test_new_pods_may_not_meet_members_older_than_0_4(
+    helm: str, label: str, before: int, after: int, tmp_path: Path
+) -> None:
+    (reason,) = reasons(release({"replicaCount": after}, chart=installed_by(label, before, tmp_path), helm=helm))
+    assert reason.startswith(f"the StatefulSet {NAME} is from the chart {label},")
+    assert "first upgrade the chart and its images to 0.4.0, or stop all members" in reason
+
+
+@pytest.mark.parametrize("helm", HELMS)
+@pytest.mark.parametrize(
+    ("label", "before", "after"),
+    [
+        ("metastore-0.3.0", 0, 3),
+        ("metastore-0.3.0", 3, 0),
+        ("metastore-0.3.0", 1, 1),
+        ("metastore-0.4.0", 3, 3),
+        ("metastore-0.10.0", 3, 3),
+        ("metastore-10.3.0", 3, 3),
+    ],
+)
+def test_an_upgrade_in_which_no_pod_meets_such_a_member_is_allowed(
+    helm: str, label: str, before: int, after: int, tmp_path: Path
+) -> None:
+    assert not reasons(release({"replicaCount": after}, chart=installed_by(label, before, tmp_path), helm=helm))
 
 
 def test_an_upgrade_without_a_change_changes_nothing(tmp_path):

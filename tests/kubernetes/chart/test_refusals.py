@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from kubernetes.chart.helm import HELMS, Refused, reasons, release, rendered
-from kubernetes.chart.test_environment import nested
+from kubernetes.chart.test_environment import ROWS, nested
 from kubernetes.chart.values_yaml import CHART, read
 
 REFUSED = [
@@ -89,6 +89,11 @@ REFUSED = [
         {"sidecar": {"extraEnvVars": [{"name": "METASTORE_KEEP_REVISIONS", "value": "7"}]}},
         "sidecar.extraEnvVars: METASTORE_KEEP_REVISIONS is set by the chart: set sidecar.compaction.keepRevisions instead",
     ),
+    (
+        {"extraEnvVars": [{"name": "METASTORE_DISK_LOW_FREE", "value": "5%"}]},
+        "extraEnvVars: metastore has no variable METASTORE_DISK_LOW_FREE, so the pods would not start: remove it",
+    ),
+    ({"sidecar": {"disk": {"guard": False}}}, "sidecar.disk.guard: this chart has no such value; remove it"),
     (
         {"core": {"extraEnvVars": [{"name": "METASTORE_NAME", "value": "x"}]}},
         "core.extraEnvVars: METASTORE_NAME is set by the chart: it is the name of the pod",
@@ -191,6 +196,11 @@ def test_all_reasons_come_at_once(helm):
         "core.resources.limits.memory",
         "core.extraEnvVars:",
     ]
+
+
+def test_every_variable_that_has_a_value_is_refused_in_extra_env_vars():
+    found = reasons(release({"extraEnvVars": [{"name": name, "value": "1"} for name in ROWS]}))
+    assert found == [f"extraEnvVars: {name} is set by the chart: set {row['value']} instead" for name, row in ROWS.items()]
 
 
 def test_a_cluster_without_native_sidecars_is_named():

@@ -138,7 +138,7 @@ const SITUATIONS = {
 };
 const GONE = [pod(0, [DAY + 9, DAY, member('a')])];
 
-// The releases that report findings also count leases.
+// The panel recognizes by `metastore_leases` that a member's core is scraped.
 const reporter = (...found) => [...member('a'), ['metastore_leases', 0], ...found.map((labels) => ['metastore_finding', 1, labels])];
 const SLOW = { kind: 'slow_disk', member: 'store-2' };
 const NO_FINDINGS = ['no findings : green 0'];
@@ -155,9 +155,9 @@ const FINDINGS = {
     ['core_down store-0: red 1'],
   ],
   'a finding that has ended has no tile': [[pod(0, [70, 1, reporter(SLOW)], [0, 0, reporter()])], NO_FINDINGS],
-  'one member that reports findings is enough': [[pod(0, [70, 0, reporter()]), pod(1, [70, 0, member('b')])], NO_FINDINGS],
+  'one member that reports findings is enough': [[pod(0, [70, 0, reporter()]), pod(1, [70, 0, sidecar()])], NO_FINDINGS],
   'the findings are unknown if nothing is scraped': [[pod(0, [70, 1, reporter()], [0, 0, FAILED])], UNKNOWN],
-  'the findings are unknown if all members are older': [survivors(), UNKNOWN],
+  'the findings are unknown without a core': [[pod(0, [70, 0, sidecar()])], UNKNOWN],
   'the findings are unknown without a sidecar': [[pod(0, [70, 0, [...core('a'), ['metastore_leases', 0]]])], UNKNOWN],
 };
 

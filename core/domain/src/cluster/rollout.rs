@@ -52,17 +52,7 @@ pub fn decide(facts: &Facts) -> Decision {
         Some(true) => {}
     }
 
-    // Voters of an older release are exempt from the tests for stalls and broken links. An upgrade
-    // must not wait for a test that the older release did not have to pass.
-    let exempt_if_older = |voter: &Voter| {
-        if voter.is_older {
-            Voter { is_stalled: false, unlinked: Vec::new(), ..voter.clone() }
-        } else {
-            voter.clone()
-        }
-    };
-    let others: Vec<_> = others.iter().map(exempt_if_older).collect();
-    let absent = absent_voters(&others, |voter| is_available(voter, elapsed));
+    let absent = absent_voters(others, |voter| is_available(voter, elapsed));
     // In a cluster of two voters, the other voter is never a quorum, so it only has to be
     // available.
     let can_spare = are_quorum(others.len(), absent.len()) || absent.is_empty();
@@ -169,9 +159,6 @@ mod tests {
         let mut unlinked = beside(&[Available, Available]);
         unlinked.others[0].unlinked = vec![1];
         for facts in [stalled, unlinked] {
-            let mut older = facts.clone();
-            older.others.iter_mut().for_each(|voter| voter.is_older = true);
-            assert_eq!(decide(&older), Decision::Stop);
             assert_eq!(decide(&facts), waits_for(&["1"]));
             assert_eq!(decide(&Facts { elapsed: facts.limit, ..facts }), Decision::TimedOut);
         }

@@ -32,10 +32,8 @@ pub enum Availability {
     Waiting,
 }
 
-/// What this member knows about another voter. Only `rollout.rs` reads `is_older` and
-/// `has_lower_ordinal`.
+/// What this member knows about another voter. Only `rollout.rs` reads `has_lower_ordinal`.
 #[derive(Debug, Clone, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Voter {
     pub id: u64,
     pub name: String,
@@ -54,9 +52,6 @@ pub struct Voter {
     pub sound: Vec<u64>,
     /// Its detailed report names a reason why it is not ready for clients.
     pub is_unready: bool,
-    /// The voter runs an older release, which sends no detailed report of its links and
-    /// readiness.
-    pub is_older: bool,
     /// Zero if it has not been reported.
     pub election_timeout: Duration,
     /// Whether the voter's pod has a lower ordinal than this pod. If two pods wait to stop, the one

@@ -128,9 +128,7 @@ impl Backups for BackupsService {
         if store_unix_ms != 0 {
             status.stored_log.object_store_clock.report(store_unix_ms, now_ms);
         }
-        // A sidecar of an earlier release does not set `is_done`, and core never waits for it.
-        let is_done = is_done.unwrap_or(true);
-        status.stored_log.final_upload.report(is_done, now_ms);
+        status.stored_log.final_upload.report(is_done.unwrap_or_default(), now_ms);
         let is_waiting = status.stored_log.final_upload.is_core_waiting();
         let is_draining = status.phase() == Phase::Draining;
         Ok(Response::new(pb::KeepLogResponse { is_draining, is_waiting }))

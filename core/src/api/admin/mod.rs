@@ -3,7 +3,6 @@
 //! To report another value to the sidecar: keep it in `MemberStatus` (`replica/status/`), add a
 //! field to `admin.proto`, and fill it in `observe.rs`.
 
-mod alarm;
 mod backups;
 mod checkpoints;
 mod compaction;

@@ -194,7 +194,7 @@ fn liveness(status: &MemberStatus) -> pb::Liveness {
     }
 }
 
-pub(super) fn alarm(alarm: Alarm) -> pb::RaisedAlarm {
+fn alarm(alarm: Alarm) -> pb::RaisedAlarm {
     let kind = match alarm.kind {
         AlarmKind::NoSpace => pb::AlarmKind::Nospace,
         AlarmKind::Corrupt => pb::AlarmKind::Corrupt,

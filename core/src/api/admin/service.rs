@@ -10,7 +10,6 @@ use metastore_settings::{Effective, Finding};
 use pb::admin_server::Admin;
 use tonic::{Request, Response, Status};
 
-use super::alarm::Alarms;
 use super::observe::{Process, observe};
 use super::pod::{self, drain};
 use super::reports::{self, members, wrong_peer_url};
@@ -40,7 +39,6 @@ pub struct AdminService {
     process: Arc<OnceLock<Process>>,
     worker: Arc<OnceLock<Arc<Worker>>>,
     requests: Arc<Requests>,
-    alarms: Arc<Alarms>,
 }
 
 impl AdminService {
@@ -51,7 +49,6 @@ impl AdminService {
             process: Arc::default(),
             worker: Arc::default(),
             requests: Arc::default(),
-            alarms: Arc::default(),
         }
     }
 
@@ -120,9 +117,8 @@ fn unknown_process(name: &str) -> Process {
 /// passes on only the variables that its own version knows.
 fn version_mismatch(sidecar: &str) -> Option<String> {
     let own = env!("CARGO_PKG_VERSION");
-    let version = if sidecar.is_empty() { "an older version" } else { sidecar };
     let sentence = format!(
-        "core has version {own} and the sidecar {version}: settings that only core knows have no effect; use \
+        "core has version {own} and the sidecar {sidecar}: settings that only core knows have no effect; use \
          images of the same version"
     );
     (sidecar != own).then_some(sentence)
@@ -167,13 +163,6 @@ impl Admin for AdminService {
         }
         let compacted_revision = self.status.compacted();
         Ok(Response::new(pb::CompactResponse { compacted_revision }))
-    }
-
-    async fn alarm(
-        &self,
-        request: Request<pb::AlarmRequest>,
-    ) -> Result<Response<pb::AlarmResponse>, Status> {
-        self.alarms.change(self.worker()?, request.into_inner()).await.map(Response::new)
     }
 
     async fn metrics(

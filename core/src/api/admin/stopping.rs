@@ -72,8 +72,7 @@ pub(super) fn between(earlier_ms: i64, later_ms: i64) -> Duration {
 }
 
 /// Collects what this member knows about another voter. A *link* is the connection between two
-/// members. Current releases send detailed reports about their links, whereas older releases only
-/// list the members that they cannot reach.
+/// members.
 fn describe_voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     // A member that has never started has only an id.
     let name = if member.name.is_empty() { id(member.id) } else { member.name.clone() };
@@ -92,14 +91,11 @@ fn describe_voter(context: &Context, member: &Member, now_ms: i64) -> Voter {
     voter.has_lower_ordinal = context.settings().pod.as_ref().is_some_and(|pod| {
         pod.ordinal_at(&member.peer_urls).is_some_and(|ordinal| ordinal < pod.ordinal)
     });
-    // A detailed report replaces this list below.
-    voter.unlinked = peer.unlinked_members();
     let peer_facts = peer.facts.lock();
     voter.is_stalled = peer_facts.is_stalled(now_ms);
-    voter.is_older = !peer_facts.will_report;
     if let Some(reported) = &peer_facts.reported {
         add_reported_facts(&mut voter, reported, context.identity.member_id, now_ms);
-    } else if peer_facts.will_report {
+    } else {
         // The voter sends its first report after the handshake. Its links are unknown until then.
         voter.availability = Availability::Unavailable;
     }

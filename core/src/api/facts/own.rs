@@ -96,7 +96,7 @@ fn sidecar(context: &Context) -> pb::Sidecar {
         silent_ms: sidecar_status.silence().as_millis() as u64,
         is_expected,
         core_compacts,
-        retention: compaction::of_member(&settings, last_call.as_ref()),
+        retention: Some(compaction::of_member(&settings, last_call.as_ref())),
         low_disk: shortened(&last_call.unwrap_or_default().low_disk),
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use crate::api::error::RequestError;
-use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout, handshake};
+use crate::api::transport::{RESPONSE_TIMEOUT, call_with_timeout, check_release, handshake};
 use crate::api::worker::context::Context;
 use crate::rpc::names::have_same_address;
 
@@ -84,20 +84,21 @@ pub(super) async fn confirm_vacancy(context: &Context, applicant: &Applicant) ->
         // The vacancy stays unconfirmed if all calls have ended.
         let joined = calls.join_next().await?;
         if let Ok(Ok(response)) = joined {
-            // Earlier releases report neither their id nor the end of their log.
             log_ends.insert(response.member_id, (response.last_term, response.last_index));
         }
     }
     Some(vacancy.id)
 }
 
-/// Checks that the applicant answers at one of its peer URLs. It is recognized by `volume`, the
-/// random id of its data directory.
+/// Checks that the applicant answers at one of its peer URLs, and runs a supported release. It is
+/// recognized by `volume`, the random id of its data directory.
 pub(super) async fn check_reachable(request: &MembersRequest) -> Result<(), RequestError> {
     let mut why = String::new();
     for url in request.peer_urls.iter().take(URLS_MAX) {
         why = match handshake(url, Introduction::default()).await {
-            Ok(response) if response.volume == request.volume => return Ok(()),
+            Ok(response) if response.volume == request.volume => {
+                return Ok(check_release(&response)?);
+            }
             Ok(_other) => "another process answers there".to_owned(),
             Err(error) => error.to_string(),
         };

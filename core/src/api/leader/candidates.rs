@@ -56,23 +56,13 @@ pub(crate) async fn refresh(context: &Context) {
 
 fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
     let reported = response.facts.clone().unwrap_or_default();
-    // A member of an earlier release sends no facts. It does not say whether it is starting or
-    // stopping, and reports only the duration of its newest sync. That sync may be long ago, so it
-    // is used as the member's typical duration only while writes are steady.
-    let is_earlier_release = !response.has_facts;
-    // This member's own typical duration is 0 if it has made too few syncs.
-    let has_steady_writes = context.replica.status.candidates.own_speed().sync_us > 0;
     let speed = Speed {
-        sync_us: if is_earlier_release && has_steady_writes {
-            response.sync_us
-        } else {
-            reported.sync_us
-        },
+        sync_us: reported.sync_us,
         newest_sync_us: response.sync_us,
         throttled_permille: reported.knows_throttling.then_some(reported.throttled_permille),
     };
-    // A member of an earlier release reports no round trip, and neither does a member that has just
-    // started. The round trip from this member to it is used instead.
+    // A member that has just started reports no round trip. The round trip from this member to it
+    // is used instead.
     let reported_round_trip = reported.majority_round_trip_us.map(Duration::from_micros);
     // These are the members to which the peer has no link. A boot id of 0 means no link.
     let unlinked = response.members.iter().filter(|it| it.id != peer.id && it.linked_boot == 0);
@@ -90,7 +80,6 @@ fn report(context: &Context, peer: &Peer, response: &Introduction) -> Report {
         is_unfit: response.is_damaged
             || response.is_waiting_to_stop
             || reported.is_stopping
-            || (is_earlier_release && response.is_unavailable)
             || is_scaled_away(context, peer),
         lacks_source: reported.lacks_source,
     }

@@ -9,8 +9,7 @@ pub fn to_wire(caller: &Caller) -> Option<Client> {
     caller.as_client().map(|(user, auth_revision)| Client { user: user.to_owned(), auth_revision })
 }
 
-/// A request without a client runs with the rights of a member. Members of earlier releases never
-/// name a client. That is safe, because auth is off while the cluster has such a member.
+/// A request without a client runs with the rights of a member.
 pub fn from_wire(client: Option<&Client>) -> Caller {
     client.map_or(Caller::Member, |client| Caller::client(&client.user, client.auth_revision))
 }

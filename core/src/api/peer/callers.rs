@@ -66,9 +66,9 @@ async fn until_reached(context: &Context, hello: &Hello, address: IpAddr) {
     }
 }
 
-/// Whether the link has reached the caller. The earliest releases send no boot id.
+/// Whether the link has reached the caller.
 pub(super) fn is_reached(peer: &Peer, hello: &Hello) -> bool {
-    hello.boot == UNKNOWN_BOOT || hello.boot == peer.boot()
+    hello.boot == peer.boot()
 }
 
 /// Records the caller's boot id and URLs, or returns `None` if the caller cannot be a member.
@@ -116,8 +116,7 @@ fn unreached_error(context: &Context, hello: &Hello) -> Status {
 /// be a restart of it.
 async fn check_not_duplicate(context: &Context, hello: &Hello) -> Result<(), Status> {
     // An unknown boot id proves nothing.
-    let is_other_process =
-        |boot| boot != UNKNOWN_BOOT && hello.boot != UNKNOWN_BOOT && boot != hello.boot;
+    let is_other_process = |boot| boot != UNKNOWN_BOOT && boot != hello.boot;
     let Some(peer) = context.peers.get(hello.from) else { return Ok(()) };
     if !peer.is_linked() || !is_other_process(peer.boot()) {
         return Ok(());

@@ -23,7 +23,6 @@ pub(super) fn add_own_state(context: &Context, response: &mut pb::Introduction) 
     response.is_leader = disk.is_leader;
     response.waits_for_disk = disk.waits_for_disk;
     response.refuses_keep_alives = disk.refuses_keep_alives;
-    // The field is named after what earlier releases send in it: the term of their last vote.
     response.voted_term = disk.synced_term;
     response.sync_us = replica.status.last_sync_us();
     response.is_overloaded = response.is_leader && context.readiness.is_leader_overloaded();

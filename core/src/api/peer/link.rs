@@ -20,7 +20,7 @@ use super::moves::MoveDetector;
 use crate::api::transport::dial::{Dialled, RESPONSE_TIMEOUT, call_with_timeout, dial, with_cause};
 use crate::api::transport::outbox::Frames;
 use crate::api::transport::peer::Peer;
-use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED};
+use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED, check_release};
 use crate::api::transport::reach::reach;
 use crate::api::transport::{known, peer_errors};
 use crate::api::worker::context::Context;
@@ -127,6 +127,7 @@ async fn connect(
     url: &str,
 ) -> Result<(PeersClient<Channel>, Introduction), Status> {
     let (Dialled { client, .. }, response) = reach(peer, url).await?;
+    check_release(&response)?;
     verify_process(context, peer, url, &response)?;
     record_introduction(context, peer, &response);
     url.clone_into(&mut peer.url.lock());

@@ -60,15 +60,11 @@ pub(super) async fn ping_until_failure(
             shortest_round_trip = shortest_round_trip.min(pinged.at.elapsed());
             peer.set_shortest_round_trip(shortest_round_trip);
 
-            stall_detector.record_response(
-                response.frames_taken,
-                sent_frames.count,
-                Instant::now(),
-            );
+            let frames_taken = response.frames_taken();
+            stall_detector.record_response(frames_taken, sent_frames.count, Instant::now());
             // A peer that is starting, or that refuses this member, accepts the connection but no
-            // frames. An earlier release reports no count, and is assumed to accept them.
-            let accepts_frames = response.frames_taken.is_none_or(|count| count > 0);
-            if accepts_frames {
+            // frames.
+            if frames_taken > 0 {
                 log.connected(&context.replica.status, peer.id);
             }
         }

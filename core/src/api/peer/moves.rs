@@ -15,7 +15,6 @@ use metastore_domain::cluster::membership::MemberChange;
 use metastore_messages::peer::Introduction;
 use tokio::time::timeout;
 
-use super::callers::UNKNOWN_BOOT;
 use crate::api::transport::dial::{RESPONSE_TIMEOUT, handshake};
 use crate::api::transport::known;
 use crate::api::transport::peer::Peer;
@@ -81,8 +80,7 @@ impl MoveDetector {
     /// Counts the attempt as failed if the link has still not reached the process that made
     /// `claim`.
     fn count_attempt(&mut self, peer: &Peer, claim: Option<Claim>) {
-        let is_unreached = |claim: &Claim| claim.boot != UNKNOWN_BOOT && claim.boot != peer.boot();
-        let claim = claim.filter(is_unreached);
+        let claim = claim.filter(|it| it.boot != peer.boot());
         // The attempt after which a claim is first seen does not count for that claim.
         self.failed_attempts = if claim == self.claim { self.failed_attempts + 1 } else { 0 };
         self.claim = claim;

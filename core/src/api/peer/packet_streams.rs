@@ -17,7 +17,7 @@ use tonic::{Status, Streaming};
 use super::callers;
 use crate::api::transport::peer::sanitized_version;
 use crate::api::transport::peer_errors;
-use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED};
+use crate::api::transport::protocol::{PROTOCOL, UNCONFIRMED, unsupported_release};
 use crate::api::worker::context::Context;
 use crate::replica::Input;
 use crate::replica::inbox::packet_bytes;
@@ -81,6 +81,10 @@ pub(super) fn check_hello(context: &Context, hello: &pb::Hello) -> Result<(), St
             "this is the member {:x}, not {to:x}: the address belongs to another one now",
             identity.member_id
         )));
+    }
+    // A link that has reached no process has this boot id too, so it must never verify a caller.
+    if hello.boot == callers::UNKNOWN_BOOT {
+        return Err(unsupported_release());
     }
     // A member is unconfirmed until it knows that its data directory is not a copy. A copy would
     // respond with the URL of the original member, and so direct other copies to the original

@@ -215,7 +215,7 @@ impl Peers for PeerService {
         }
         let mut response = self.shared.introduction.lock().clone();
         response.level = LEVEL;
-        // This announces that `facts` will be set once the caller has completed a handshake.
+        // The caller requires this of a supported release (`api/transport/protocol.rs`).
         response.has_facts = true;
         if let Some(context) = self.shared.worker.get().map(|worker| &worker.context) {
             let caller = request.get_ref();

@@ -20,4 +20,5 @@ pub use known::{may_lead_to_original_cluster, member_list};
 pub use peer::Peer;
 pub use peers::Peers;
 pub use pending::{CallerStream, PendingConnections};
+pub(crate) use protocol::check_release;
 pub use protocol::{UNCONFIRMED, WINDOW};

@@ -20,7 +20,6 @@ use metastore_domain::cluster::disks::Report;
 use metastore_domain::cluster::links::MemberList;
 use metastore_domain::cluster::member::is_among;
 use metastore_domain::cluster::stopping::Availability;
-use metastore_domain::machine::level::LEVEL_FIRST;
 use metastore_messages::admin::Link;
 use metastore_messages::peer::Introduction;
 use metastore_messages::peer::peers_client::PeersClient;
@@ -229,16 +228,6 @@ impl Peer {
         }
     }
 
-    /// The members to which the peer has no connection, according to its member list. This is all
-    /// that older releases, which send no `MemberFacts`, report about their connections.
-    pub(crate) fn unlinked_members(&self) -> Vec<u64> {
-        let list = self.list.lock();
-        let Some(list) = &*list else { return Vec::new() };
-        // `linked_boot` identifies the process to which a link leads, and is 0 without a link.
-        let unlinked = list.members.iter().filter(|(_, entry)| entry.linked_boot == 0);
-        unlinked.map(|(id, _)| *id).filter(|id| *id != self.id).collect()
-    }
-
     /// Records that the peer has answered at this address.
     pub(super) fn record_reached(&self, address: IpAddr) {
         *self.reached_at.lock() = Some(address);
@@ -325,8 +314,6 @@ impl Peer {
             waits_for_disk: introduction.waits_for_disk,
             is_leader: introduction.is_leader,
             refuses_keep_alives: introduction.refuses_keep_alives,
-            // The protocol keeps the name under which older releases send the term of their last
-            // vote.
             synced_term: introduction.voted_term,
         };
         *self.disk.lock() = Timed { value: report, at_ms: now_ms };
@@ -342,12 +329,11 @@ impl Peer {
     /// Records the peer's response to a ping.
     pub(crate) fn record_introduction(&self, introduction: &Introduction) {
         self.record_disk_report(introduction);
-        // The level is never stored as 0, which means that the peer has not answered yet.
-        self.level.store(introduction.level.max(LEVEL_FIRST), Ordering::Relaxed);
+        self.level.store(introduction.level, Ordering::Relaxed);
         self.boot.store(introduction.boot, Ordering::Relaxed);
         // The handshake is the first frame of a connection, and the peer counts it only after
-        // accepting it. Older releases report no count.
-        let is_accepted = introduction.member_id == self.id && introduction.frames_taken != Some(0);
+        // accepting it.
+        let is_accepted = introduction.member_id == self.id && introduction.frames_taken() > 0;
         *self.list.lock() = is_accepted.then(|| known::process(introduction).list);
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);

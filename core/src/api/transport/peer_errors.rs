@@ -1,52 +1,20 @@
 //! Encodes and decodes the errors that members send to each other. An error that the caller must
 //! recognize carries a [`Reason`] in its metadata.
-//!
-//! Releases up to commit 5a593b7 neither send nor read the reason, and recognize errors by their
-//! text. The texts must therefore not change. If an error has no reason, this module derives it
-//! from the text; no other module may do that.
 
 use metastore_domain::Rejection;
 use metastore_messages::peer::Reason;
 use tonic::Status;
 
 use crate::api::error::RequestError;
-use crate::api::status;
 use crate::replica::Unavailable;
 
 /// The metadata key of the reason. gRPC's status details are not used, because they have a fixed
 /// schema.
 const REASON: &str = "metastore-peer-reason";
 
-const REMOVED: &str = "this member was removed from the cluster";
-const DUPLICATE: &str = "another process runs as this member";
-const VOLUME_TOO_SMALL: &str = "the volume of this member is too small";
-
-/// Each text, as earlier releases send and expect it.
-const TEXTS: [(Reason, &str); 9] = [
-    (Reason::NotLeader, status::NOT_LEADER.text),
-    (Reason::NoLeader, status::NO_LEADER.text),
-    (Reason::Unhealthy, status::UNHEALTHY.text),
-    (Reason::MemberNotFound, status::MEMBER_NOT_FOUND.text),
-    (Reason::NotLearner, status::NOT_LEARNER.text),
-    (Reason::Standby, status::STANDBY_WRITE.text),
-    (Reason::Removed, REMOVED),
-    (Reason::Duplicate, DUPLICATE),
-    (Reason::VolumeTooSmall, VOLUME_TOO_SMALL),
-];
-
 /// The reason of an error that another member has sent.
 pub fn reason(status: &Status) -> Reason {
-    let Some(value) = status.metadata().get(REASON) else {
-        // The texts of `Duplicate` and `VolumeTooSmall` are followed by details, so they match as
-        // prefixes. The others must match exactly, because another error of etcd begins with the
-        // text of `NOT_LEARNER`.
-        let has_text = |(reason, text): &(Reason, &str)| match reason {
-            Reason::Duplicate | Reason::VolumeTooSmall => status.message().starts_with(text),
-            _ => status.message() == *text,
-        };
-        let known = TEXTS.into_iter().find(has_text);
-        return known.map_or(Reason::Unspecified, |(reason, _)| reason);
-    };
+    let Some(value) = status.metadata().get(REASON) else { return Reason::Unspecified };
     let number = value.to_str().ok().and_then(|text| text.parse::<i32>().ok());
     number.and_then(|number| Reason::try_from(number).ok()).unwrap_or_default()
 }
@@ -89,17 +57,19 @@ pub fn decode(mut status: Status) -> RequestError {
 
 /// Refuses a caller that was removed from the cluster.
 pub(crate) fn removed() -> Status {
-    with_reason(Status::permission_denied(REMOVED), Reason::Removed)
+    let text = "this member was removed from the cluster";
+    with_reason(Status::permission_denied(text), Reason::Removed)
 }
 
 /// Refuses a second process with the id of the member that runs at `urls`.
 pub(crate) fn duplicate(urls: &str) -> Status {
-    with_reason(Status::permission_denied(format!("{DUPLICATE}, at {urls}")), Reason::Duplicate)
+    let text = format!("another process runs as this member, at {urls}");
+    with_reason(Status::permission_denied(text), Reason::Duplicate)
 }
 
 /// Refuses a snapshot that does not fit on the caller's volume.
 pub(crate) fn volume_too_small(explanation: &str) -> Status {
-    let text = format!("{VOLUME_TOO_SMALL}: {explanation}");
+    let text = format!("the volume of this member is too small: {explanation}");
     with_reason(Status::failed_precondition(text), Reason::VolumeTooSmall)
 }
 
@@ -118,8 +88,9 @@ mod tests {
     use tonic::Code::{self, FailedPrecondition, NotFound, PermissionDenied};
 
     use super::*;
+    use crate::api::status;
 
-    /// Each error, with the code and the text that 5a593b7 sends and recognises for it.
+    /// Each error, with its reason, code and text.
     fn errors() -> [(Status, Reason, Code, &'static str); 9] {
         let rejected = |rejection| encode(RequestError::Rejected(rejection));
         let no_leader = encode(Unavailable::NoLeader.into());
@@ -173,16 +144,9 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_release_gets_the_texts_that_it_knows_and_is_understood() {
-        for (sent, expected, code, text) in errors() {
-            assert_eq!((sent.code(), sent.message()), (code, text));
-            assert_eq!(reason(&Status::new(code, text)), expected);
-        }
-    }
-
-    #[test]
     fn the_reason_decides_whatever_the_text_is() {
-        for (sent, expected, code, _text) in errors() {
+        for (sent, expected, code, text) in errors() {
+            assert_eq!(reason(&Status::new(code, text)), Reason::Unspecified);
             let reworded = Status::with_metadata(code, "other words", sent.metadata().clone());
             assert_eq!(reason(&reworded), expected);
         }

@@ -32,10 +32,8 @@ pub(crate) fn shortened(reason: &str) -> String {
 pub(crate) struct PeerFacts {
     /// The random id of the peer's current process.
     boot: u64,
-    /// The newest report of that process. Older releases send none.
+    /// The newest report of that process.
     pub reported: Option<ReportedFacts>,
-    /// Whether the peer's release sends reports.
-    pub will_report: bool,
     pub applied_index: u64,
     /// For how long the peer has been behind without receiving entries.
     pub stall: Stall,
@@ -85,7 +83,6 @@ impl PeerFacts {
         {
             self.reported = Some(ReportedFacts { facts: facts.clone(), at_ms: now_ms });
         }
-        self.will_report = introduction.has_facts;
         self.applied_index = introduction.applied_index;
         self.stall.record(LogEnd { boot, index: introduction.last_index }, applied, now_ms);
     }

@@ -27,16 +27,9 @@ impl StallDetector {
         Self { received_frames: 0, progress_at: now }
     }
 
-    /// Records the response to a ping. `received_frames` is the member's count, or `None` if its
-    /// release does not report one. `sent_frames` is this member's count from before the ping.
-    pub(crate) fn record_response(
-        &mut self,
-        received_frames: Option<u64>,
-        sent_frames: u64,
-        now: Instant,
-    ) {
-        // A member that reports no count is assumed to have received everything.
-        let received_frames = received_frames.unwrap_or(sent_frames);
+    /// Records the response to a ping. `received_frames` is the member's count, and `sent_frames`
+    /// is this member's count from before the ping.
+    pub(crate) fn record_response(&mut self, received_frames: u64, sent_frames: u64, now: Instant) {
         let has_advanced = received_frames != self.received_frames;
         let has_all_frames = received_frames == sent_frames;
         if has_advanced || has_all_frames {
@@ -60,14 +53,13 @@ mod tests {
         let start = Instant::now();
         let later = start + 2 * STALL_TIMEOUT;
         for (why, received, frames, largest_bytes, is_stalled) in [
-            ("an idle connection", Some(5), 5, 0, false),
-            ("a slow member", Some(6), 9, 0, false),
-            ("an earlier version", None, 9, 0, false),
-            ("a large frame", Some(5), 9, 8 << 20, false),
-            ("nothing arrives", Some(5), 9, 0, true),
+            ("an idle connection", 5, 5, 0, false),
+            ("a slow member", 6, 9, 0, false),
+            ("a large frame", 5, 9, 8 << 20, false),
+            ("nothing arrives", 5, 9, 0, true),
         ] {
             let mut detector = StallDetector::new(start);
-            detector.record_response(Some(5), 5, start);
+            detector.record_response(5, 5, start);
             detector.record_response(received, frames, later);
             assert_eq!(
                 detector.is_stalled(SentFrames { count: frames, largest_bytes }, later),

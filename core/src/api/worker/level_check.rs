@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use metastore_domain::machine::level::LEVEL_AUTH;
 use tokio::time::{Instant, sleep};
 
 use super::state::Worker;
@@ -12,49 +13,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why the cluster cannot use a feature level. Each variant contains the name of the member that
 /// prevents it.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Unready {
-    /// The member runs a release that does not support the level.
+    #[error("{0:?} runs an older release; finish the upgrade first")]
     Older(String),
     /// The member does not respond, so its level is not known.
+    #[error("{0:?} does not answer; start it, or remove it")]
     Unknown(String),
 }
 
-impl Unready {
-    /// Explains why `features` cannot be used yet. `features` must be a plural noun, such as "users
-    /// and roles".
-    pub fn explain(&self, features: &str) -> String {
-        match self {
-            Self::Older(name) => format!(
-                "{features} need this release at every member, and {name:?} runs an older one; \
-                 finish the upgrade first"
-            ),
-            Self::Unknown(name) => format!(
-                "{features} need this release at every member, and {name:?} does not answer; \
-                 start it, or remove it"
-            ),
-        }
-    }
-
-    /// Describes this as an obstacle to a take-over, in which a standby cluster replaces its
-    /// source. `cluster` says which of the two has the member, and `upgrade` is the advice for an
-    /// older release.
-    pub fn obstacle(&self, cluster: &str, upgrade: &str) -> String {
-        match self {
-            Self::Older(name) => {
-                format!("the {cluster}'s member {name:?} runs an older release; {upgrade}")
-            }
-            Self::Unknown(name) => {
-                format!("the {cluster}'s member {name:?} does not respond; start it, or remove it")
-            }
-        }
-    }
-}
+/// Why the cluster cannot get its first user or role.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "users and roles need every member for their first change, because a member that missed it \
+     would serve everyone, and {0}"
+)]
+pub struct FirstUserRefused(Unready);
 
 impl Worker {
-    /// Checks that every member can apply the commands of a feature level. A member of an older
-    /// release would stop at the first log entry with such a command.
-    pub async fn check_level(&self, level: u32) -> Result<(), Unready> {
+    /// Checks that every member would learn of the first user or role. Later changes require only a
+    /// quorum.
+    pub async fn check_first_user(&self) -> Result<(), FirstUserRefused> {
+        if self.context.replica.status.auth().is_used() {
+            return Ok(());
+        }
+        self.check_level(LEVEL_AUTH).await.map_err(FirstUserRefused)
+    }
+
+    /// Checks that every member responds, and can apply the commands of a feature level. A member
+    /// that lacks the level would stop at the first log entry with such a command.
+    async fn check_level(&self, level: u32) -> Result<(), Unready> {
         let until = Instant::now() + CONTACT_TIMEOUT;
         loop {
             match self.find_unready(level) {
@@ -66,15 +54,10 @@ impl Worker {
     }
 
     /// Finds a member that may not support the level `required`. An older member is reported in
-    /// preference to a member that does not respond. Once the cluster has reached the level, all
-    /// members support it.
+    /// preference to a member that does not respond.
     fn find_unready(&self, required: u32) -> Option<Unready> {
         let context = &self.context;
-        let status = &context.replica.status;
-        if status.state().level >= required {
-            return None;
-        }
-        let members = status.members();
+        let members = context.replica.status.members();
         let mut unknown = None;
         for member in members.iter().filter(|member| member.id != context.identity.member_id) {
             let peer = context.peers.get(member.id).filter(|peer| peer.is_linked());
@@ -83,7 +66,7 @@ impl Worker {
                     return Some(Unready::Older(member.name.clone()));
                 }
                 // A member that was added but has never started is ignored. It has no data yet, and
-                // if it runs an older release, it refuses the data.
+                // if it lacks the level, it refuses the data.
                 None if member.has_started() => {
                     unknown = Some(Unready::Unknown(member.name.clone()));
                 }

@@ -152,8 +152,8 @@ const SEPARATOR: &str = "://";
 /// Characters that the authority of a URL cannot contain.
 const AUTHORITY_ENDS: [char; 7] = ['/', '?', '#', '"', '\\', ' ', '\n'];
 
-/// Removes the users and passwords of URLs from a log line. An earlier release, or an older member,
-/// may have put such a URL into the member list, and many messages quote a member's URL.
+/// Removes the users and passwords of URLs from a log line. The stored member list may contain such
+/// a URL, and many messages quote a member's URL.
 fn without_passwords(line: &[u8]) -> Cow<'_, [u8]> {
     if !line.contains(&b'@') {
         return Cow::Borrowed(line);

@@ -34,9 +34,6 @@ use crate::cli::progress::with_progress;
 /// In a read, this revision stands for the newest one.
 const NEWEST_REVISION: i64 = 0;
 
-const UNCONFIRMED: &str = "the running core is of an earlier release, and cannot check that the keys \
-    stay; run the command again without --apply to see whether they were deleted again";
-
 impl Undo {
     pub(crate) fn execute(self) -> ExitCode {
         run_command(NAME, || {
@@ -147,9 +144,6 @@ impl Undo {
         write(core, &mut plan, &request_template, &mut puts, report, progress)?;
         // The plan's scratch file is freed before the wait.
         drop(plan);
-        if report.is_unconfirmed {
-            warn(NAME, &[UNCONFIRMED.to_owned()]);
-        }
         if puts.is_empty() {
             return Ok(());
         }

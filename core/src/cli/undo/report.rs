@@ -42,10 +42,6 @@ pub(super) struct Report {
     is_terminating: Keys,
     /// Whether any deleted or changed key belongs to Kubernetes.
     pub is_kubernetes: bool,
-    /// Whether core did not report the revisions of some puts. The command cannot check whether
-    /// those keys are deleted again.
-    #[serde(skip)]
-    pub is_unconfirmed: bool,
     pub unchanged: u64,
     pub to_write: u64,
     pub written: u64,
@@ -117,7 +113,6 @@ impl Report {
             was_terminating: keys(false),
             is_terminating: keys(false),
             is_kubernetes: false,
-            is_unconfirmed: false,
             unchanged: 0,
             to_write: 0,
             written: 0,

@@ -59,12 +59,8 @@ impl RunningCore<'_> {
         if response.is_unreadable {
             return Ok(PageRead::Unreadable(State::of(&response)));
         }
-        // `--segment` selects keys by a path segment after the prefix. A core of an earlier release
-        // also matches the segment inside the prefix, and so returns too many keys. They are
-        // dropped here: in a comparison with a backup they would count as created, and `--delete`
-        // would remove them.
-        let keys = response.keys.into_iter().filter(|it| self.scope.contains(&it.key));
-        Ok(PageRead::Found(Page::new(keys.map(key_from_wire).collect(), response.next)))
+        let keys = response.keys.into_iter().map(key_from_wire);
+        Ok(PageRead::Found(Page::new(keys.collect(), response.next)))
     }
 
     pub(super) fn state(&self) -> Result<State, Fault> {

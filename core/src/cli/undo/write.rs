@@ -37,7 +37,6 @@ pub(super) fn write(
             return Ok(());
         }
         progress(progress_before_batch);
-        let are_puts = writes.iter().any(|write| write.value.is_some());
         let response = core.write(UndoWriteRequest { writes, ..template.clone() });
         let response = response.map_err(|fault| unfinished_fault(&fault.message(), report))?;
         for key in &response.conflicts {
@@ -51,9 +50,6 @@ pub(super) fn write(
             }
             return Err(unfinished_fault(&failure, report));
         }
-        // If core does not list every put that it has written, those puts cannot be checked.
-        let has_unlisted_puts = are_puts && response.written > response.puts.len() as u64;
-        report.is_unconfirmed |= has_unlisted_puts;
         puts.add(response.puts).map_err(|fault| unfinished_fault(&fault.message(), report))?;
     }
 }

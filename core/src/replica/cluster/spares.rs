@@ -11,8 +11,6 @@
 //! | spare | transfers the leadership and refuses clients; when half of its reserve is used, it takes no more entries |
 //! | not spare | serves, takes new entries, and raises the alarm NOSPACE, which leaves the reserve to deletes |
 //! | not spare, and the entries that it has missed do not fit on its disk | refuses clients, and only votes |
-//!
-//! A leader of an earlier release sends no verdict, so no member is spare.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +25,7 @@ const LAG_TIMEOUTS: i64 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
     election_timeout_ms: i64,
-    /// Whether each member, including this one, lacks space. Members of earlier releases do not
-    /// report this.
+    /// Whether each member, including this one, lacks space.
     lacks_space: BTreeMap<u64, bool>,
     /// The newest verdict of a leader.
     verdict: Verdict,

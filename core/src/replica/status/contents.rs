@@ -117,7 +117,6 @@ impl MemberStatus {
         contents.compacted_bytes.store(totals.forgotten.bytes, Ordering::Relaxed);
         contents.lists.lock().marks = machine.marks.shared();
         self.update(|state| {
-            state.level = machine.level();
             state.standby = machine.standby;
             state.take_over = machine.take_over;
             state.hand_over = machine.hand_over;

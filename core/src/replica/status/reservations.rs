@@ -23,7 +23,7 @@
 //! refused delete.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -80,8 +80,6 @@ pub struct SpaceReservations {
     account: Mutex<Account>,
     /// When a delete was last refused for lack of space, on the monotonic clock.
     refused_at: AtomicI64,
-    /// The admin API has raised the alarm, so core must not clear it.
-    is_alarm_held: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -122,7 +120,6 @@ impl Default for SpaceReservations {
             account: Mutex::new(account),
             // The clock begins at 0, so this time is never recent.
             refused_at: AtomicI64::new(-RECENT_REFUSAL_MS),
-            is_alarm_held: AtomicBool::new(false),
         }
     }
 }
@@ -181,14 +178,7 @@ impl SpaceReservations {
     }
 
     pub fn level(&self) -> Level {
-        let level = self.account.lock().measured.level;
-        if self.is_alarm_held.load(Ordering::Relaxed) { level.min(Level::Between) } else { level }
-    }
-
-    /// Sets whether the disk alarm is held, because the admin API has raised it. While it is held,
-    /// [`Self::level`] never returns [`Level::Ample`], so core does not clear the alarm.
-    pub fn hold_alarm(&self, is_held: bool) {
-        self.is_alarm_held.store(is_held, Ordering::Relaxed);
+        self.account.lock().measured.level
     }
 
     /// Reserves bytes for a write that makes the store grow. Returns whether there were enough.

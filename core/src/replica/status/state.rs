@@ -83,8 +83,6 @@ pub struct MemberState {
     pub members: Arc<Vec<Member>>,
     /// The ids of members that were removed.
     pub removed: Arc<BTreeSet<u64>>,
-    /// The feature level of the cluster.
-    pub level: u32,
     pub alarms: Vec<Alarm>,
     pub standby: Option<Standby>,
     /// The newest attempt of this cluster, as a standby, to take over from its source.

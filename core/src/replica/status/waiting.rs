@@ -12,8 +12,6 @@ pub struct Waiting {
     pub silent_pods: Vec<String>,
 }
 
-// Released versions of the rollout controller search `reason` for the phrases "this pod has no
-// data" and "no pod has data", so these phrases must not change.
 impl Waiting {
     /// The reason is "this pod has no data, and ", followed by the clause `and`.
     pub fn this_pod_has_no_data(and: &str) -> Self {

@@ -170,8 +170,8 @@ impl Replica {
     fn clear_alarms_of_spares(&mut self, term: u64, followers: &[Follower]) {
         let Some(survey) = self.survey(term) else { return };
         let own = self.config.member;
-        // An active member that has not reported its space runs an earlier release, which knows no
-        // spare members.
+        // An active member that has not reported its space has just started, and does not know yet
+        // that it is spare.
         let would_raise_again =
             |it: &Follower| it.is_active && self.spares.lacks_space(it.id).is_none();
         let others = followers.iter().filter(|it| !would_raise_again(it));

@@ -23,7 +23,7 @@ use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::transport;
+use crate::api::transport::{self, check_release};
 use crate::server::open::FirstMembers;
 use crate::store::directory::{Directory, Environment, Incarnation};
 
@@ -214,9 +214,10 @@ async fn ask_all(
 /// Exchanges introductions with the member at `url`. An incomplete response counts as a failure.
 async fn ask(url: &str, me: Introduction) -> Result<Introduction, String> {
     let response = transport::handshake(url, me).await.map_err(|error| error.text)?;
+    check_release(&response).map_err(|refusal| refusal.message().to_owned())?;
     // A member that has just begun to listen has no incarnation number yet.
     let has_incarnation = response.volume != 0;
-    // An older version sends the numbers to which it has agreed, but not the members.
+    // A directory that agreed under an early release stores the numbers, but not the members.
     let has_whole_agreement = response.agreed.len() == response.agreed_members.len();
     if has_incarnation && (has_data(&response) || has_whole_agreement) {
         Ok(response)

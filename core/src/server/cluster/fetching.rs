@@ -249,7 +249,7 @@ async fn fetch_verified(
             );
             report_damage(&url, request).await;
             discard(incoming).await;
-            // A sender that runs an older release would send the same files again at once.
+            // The sender would send the same files again until it has verified them.
             sleep(RETRY_PAUSE).await;
             Err(FetchError::transfer(format!("the snapshot from {url} is damaged")))
         }

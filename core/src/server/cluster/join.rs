@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::peer::members_request::Kind;
-use metastore_messages::peer::{MembersRequest, MembersResponse, Reason};
+use metastore_messages::peer::{Introduction, MembersRequest, MembersResponse, Reason};
 use metastore_settings::Settings;
 use tonic::Status;
 
 use super::fetching::{self, BESIDE_SNAPSHOT, SnapshotSource};
 use super::relocation;
 use super::transfer::FetchError;
-use crate::api::transport::{call_with_timeout, dial, peer_errors};
+use crate::api::transport::{
+    RESPONSE_TIMEOUT, call_with_timeout, check_release, dial, peer_errors,
+};
 use crate::server::open::{self, FirstMembers, Opening};
 use crate::server::snapshot_install::create_from_snapshot;
 use crate::store::columns::FORMAT;
@@ -59,6 +61,8 @@ pub(crate) async fn join(
         for own_urls in &own_url_lists {
             let response = async {
                 let mut client = dial(url).await?;
+                let meeting = client.meet(Introduction::default());
+                check_release(&call_with_timeout(RESPONSE_TIMEOUT, meeting).await?)?;
                 call_with_timeout(JOIN_TIMEOUT, client.members(request(own_urls))).await
             };
             match response.await {

@@ -55,8 +55,7 @@ pub(super) async fn record_former_urls(
     Ok(last_start)
 }
 
-/// Removes the file in which earlier releases kept addresses. After a rollback, such a release
-/// would dial the addresses in it.
+/// Removes the file in which earlier releases kept addresses.
 fn remove_obsolete_addresses(directory: &Directory) {
     if let Err(fault) = directory.record(Name::Addresses).remove() {
         tracing::warn!("cannot remove an obsolete file: {fault}");

@@ -1,32 +1,24 @@
 //! Implements `METASTORE_ROOT_PASSWORD`. If the cluster has no user root, this member creates that
 //! user and enables auth before it serves its first client.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::Command;
 use metastore_domain::auth::ROOT;
 use metastore_domain::command::{AuthChange, PasswordHash};
-use metastore_domain::machine::level::LEVEL_AUTH;
 use metastore_settings::Secret;
 use tokio::time::sleep;
 use tonic::Status;
 
 use crate::api::auth::audit::Actor;
 use crate::api::peer::inspection::ROOT_PASSWORD_LOCKS_OUT;
-use crate::api::worker::level_check::Unready;
 use crate::api::{AS_MEMBER, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
-/// What messages call the features of [`LEVEL_AUTH`].
-const AUTH_FEATURES: &str = "users and roles";
 
 /// Creates the user root unless it exists, and waits until that has succeeded. It does nothing in a
 /// standby, which copies its users from another cluster.
-///
-/// If some members run a release without auth, this returns at once, and creates the user after the
-/// upgrade. Those members serve every client anyway, and waiting would block the rollout.
-pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
+pub(crate) async fn ensure(worker: &Worker, password: Secret) {
     let member_status = &worker.context.replica.status;
     if member_status.is_standby() {
         tracing::info!("METASTORE_ROOT_PASSWORD has no effect while this cluster is a standby");
@@ -36,15 +28,8 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
         return;
     }
     while !has_root(worker) {
-        let why = match worker.check_level(LEVEL_AUTH).await {
-            Err(older @ Unready::Older(_)) => {
-                let why = older.explain(AUTH_FEATURES);
-                tracing::warn!("METASTORE_ROOT_PASSWORD takes effect later: {why}");
-                tokio::spawn(add_root_after_upgrade(Arc::clone(worker), password));
-                member_status.clear_waiting();
-                return;
-            }
-            Err(unknown) => unknown.explain(AUTH_FEATURES),
+        let why = match worker.check_first_user().await {
+            Err(refused) => refused.to_string(),
             Ok(()) => match add_root(worker, &password).await {
                 Ok(()) => break,
                 Err(error) => error.message().to_owned(),
@@ -59,15 +44,6 @@ pub(crate) async fn ensure(worker: &Arc<Worker>, password: Secret) {
             "auth is off, and METASTORE_ROOT_PASSWORD has no effect because the user root exists; \
              run: etcdctl auth enable"
         );
-    }
-}
-
-/// Retries until all members support auth and the user root exists.
-async fn add_root_after_upgrade(worker: Arc<Worker>, password: Secret) {
-    while worker.check_level(LEVEL_AUTH).await.is_err()
-        || add_root(&worker, &password).await.is_err()
-    {
-        sleep(RETRY).await;
     }
 }
 

@@ -135,10 +135,7 @@ pub(super) async fn fetch(
 /// Tells the sender that the files of `request` were damaged. An error is ignored, because the next
 /// transfer then finds the same damage and reports it again.
 pub(super) async fn report_damage(url: &str, request: FilesRequest) {
-    // An earlier release does not know `reports_damage`. The empty `has` makes it refuse the
-    // request, instead of beginning a transfer.
-    let report = FilesRequest { reports_damage: true, has: Some(Received::default()), ..request };
-    drop(call(url, report).await);
+    drop(call(url, FilesRequest { reports_damage: true, ..request }).await);
 }
 
 async fn call(url: &str, request: FilesRequest) -> Result<Streaming<FilePart>, Status> {

@@ -84,8 +84,6 @@ fn other_pods_are_silent(
     if facts.disk.is_restored {
         return format!("{RESTORED}: {pods}").into();
     }
-    // Sidecars of earlier releases parse the pods' names from this sentence, so its wording must
-    // stay.
     let waiting = Waiting::this_pod_has_no_data(&format!("these pods may have some: {pods}"));
     Waiting { silent_pods: pod_names(pod, ordinals), ..waiting }
 }
@@ -169,35 +167,29 @@ mod tests {
         describe(&settings, &facts, &Responses::default(), why)
     }
 
-    /// The rollout controller of 0.2.0 and 0.3.0 concludes from these phrases that a pod has no
-    /// data.
-    fn has_a_released_phrase(waiting: &Waiting) -> bool {
-        ["this pod has no data", "no pod has data"].iter().any(|it| waiting.reason.contains(it))
-    }
-
     #[test]
-    fn released_controllers_recognize_each_wait_without_data() {
+    fn each_wait_without_data_is_reported_as_such() {
         let replicas = Wait::Replicas("forbidden".to_owned());
         let waits =
             [Wait::KnownCluster, Wait::Silent(vec![0]), replicas, Wait::Cluster, Wait::Restore];
         for why in waits {
             let waiting = waiting(&why, false);
-            assert!(waiting.has_no_data && has_a_released_phrase(&waiting), "{waiting:?}");
+            assert!(waiting.has_no_data, "{waiting:?}");
         }
     }
 
     #[test]
-    fn a_restored_pod_has_data_for_every_controller() {
+    fn a_restored_pod_has_data() {
         let replicas = Wait::Replicas("forbidden".to_owned());
         for why in [Wait::WithData(vec![0]), Wait::Silent(vec![0]), replicas] {
             let waiting = waiting(&why, true);
-            assert!(!waiting.has_no_data && !has_a_released_phrase(&waiting), "{waiting:?}");
+            assert!(!waiting.has_no_data, "{waiting:?}");
             assert!(waiting.silent_pods.is_empty(), "{waiting:?}");
         }
     }
 
     #[test]
-    fn silent_pods_are_a_field_and_stay_in_the_sentence() {
+    fn silent_pods_are_named_in_a_field_and_in_the_sentence() {
         let waiting = waiting(&Wait::Silent(vec![0, 1]), false);
         assert_eq!(waiting.silent_pods, ["a-0", "a-1"]);
         let sentence = "this pod has no data, and these pods may have some: a-0 (";

@@ -12,8 +12,7 @@ use metastore_domain::Fault;
 
 use crate::store::directory::{Name, Record};
 
-/// Durably records the origin in the directory `state`. `origin` is 0 if the sender runs an earlier
-/// release, which reports no origin.
+/// Durably records the origin in the directory `state`.
 pub fn write(state: &Path, origin: u64) -> Result<(), Fault> {
     Record::of(state, Name::Origin).write(format!("{origin:x}\n"))
 }

@@ -92,11 +92,6 @@ override them, and nothing in `envFrom` can override `env`. The name depends on 
 {{- range $name, $text := include "metastore.set" (list . "run") | fromYaml }}
 {{ $name }}={{ include "metastore.word" $text }}
 {{- end }}
-{{- range $path, $name := .Files.Get "files/retired.yaml" | fromYaml }}
-{{- with include "metastore.value" (list $ $path) }}
-{{ $name }}={{ include "metastore.word" . }}
-{{- end }}
-{{- end }}
 {{- end }}
 
 {{/* A text as a value of that file: in quotes if a `#`, a `$` or another character would have a meaning there. */}}

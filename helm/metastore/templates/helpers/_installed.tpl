@@ -55,7 +55,7 @@
 {{- $found := dict -}}
 {{- range include "metastore.installedPods" . | fromJsonArray }}{{ range .spec.containers }}{{ range .envFrom -}}
 {{- $used := dig "configMapRef" "name" "" . -}}
-{{- if and (regexMatch (printf "^%s(-core|-[0-9a-f]{10})?$" (regexQuoteMeta $name)) $used) (not (hasKey $found $used)) -}}
+{{- if and (regexMatch (printf "^%s-[0-9a-f]{10}$" (regexQuoteMeta $name)) $used) (not (hasKey $found $used)) -}}
 {{- $map := lookup "v1" "ConfigMap" $namespace $used | default dict -}}
 {{- if eq (dig "metadata" "labels" "app.kubernetes.io/component" "" $map) "member" }}{{ $_ := set $found $used ($map.data | default dict) }}{{ end -}}
 {{- end -}}
@@ -63,7 +63,7 @@
 {{- toYaml $found -}}
 {{- end }}
 
-{{/* `true` if a member is down, and a ready pod would stop without waiting for the quorum, as those of earlier charts do. */}}
+{{/* `true` if a member is down, and a ready pod would stop without waiting for the quorum, as it does with rollout.waitSeconds=0. */}}
 {{- define "metastore.quorumIsExposed" -}}
 {{- $ready := 0 }}{{ $isExposed := false -}}
 {{- range $pod := include "metastore.installedPods" . | fromJsonArray }}{{ range dig "status" "conditions" list $pod -}}
@@ -73,16 +73,4 @@
 {{- end -}}
 {{- end }}{{ end -}}
 {{- if and $isExposed (lt $ready (include "metastore.installed" . | fromJson | dig "spec" "replicas" 0 | int)) }}true{{ end -}}
-{{- end }}
-
-{{/* `true` if several members are wanted and pod 0 has no peer port, as in the chart of 0.1.0 build 2. The other pods cannot become ready
-before it is replaced, and the StatefulSet controller does not replace it before they are ready. */}}
-{{- define "metastore.firstPodBlocks" -}}
-{{- if gt (int .Values.replicaCount) 1 -}}
-{{- with lookup "v1" "Pod" (include "metastore.namespace" .) (printf "%s-0" (include "metastore.fullname" .)) -}}
-{{- $ports := list -}}
-{{- range .spec.containers }}{{ range .ports }}{{ $ports = append $ports .name }}{{ end }}{{ end -}}
-{{- if not (has "peer" $ports) }}true{{ end -}}
-{{- end -}}
-{{- end -}}
 {{- end }}

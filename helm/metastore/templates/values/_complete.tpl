@@ -29,8 +29,8 @@ one, GitOps tools report a difference forever. So the chart adds those defaults 
 {{- end -}}
 {{- end }}
 
-{{/* Gives rollout.resources, unless it is empty, the defaults that it had in the chart of 0.1.0. The sidecar's request could exceed
-a limit that is set there. This runs before the check, which removes null: a null must remove its default. */}}
+{{/* Unless rollout.resources is empty, gives it defaults of its own, because the sidecar's request could exceed a limit that is set
+there. This runs before the check, which removes null: a null must remove its default. */}}
 {{- define "metastore.completeRolloutResources" -}}
 {{- $found := dict -}}
 {{- include "metastore.find" (list . "rollout.resources" $found) -}}

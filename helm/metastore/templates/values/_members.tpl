@@ -27,6 +27,20 @@
 {{- toYaml (concat $no (include "metastore.refuseBudget" . | fromYamlArray) (include "metastore.refusePeerUrl" . | fromYamlArray)) -}}
 {{- end }}
 
+{{/* Core refuses peers that are older than 0.4.0, so a new pod could not join them. The tag of an image may be any text, so the version
+of the installed chart decides. */}}
+{{- define "metastore.refuseOldMembers" -}}
+{{- $no := list -}}
+{{- with include "metastore.installed" . | fromJson -}}
+{{- $chart := dig "metadata" "labels" "helm.sh/chart" "" . -}}
+{{- $meet := and (gt (min .spec.replicas $.Values.replicaCount) 0) (gt (max .spec.replicas $.Values.replicaCount) 1) -}}
+{{- if and $meet (regexMatch `-0\.[1-3]\.0(_.*)?$` $chart) -}}
+{{- $no = append $no (printf "the StatefulSet %s is from the chart %s, and new pods cannot join members that are older than 0.4.0: first upgrade the chart and its images to 0.4.0, or stop all members (scale the StatefulSet to 0) and upgrade then (docs/operations/upgrade-notes.md#from-an-earlier-release)" .metadata.name $chart) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $no -}}
+{{- end }}
+
 {{- define "metastore.refuseBudget" -}}
 {{- $no := list -}}
 {{- if include "metastore.hasBudget" . -}}

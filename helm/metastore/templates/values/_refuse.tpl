@@ -1,8 +1,8 @@
 {{/* Values that are valid alone, but cannot work together or in this cluster. The programs check their settings again when they start. */}}
 
 {{- define "metastore.refuse" -}}
-{{- range list "Members" "Pod" "Times" "Sizes" "Limits" "Quotas" "Variables" "Ports" "Users" "NewKeys" "PeerJump" "Backup" "Restore"
-  "Source" "SourceAccess" "Promotion" "StatefulSet" "ClaimTemplate" "EtcdClaims" -}}
+{{- range list "Members" "OldMembers" "Pod" "Times" "Sizes" "Limits" "Quotas" "Variables" "Ports" "Users" "NewKeys" "PeerJump"
+  "Backup" "Restore" "Source" "SourceAccess" "Promotion" "StatefulSet" "ClaimTemplate" "EtcdClaims" -}}
 {{- range include (print "metastore.refuse" .) $ | fromYamlArray }}{{ include "metastore.note" (list $ "reasons" .) }}{{ end -}}
 {{- end -}}
 {{- end }}
@@ -82,7 +82,7 @@
 {{- define "metastore.refuseSizes" -}}
 {{- $no := list -}}
 {{/* Core warns below its cache and 256 MiB (core/src/server/limits.rs), and so does NOTES.txt. Only less than its cache and
-192 MiB is refused: released charts took that much. To Kubernetes 0 is no limit. */}}
+192 MiB is refused. To Kubernetes 0 is no limit. */}}
 {{- $limit := dig "limits" "memory" "" .Values.core.resources | include "metastore.text" -}}
 {{- $memory := include "metastore.bytes" $limit | int64 -}}
 {{- $cache := include "metastore.bytes" (include "metastore.text" .Values.core.blockCacheBytes | default "64MiB") | int64 -}}
@@ -152,7 +152,8 @@
 {{- toYaml $no -}}
 {{- end }}
 
-{{/* Variables that the chart sets itself: in extraEnvVars they would override it. */}}
+{{/* Variables that the chart sets itself: in extraEnvVars they would override it. An unknown variable stops the programs, but the chart
+can recognize one only if it begins with METASTORE_DISK_, because they accept the names of etcd's other flags. */}}
 {{- define "metastore.refuseVariables" -}}
 {{- $no := list -}}
 {{- $rows := (include "metastore.variables" . | fromYaml).variables -}}
@@ -163,6 +164,8 @@
 {{- $row := index $rows .name -}}
 {{- if and $row (not $row.extra) -}}
 {{- $no = append $no (printf "%s: %s is set by the chart: %s" $where .name (ternary (printf "set %s instead" $row.value) (default "" $row.chart) (hasKey $row "value"))) -}}
+{{- else if and (not $row) (hasPrefix "METASTORE_DISK_" .name) -}}
+{{- $no = append $no (printf "%s: metastore has no variable %s, so the pods would not start: remove it; to stop writes before the disk is full, set core.quotaBackendBytes" $where .name) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

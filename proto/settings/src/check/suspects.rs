@@ -1,7 +1,6 @@
-//! Finds settings that are probably unintended, but that older releases accept, such as a data
-//! directory with stray quotes. Such a mistake can point core at the wrong directory. It is a
-//! warning for a member that has data, and `stores.rs` turns it into an error if core would create
-//! an empty store.
+//! Finds settings that are valid but probably unintended, such as a data directory with stray
+//! quotes. Such a mistake can point core at the wrong directory. It is a warning for a member that
+//! has data, and `stores.rs` turns it into an error if core would create an empty store.
 
 use crate::effective::{Effective, ValueSource};
 use crate::file::syntax;

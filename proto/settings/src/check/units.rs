@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::getuid;
 
-use super::stores::is_same;
 use crate::effective::{Effective, ValueSource};
 use crate::finding::Warning;
 use crate::settings::Settings;
@@ -134,6 +133,11 @@ fn different_run_warning(
 fn reads_units_settings_file(settings: &Settings) -> bool {
     let file = settings.effective.iter().find(|it| it.variable.name == ENV_FILE);
     file.is_some_and(|it| is_same(it.text().as_ref(), SETTINGS_FILE.as_ref()))
+}
+
+/// Whether both paths exist and lead to the same file after symbolic links are resolved.
+fn is_same(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
 /// systemd sets `INVOCATION_ID` for every unit, including the `systemd-run` commands that the

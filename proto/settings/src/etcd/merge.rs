@@ -67,7 +67,7 @@ impl Merge<'_> {
         // data directory and turn compaction off.
         let has_supported_variable = variables.iter().any(|entry| entry.flag.variable().is_some());
         // If METASTORE_DATA_DIR is set, `ETCD_` variables do not select etcd's defaults either, so
-        // that an installation from an older release keeps its defaults.
+        // that a stray variable does not change the defaults of an installation of metastore.
         if flags.is_some() {
             ConfigStyle::Flags
         } else if has_supported_variable && !self.known.contains_key(DATA_DIR) {
@@ -179,8 +179,8 @@ impl Merge<'_> {
             }
         }
 
-        // Older releases ignore `ETCD_FORCE_NEW_CLUSTER`, so a running cluster may have it set by
-        // mistake. Obeying it after an upgrade would split that cluster.
+        // Beside metastore's own settings, `ETCD_FORCE_NEW_CLUSTER` is probably left from etcd.
+        // Obeying it would split a running cluster.
         if config_style == ConfigStyle::Own && entry.flag.name == "force-new-cluster" {
             let reason = format!("beside {DATA_DIR} it has no effect: it would split a cluster");
             let remedy = format!("remove it, or set {}", row.name);

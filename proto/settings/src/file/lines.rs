@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use super::legacy;
 use super::syntax::{self, Line};
 use crate::finding::{Finding, Findings};
 use crate::shown::redact_name_or_path;
@@ -31,9 +30,6 @@ pub(crate) struct Lines {
     /// Set if the file does not set METASTORE_DATA_DIR and there is a sign that it was meant to:
     /// the value is empty, a line has no effect, or the file sets nothing.
     pub(crate) lacks_data_dir: Option<Finding>,
-    /// METASTORE_DATA_DIR as older releases read it, which took values literally. It is `None` if
-    /// they refuse the file ([`legacy::data_dir`]).
-    pub(crate) legacy_data_dir: Option<String>,
 }
 
 struct Reader<'r> {
@@ -93,7 +89,6 @@ pub(crate) fn read(path: &Path, content: io::Result<String>, findings: &mut Find
             Line::Refused { name, refusal } => reader.refuse(number, Some(name), refusal),
         }
     }
-    reader.lines.legacy_data_dir = legacy::data_dir(&content);
     reader.finish()
 }
 

@@ -1,8 +1,6 @@
 //! Reads the settings file that METASTORE_ENV_FILE names: `reader.rs` loads its text, `syntax.rs`
-//! parses each line, and `lines.rs` turns the lines into variables. `legacy.rs` reproduces how
-//! older releases read the file.
+//! parses each line, and `lines.rs` turns the lines into variables.
 
-pub(super) mod legacy;
 pub(super) mod lines;
 mod reader;
 pub(super) mod syntax;

@@ -104,8 +104,6 @@ pub struct Suspects {
     pub(crate) of_restored: Vec<Finding>,
     /// The finding about a suspicious member name, if the data directory is `NAME.etcd`.
     pub(crate) of_name: Option<Finding>,
-    /// The data directory that older releases read from the same settings file, if it differs.
-    pub(crate) legacy_data_dir: Option<PathBuf>,
     /// The setting for the data directory is invalid, so the intended directory is unknown.
     pub(crate) is_data_dir_setting_invalid: bool,
     /// The directory that would be used with the other set of defaults: metastore's if etcd's apply

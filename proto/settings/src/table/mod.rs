@@ -1,10 +1,9 @@
-//! Lists the `METASTORE_` variables, and decides how to treat etcd's other settings and retired or
-//! unknown names.
+//! Lists the `METASTORE_` variables, and decides how to treat etcd's other settings and unknown
+//! names.
 
 pub(super) mod etcd;
 mod field;
 pub(super) mod flags;
-pub(super) mod retired;
 pub(super) mod unknown;
 mod variables;
 

@@ -6,7 +6,6 @@
 
 use super::etcd::{self, Fate};
 use super::flags::{ETCD_PREFIX, Flag};
-use super::retired;
 use super::variables::{PREFIX, TABLE};
 use crate::finding::{ConfigError, Finding, Warning};
 use crate::value::parse;
@@ -51,10 +50,6 @@ pub(crate) fn classify(name: &str, text: &str) -> Verdict {
     }
     if is_service_link(name, text) {
         return Verdict::Silence;
-    }
-    if let Some(instead) = retired::instead(name) {
-        let reason = format!("it has no effect any more: {instead}");
-        return Verdict::Warning(Finding::of_name(name, reason, "remove it"));
     }
     // This variable configures the build, and reaches the program through `cargo run`.
     if name == "METASTORE_CACHE" {

@@ -136,7 +136,7 @@ impl Task {
 
     fn prepare_location(&self) -> Result<()> {
         self.archive.create_root()?;
-        // An earlier release wrote its objects with the default mode.
+        // Backups that an earlier release stored may still have the default mode.
         if let Some(directory) = self.archive.location().directory()
             && let Err(error) = deny_others_below(&directory)
         {

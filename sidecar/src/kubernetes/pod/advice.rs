@@ -3,7 +3,7 @@
 use metastore_messages::admin::ObserveResponse;
 use metastore_settings::PodSettings;
 
-use crate::health::response::{is_unreachable, waits_for_silent_pod};
+use crate::health::response::is_unreachable;
 
 /// If core has no leader, returns the names of the unreachable pods with lower ordinals, the
 /// highest ordinal first.
@@ -17,7 +17,7 @@ pub(super) fn awaited_pods(pod: &PodSettings, response: &ObserveResponse) -> Vec
     let is_awaited = |name: &String| match consensus.members.as_slice() {
         // A core without data has no member list. It may wait for several reasons, so a pod counts
         // only if core names it as not responding.
-        [] => waits_for_silent_pod(consensus, name),
+        [] => consensus.silent_pods.contains(name),
         members => members.iter().any(|it| it.name == *name && is_unreachable(it)),
     };
     // If the pods are deleted in this order, the StatefulSet controller recreates each of them from
@@ -73,16 +73,6 @@ mod tests {
             .settings
             .pod
             .unwrap();
-        let names = |waits_for: &str| {
-            let consensus = Consensus { waits_for: waits_for.to_owned(), ..Consensus::default() };
-            awaited_pods(
-                &pod,
-                &ObserveResponse { consensus: Some(consensus), ..Default::default() },
-            )
-        };
-        assert_eq!(names("these pods may have some: a-1 (connection refused)"), ["a-1"]);
-        assert!(names("a-1 (the leader) does not reach the new member").is_empty());
-
         let consensus = Consensus {
             waits_for: "these pods may have some: a-1 (the words do not count)".to_owned(),
             has_no_data: Some(true),

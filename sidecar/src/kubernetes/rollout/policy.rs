@@ -76,9 +76,8 @@ pub(super) struct Report {
     /// The number of members, including learners.
     pub members: usize,
     pub voters: Vec<Voter>,
-    /// The names of the other voters that are impaired. `None` if the reporting member runs an
-    /// older release.
-    pub impaired: Option<Vec<String>>,
+    /// The names of the other voters that are impaired.
+    pub impaired: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -220,7 +219,7 @@ fn complete_or_wait(set: &StatefulSetState) -> RolloutStep {
 
 impl Report {
     fn finds_impaired(&self, pod: &Pod) -> bool {
-        self.impaired.as_ref().is_some_and(|names| names.contains(&pod.name))
+        self.impaired.contains(&pod.name)
     }
 }
 
@@ -261,17 +260,10 @@ impl StatefulSetState {
 
     /// Chooses the report that says which other voters are impaired when `pod` is to be stopped.
     ///
-    /// This is normally the pod's own report, but the leader's report is used in two cases:
-    ///
-    /// * The leader finds the pod impaired. The pod's own broken connections may then make the
-    ///   others look impaired.
-    /// * The leader runs an older release, whose reports omit impairments. The first case would
-    ///   then go unnoticed, so every voter counts as sound.
+    /// This is normally the pod's own report. If the leader finds the pod impaired, it is the
+    /// leader's report, because the pod's broken connections may make the others look impaired.
     fn impairment_report_for<'s>(&'s self, pod: &'s Pod) -> Option<&'s Report> {
-        match self.leader_report() {
-            Some(leader) if leader.impaired.is_none() || leader.finds_impaired(pod) => Some(leader),
-            Some(_) | None => pod.report.as_ref(),
-        }
+        if self.leader_finds_impaired(pod) { self.leader_report() } else { pod.report.as_ref() }
     }
 
     /// The pods that are still to be replaced, the highest ordinal first.

@@ -38,7 +38,7 @@ fn set(words: &str) -> StatefulSetState {
             leader_term: (kind == 'l').then_some(2),
             members: voters.len(),
             voters: voters.clone(),
-            impaired: Some(Vec::new()),
+            impaired: Vec::new(),
         };
         let pod = Pod {
             name: name.clone(),
@@ -111,7 +111,7 @@ fn a_voter_that_is_stalled_or_unlinked_does_not_count_although_it_is_ready() {
     let rows = [("F F l", "QuorumWithout 2"), ("F F l F F", "replace 2"), ("f f l", "replace 0")];
     for (words, expected) in rows {
         let mut set = set(words);
-        set.pods[2].report.as_mut().unwrap().impaired = Some(vec!["0".to_owned()]);
+        set.pods[2].report.as_mut().unwrap().impaired = vec!["0".to_owned()];
         assert_eq!(shown(&set), expected, "{words}");
     }
 }
@@ -132,21 +132,10 @@ fn a_follower_relies_on_its_own_report_unless_the_leader_finds_it_impaired() {
     for (words, lists, expected) in rows {
         let mut set = set(words);
         for (pod, names) in set.pods.iter_mut().zip(lists) {
-            let names = names.iter().map(|&it| it.into()).collect();
-            pod.report.as_mut().unwrap().impaired = Some(names);
+            pod.report.as_mut().unwrap().impaired = names.iter().map(|&it| it.into()).collect();
         }
         assert_eq!(shown(&set), expected, "{words} {lists:?}");
     }
-}
-
-#[test]
-fn no_voter_is_impaired_while_a_member_of_an_older_release_leads() {
-    let mut set = set("l f f");
-    let lists = [None, Some(vec!["2".to_owned()]), Some(vec!["1".to_owned()])];
-    for (pod, names) in set.pods.iter_mut().zip(lists) {
-        pod.report.as_mut().unwrap().impaired = names;
-    }
-    assert_eq!(shown(&set), "replace 2");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Asks the sidecar of a pod for its report. The sidecar may be of an earlier or a later release,
-//! so only the keys that a rollout needs are read.
+//! Asks the sidecar of a pod for its report. The sidecar may be of another release, so only the
+//! keys that a rollout needs are read.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,7 +9,6 @@ use serde::Deserialize;
 use tokio::task::spawn_blocking;
 
 use super::policy::{Report, Voter};
-use crate::earlier_releases;
 use crate::report::may_stop::MayStop;
 
 /// The timeout is short, because the sidecar answers from memory.
@@ -43,16 +42,7 @@ struct Heard {
 
 #[derive(Deserialize)]
 struct Core {
-    phase: String,
-    /// Sidecars up to 0.3.0 do not report this field. For them it is derived from the text of
-    /// `phase`.
-    has_no_data: Option<bool>,
-}
-
-impl Core {
-    fn has_no_data(&self) -> bool {
-        self.has_no_data.unwrap_or_else(|| earlier_releases::has_no_data(&self.phase))
-    }
+    has_no_data: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -96,14 +86,14 @@ fn parse(pod: &str, text: &str) -> Option<Report> {
     // leader separately.
     let passes = probes.iter().any(|it| it.name == "readiness" && it.passes);
     let knows_no_members = cluster.is_empty();
-    let has_no_data = core.is_some_and(|core| core.has_no_data());
+    let has_no_data = core.is_some_and(|core| core.has_no_data);
     Some(Report {
         is_ready: passes && member.leader_id.is_some(),
         is_empty: knows_no_members && has_no_data,
         leader_term: (member.role == "leader").then_some(member.term),
         members: cluster.len(),
         voters: voters.map(voter).collect(),
-        impaired: may_stop.map(|it| it.impaired),
+        impaired: may_stop.map(|it| it.impaired).unwrap_or_default(),
     })
 }
 
@@ -113,24 +103,15 @@ mod tests {
 
     use super::*;
 
-    const OLD_WAIT: &str =
-        "starting, and waits: this pod has no data, and no other pod has a cluster";
-
     fn is_empty(core: &Value) -> bool {
         let report = json!({ "heard": { "is_current": true }, "core": core });
         parse("a-0", &report.to_string()).unwrap().is_empty
     }
 
     #[test]
-    fn the_field_says_whether_a_pod_has_data_whatever_the_words() {
-        assert!(is_empty(&json!({ "phase": "starting", "has_no_data": true })));
-        assert!(!is_empty(&json!({ "phase": OLD_WAIT, "has_no_data": false })));
-    }
-
-    #[test]
-    fn without_the_field_the_words_of_an_earlier_release_count() {
-        assert!(is_empty(&json!({ "phase": OLD_WAIT })));
-        assert!(!is_empty(&json!({ "phase": "opening the store" })));
+    fn a_pod_is_empty_only_if_its_core_reports_that_it_has_no_data() {
+        assert!(is_empty(&json!({ "has_no_data": true })));
+        assert!(!is_empty(&json!({ "phase": "this pod has no data", "has_no_data": false })));
         assert!(!is_empty(&Value::Null));
     }
 

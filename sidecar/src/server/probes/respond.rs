@@ -150,7 +150,7 @@ struct Parts {
     store: String,
     raft: String,
     disk: String,
-    /// Missing if core's response is stale, or an older core does not report its memory.
+    /// Missing if core's response is stale, or core cannot measure its memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     memory: Option<String>,
 }

@@ -9,6 +9,11 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming};
 
+/// What a process responds before it has read its data directory.
+pub(crate) fn of_this_release() -> pb::Introduction {
+    pb::Introduction { has_facts: true, ..Default::default() }
+}
+
 /// It answers at the URL until this is dropped.
 pub(crate) struct Directory {
     url: String,
@@ -24,8 +29,13 @@ impl Drop for Directory {
 
 impl Directory {
     pub(crate) fn at(url: &str, incarnation: u64) -> Self {
+        Self::responding(url, pb::Introduction { volume: incarnation, ..of_this_release() })
+    }
+
+    pub(crate) fn responding(url: &str, response: pb::Introduction) -> Self {
+        let incarnation = response.volume;
         let address = url.strip_prefix("http://").unwrap().parse().unwrap();
-        let server = Server::builder().add_service(PeersServer::new(Incarnation(incarnation)));
+        let server = Server::builder().add_service(PeersServer::new(Introduced(response)));
         let task = tokio::spawn(async move {
             // The task of a directory that was just dropped may still have the port.
             let incoming = loop {
@@ -58,21 +68,21 @@ pub(crate) async fn join(to: &str, url: &str, incarnation: u64) -> Result<u64, S
     Ok(PeersClient::new(channel).members(request).await?.into_inner().id)
 }
 
-struct Incarnation(u64);
+struct Introduced(pb::Introduction);
 
 fn unused<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented("a fake member only reports its incarnation"))
 }
 
 #[tonic::async_trait]
-impl Peers for Incarnation {
+impl Peers for Introduced {
     type FilesStream = Empty<Result<pb::FilePart, Status>>;
 
     async fn meet(
         &self,
         _request: Request<pb::Introduction>,
     ) -> Result<Response<pb::Introduction>, Status> {
-        Ok(Response::new(pb::Introduction { volume: self.0, ..Default::default() }))
+        Ok(Response::new(self.0.clone()))
     }
 
     async fn packets(

@@ -1,12 +1,10 @@
 //! History is compacted although the leader has no sidecar.
 
-use metastore_messages::admin::ObserveRequest;
-use metastore_messages::admin::admin_client::AdminClient;
 use metastore_messages::etcdserverpb::RangeRequest;
 use metastore_tests::client::requests::key;
 use metastore_tests::cluster::Members;
 use metastore_tests::eventually::{eventually, throughout};
-use metastore_tests::member::{ANY_DISK, Process, Sidecar, admin_channel, sidecar_binary};
+use metastore_tests::member::{ANY_DISK, Process, Sidecar, sidecar_binary};
 use metastore_tests::operator::make_leader;
 
 use super::site::{MINUTE, findings};
@@ -64,17 +62,6 @@ async fn a_follower_compacts_for_a_lost_sidecar_and_keeps_what_that_one_kept() {
 async fn no_follower_compacts_for_a_sidecar_that_had_compaction_off() {
     let off = [keeping("50"), vec![("METASTORE_AUTO_COMPACT", "false")]].concat();
     let (members, follower) = after_the_loss(&off).await;
-    assert_no_stand_in(&members, &follower).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_follower_guesses_the_retention_of_a_sidecar_that_did_not_report_it() {
-    let members = Members::start(3, &keeping("10")).await;
-    make_leader(&members, 0).await;
-    // The sidecar of 0.3.0 makes this call, also if compaction is off.
-    let mut of_leader = AdminClient::new(admin_channel(&members.cores[0]));
-    of_leader.observe(ObserveRequest::default()).await.unwrap();
-    let follower = Sidecar::start(&members.cores[1], &keeping("10")).await;
     assert_no_stand_in(&members, &follower).await;
 }
 

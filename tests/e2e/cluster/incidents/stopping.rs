@@ -40,7 +40,7 @@ async fn no_member_may_stop_right_after_another_one_has_died() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn beside_a_member_that_receives_no_entries_only_that_member_may_stop() {
     let site = Site::start(Plan::default()).await;
-    // From then on the leader has the facts of m2, and knows that it is not of an older release.
+    // From then on the leader has the facts of m2.
     site.may_stop(0, 0).await;
     site.relays.set(2, Network { piece_bytes_max: 1400, ..Network::WHOLE });
     until(&site.sidecars[1], "a stalled member", Instant::now() + MINUTE, is_stalled).await;

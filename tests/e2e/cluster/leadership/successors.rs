@@ -7,7 +7,7 @@ use metastore_messages::admin::{DrainRequest, MemberFacts, ObserveRequest};
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::cluster::{LIMIT, Writer};
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{admin_channel, released_binary};
+use metastore_tests::member::admin_channel;
 use metastore_tests::operator::{id_of, make_leader};
 use metastore_tests::relay::Network;
 use tokio::time::sleep;
@@ -144,17 +144,4 @@ async fn transfers_under_load_fail_no_call_that_requires_a_leader() {
         sleep(Duration::from_millis(500)).await;
     }
     traffic.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the last release: make test-upgrade"]
-async fn a_member_of_an_older_release_has_the_priority_0() {
-    let mut site = Site::start_fast(3).await;
-    site.configure("METASTORE_LEADER_PRIORITY=m0=-1,m1=-1,m2=-9").await;
-    let older = &mut site.members.cores[2];
-    older.stop().await;
-    older.set_program(&released_binary());
-    older.unset("METASTORE_ENV_FILE");
-    older.restart().await;
-    site.members.until_leads(2, LIMIT).await;
 }

@@ -9,13 +9,15 @@ use metastore_tests::client::requests::put;
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::free_port;
-use metastore_tests::operator::make_leader;
+use metastore_tests::operator::{logged, make_leader};
 use pb::peers_client::PeersClient;
 use pb::peers_server::{Peers, PeersServer};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming};
+
+use crate::harness::fake_member::of_this_release;
 
 #[derive(Default)]
 struct Faults {
@@ -25,6 +27,8 @@ struct Faults {
     is_starting: AtomicBool,
     /// The source of that link.
     outdated_link: OnceLock<SocketAddr>,
+    /// The member introduces itself as the releases before 0.4.0 do.
+    is_unsupported: AtomicBool,
 }
 
 /// Passes all calls on, except for the faults.
@@ -58,9 +62,11 @@ impl Peers for Proxy {
             self.faults.outdated_link.get_or_init(|| source);
         }
         if self.faults.outdated_link.get() == Some(&source) {
-            return Ok(Response::new(pb::Introduction::default()));
+            return Ok(Response::new(of_this_release()));
         }
-        self.member.clone().meet(request.into_inner()).await
+        let mut response = self.member.clone().meet(request.into_inner()).await?;
+        response.get_mut().has_facts = !self.faults.is_unsupported.load(Ordering::Relaxed);
+        Ok(response)
     }
 
     async fn inspect(&self, request: Request<pb::InspectRequest>) -> RpcResult<pb::Inspection> {
@@ -134,4 +140,28 @@ async fn a_link_to_a_starting_member_reconnects_when_that_member_calls() {
 
     members.cores[0].restart().await;
     members.client(0).set("after", "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_an_unsupported_release_is_refused_until_it_is_upgraded() {
+    let faults = Arc::default();
+    let (mut members, _proxy) = start(3, &faults).await;
+    members.client(0).set("before", "1").await;
+    members.cores[0].stop().await;
+    faults.is_unsupported.store(true, Ordering::Relaxed);
+    members.cores[0].launch_again();
+    for core in &members.cores {
+        logged(core, "upgrade all members to 0.4.0 first").await;
+    }
+    let revision = members.client(1).set("meanwhile", "1").await;
+    let status = members.client(0).status(Default::default()).await.unwrap();
+    assert!(
+        status.leader == 0 && status.header.as_ref().unwrap().revision < revision,
+        "{status:?}"
+    );
+
+    faults.is_unsupported.store(false, Ordering::Relaxed);
+    members.ready().await;
+    members.assert_same_history().await;
+    assert_eq!(members.client(0).value("meanwhile").await, "1");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use metastore_messages::etcdserverpb::ResponseHeader;
 use metastore_messages::peer as pb;
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, raise_file_limit};
+use metastore_tests::member::{Core, free_port, raise_file_limit};
 use pb::peers_client::PeersClient;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use metastore_tests::cluster::{LIMIT, Members};
 
-use crate::harness::fake_member::join;
+use crate::harness::fake_member::{Directory, join};
 
 /// Connections that one stranger opens.
 const CONNECTIONS: usize = 1000;
@@ -111,11 +111,17 @@ fn stranger(header: &ResponseHeader) -> pb::Hello {
         protocol: 1,
         cluster_id: header.cluster_id,
         from: 99,
+        boot: 99,
         to: header.member_id,
         peer_urls: vec!["http://127.0.0.1:1".to_owned()],
         version: "\u{1b}[2J".repeat(1000),
         ..Default::default()
     }
+}
+
+/// What the process at `url` tells every caller.
+async fn introduction_at(url: &str) -> pb::Introduction {
+    connect(url).await.meet(pb::Introduction::default()).await.unwrap().into_inner()
 }
 
 /// A message with a term after which no election is possible.
@@ -151,7 +157,8 @@ async fn a_false_member_changes_nothing() {
             entries: vec![pb::Entry { term, kind: 0, data: b"x"[..].into() }],
             ..Default::default()
         };
-        let hello = pb::Hello { from: from.header.unwrap().member_id, ..stranger };
+        let boot = introduction_at(&urls[other]).await.boot;
+        let hello = pb::Hello { from: from.header.unwrap().member_id, boot, ..stranger };
         pretend(url, hello, pb::Packet { messages: vec![append], ..Default::default() }).await;
         // No data directory with this number is there.
         join(url, &urls[other], 7).await.unwrap_err();
@@ -174,11 +181,21 @@ async fn a_member_without_a_leader_sends_a_false_member_away() {
     let mut members = Members::start(3, &[]).await;
     let [url, ..] = &members.urls()[..] else { panic!("a member") };
     let header = members.client(0).status(Default::default()).await.unwrap().header.unwrap();
+    // The member verifies a caller by dialing it, so the false member responds like a new one.
+    let own_url = format!("http://127.0.0.1:{}", free_port());
+    let hello = pb::Hello { peer_urls: vec![own_url.clone()], ..stranger(&header) };
+    let mut response = introduction_at(url).await;
+    response.member_id = hello.from;
+    response.boot = hello.boot;
+    response.peer_urls = hello.peer_urls.clone();
+    let listed_urls = hello.peer_urls.clone();
+    response.members.push(pb::KnownMember { id: hello.from, listed_urls, ..Default::default() });
+    let _process = Directory::responding(&own_url, response);
     members.cores[1..].iter_mut().for_each(Core::kill);
     let packet = || pb::Packet { messages: vec![of_last_term()], ..Default::default() };
     // While it still knows a leader, it refuses the handshake.
     eventually("the packet is refused", LIMIT, async || {
-        let refused = pretend(url, stranger(&header), packet()).await;
+        let refused = pretend(url, hello.clone(), packet()).await;
         refused.message().contains("a packet was refused").then_some(())
     })
     .await;

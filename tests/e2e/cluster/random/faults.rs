@@ -174,7 +174,11 @@ impl Fault {
     pub(super) fn spares_renewals(self) -> bool {
         matches!(
             self,
-            Self::StallAllDisks | Self::ClockJump | Self::ObjectStoreOutage | Self::Compaction
+            Self::SlowDisk
+                | Self::StallAllDisks
+                | Self::ClockJump
+                | Self::ObjectStoreOutage
+                | Self::Compaction
         )
     }
 

@@ -80,7 +80,7 @@ impl Sites<'_> {
         let pods = self.choose_pods(fault, site);
         let Some(&first) = pods.first() else { return false };
         self.note(format!("begin {fault:?} {}", self.names(&pods)));
-        if !(fault.spares_renewals() || fault == Fault::SlowDisk && self.bears_slow_disks()) {
+        if !fault.spares_renewals() {
             self.load().disturb();
         }
         self.has_lost_disk[self.site_of(first)] |= fault.loses_disk();

@@ -30,8 +30,8 @@
 //!
 //! Every renewed lease gets a response within its TTL, which equals the limit. That is checked from
 //! a recovery until the first fault other than slow disks, a stall of all disks, a clock jump, a
-//! compaction or an outage of the object store. While a member runs the last release, it is not
-//! checked on slow disks. `checks.rs` and `slow_disks.rs` describe the checks of progress.
+//! compaction or an outage of the object store. `checks.rs` and `slow_disks.rs` describe the checks
+//! of progress.
 //!
 //! A site loses at most one disk in an episode. Failpoints crash or pause core between its steps,
 //! and small limits make rare paths common. `proto/messages/src/failpoints.rs` lists both. They

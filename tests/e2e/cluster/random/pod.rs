@@ -61,11 +61,6 @@ impl Machine {
         self.volume.as_ref().map_or(self.directory.path().into(), Volume::path).join("data")
     }
 
-    /// The last release refuses this variable.
-    fn priority_setting(&self) -> Settings {
-        [("METASTORE_LEADER_PRIORITY".to_owned(), self.leader_priority.to_string())].into()
-    }
-
     /// The variables that put core on this machine.
     fn variables(&self) -> Settings {
         let mut variables = Settings::new();
@@ -121,9 +116,7 @@ impl Pod {
         let of_sidecar = machine.clock.with(&variables(&settings));
         let sidecar = Sidecar::launch_program(&sidecar, &data, &of_sidecar);
         settings.extend(machine.variables());
-        if !is_released {
-            settings.extend(machine.priority_setting());
-        }
+        settings.insert("METASTORE_LEADER_PRIORITY".into(), machine.leader_priority.to_string());
         Self {
             name: settings["METASTORE_NAME"].clone(),
             core: Core::launch_program(&core, &data, &variables(&settings)),
@@ -211,7 +204,6 @@ impl Pod {
         self.sidecar.process().stop().await;
         self.is_released = false;
         self.core.set_program(&core_binary());
-        self.configure(self.machine.priority_setting());
         self.start_sidecar();
     }
 

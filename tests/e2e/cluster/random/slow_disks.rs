@@ -13,14 +13,9 @@ use super::sites::Sites;
 const STEADY_SPAN: Duration = Duration::from_secs(12);
 
 impl Sites<'_> {
-    /// The last release loses its leader.
-    pub(super) fn bears_slow_disks(&self) -> bool {
-        !self.pods.iter().any(|pod| pod.is_released)
-    }
-
     /// Writes go on and leases are renewed. Then a fault may cause an election, which completes.
     pub(super) async fn check_slow_disks(&mut self) {
-        if !self.bears_slow_disks() || !self.begin_at_site(Fault::SlowDisk, false).await {
+        if !self.begin_at_site(Fault::SlowDisk, false).await {
             return;
         }
         let until = Instant::now() + STEADY_SPAN;

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::requests::key;
-use metastore_tests::cluster::LIMIT;
+use metastore_tests::cluster::{LIMIT, Members};
 use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::free_port;
+use pb::auth_client::AuthClient;
+use tonic::Code;
 
 use crate::harness::cluster::{Cluster, member};
 use crate::harness::refusals::{DENIED, INVALID_TOKEN, NO_NAME, refused};
@@ -168,4 +170,25 @@ async fn auth_with_one_ca_for_both_ports_is_a_warning_unless_members_need_a_name
     let is_quiet = async || named.servers.iter().all(|it| !it.core.output().contains(warning));
     // A member looks for the reason once a second.
     throughout("no member warns", Duration::from_secs(3), is_quiet).await;
+}
+
+#[tokio::test]
+async fn only_the_first_user_or_role_waits_for_an_absent_member() {
+    let mut members = Members::start(3, &[]).await;
+    let leader = members.leader().await;
+    let absent = (leader + 1) % 3;
+    let auth = AuthClient::new(members.client(leader).channel());
+    let add_role = async |name: &str| {
+        auth.clone().role_add(pb::AuthRoleAddRequest { name: name.to_owned() }).await
+    };
+    members.cores[absent].stop().await;
+    let refusal = add_role("first").await.unwrap_err();
+    let why = format!("would serve everyone, and \"m{absent}\" does not answer");
+    assert!(refusal.code() == Code::FailedPrecondition, "{refusal}");
+    assert!(refusal.message().contains(&why), "{refusal}");
+
+    members.cores[absent].restart().await;
+    eventually("the first role is added", LIMIT, async || add_role("first").await.ok()).await;
+    members.cores[absent].stop().await;
+    add_role("second").await.unwrap();
 }

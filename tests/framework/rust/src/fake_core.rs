@@ -215,13 +215,6 @@ impl Admin for Service {
         .await
     }
 
-    async fn alarm(
-        &self,
-        _request: Request<pb::AlarmRequest>,
-    ) -> Result<Response<pb::AlarmResponse>, Status> {
-        Err(Status::unimplemented("the sidecar raises no alarm"))
-    }
-
     async fn metrics(
         &self,
         _request: Request<pb::MetricsRequest>,

@@ -114,7 +114,7 @@ pub async fn add_user(client: &Client, name: &str, permission: Permission) {
     let mut auth = AuthClient::new(client.channel());
     let owned = || name.to_owned();
     let user = pb::AuthUserAddRequest { name: owned(), password: owned(), ..Default::default() };
-    // Users wait until the leader knows that every member supports them.
+    // The first user waits until the member is connected to every other one.
     eventually("the user is added", LIMIT, async || auth.user_add(user.clone()).await.ok()).await;
     auth.role_add(pb::AuthRoleAddRequest { name: owned() }).await.unwrap();
     let perm = Some(permission);

@@ -22,8 +22,7 @@ pub struct Speed {
     pub sync_us: u64,
     /// The duration of the newest sync, or 0 if the member has made none.
     pub newest_sync_us: u64,
-    /// The sustained CPU throttling. It is `None` if the member has not run long enough, or if its
-    /// release does not measure this.
+    /// The sustained CPU throttling. It is `None` if the member has not run long enough.
     pub throttled_permille: Option<u64>,
 }
 

@@ -31,7 +31,7 @@ pub struct Process {
     pub keeps_urls: bool,
     /// The term and the index of the newest entry of its log.
     pub log_end: (u64, u64),
-    /// The process's member list. It is empty if the process runs an earlier release.
+    /// The process's member list.
     pub list: MemberList,
 }
 
@@ -173,10 +173,6 @@ impl View {
     /// joined during this member's absence if its own list shows it at `url`, and agrees with this
     /// member about the URLs of the others. A copy at a new URL satisfies neither condition.
     fn check_new_member(&self, url: &str, found: &Process) -> Result<(), Refusal> {
-        // A process of an earlier release sends no list, so there is nothing to compare.
-        if found.list.members.is_empty() {
-            return Ok(());
-        }
         let is_listed = is_among(url, found.list.urls_of(found.id));
         let mut own_entries = self.own.list.members.iter();
         if is_listed && own_entries.all(|(id, entry)| self.agrees_on_member(found, *id, entry)) {

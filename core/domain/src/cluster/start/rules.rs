@@ -87,9 +87,7 @@ fn make_readable(Facts { disk, .. }: &Facts) -> Option<StartStep> {
     }
 }
 
-/// Creates the file that keeps etcd from starting on this directory. The file is created only once
-/// there is data, so that a downgrade stays possible: release 0.1.0 build 2 refuses a directory
-/// that contains an unknown file and no data.
+/// Creates the file that keeps etcd from starting on this directory, once there is data.
 fn guard_against_etcd(Facts { disk, progress, .. }: &Facts) -> Option<StartStep> {
     let is_due = disk.data == Data::Member && !disk.has_guard;
     (is_due && !progress.has_tried_guard).then_some(StartStep::Guard)

@@ -6,7 +6,6 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use metastore_domain::auth::Auth;
 use metastore_domain::command::{Access, AuthChange, ENDED_USER, PasswordHash, Permission};
-use metastore_domain::machine::level::LEVEL_AUTH;
 use metastore_domain::rejection::AuthError;
 use metastore_domain::{Command, KeyRange, Rejection};
 use metastore_messages::etcdserverpb as pb;
@@ -42,15 +41,14 @@ async fn propose(call: &Call, change: AuthChange) -> Result<i64, Status> {
     if !member_status.auth().is_used() {
         call.linearize().await?;
     }
-    // Older releases cannot replay an auth entry. The first change is therefore tried on empty
-    // tables, and is proposed only if it has an effect and every member supports it.
+    // The first change requires every member, so it is tried on empty tables. A change that is
+    // invalid or has no effect then needs no absent member.
     if !member_status.auth().is_used() {
         let effects = Auth::default().change(change.clone()).map_err(status::auth)?;
         if effects.is_empty() {
             return Ok(member_status.visible_revision());
         }
-        if let Err(unready) = call.worker.check_level(LEVEL_AUTH).await {
-            let why = unready.explain("users and roles");
+        if let Err(why) = call.worker.check_first_user().await {
             return Err(Status::failed_precondition(format!("metastore: {why}")));
         }
     }

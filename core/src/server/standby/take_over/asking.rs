@@ -206,15 +206,14 @@ fn build_claim(session: &Session<'_>, source: &Description, successor: Successor
     }
 }
 
-/// Asks the source to describe itself. Returns `None` if no member responds as a metastore that can
-/// hand over.
+/// Asks the source to describe itself. Returns `None` if no member responds as metastore.
 async fn fetch_view<'w>(members: &mut Members<'w>) -> Option<SourceView<'w>> {
     let session = members.survey().await?.session;
     match within(ASK_TIMEOUT, &session.source.url, session.source.describe()).await.ok()? {
         Described::Metastore(description) => {
             Some(SourceView { session, description, hand_over_response: None })
         }
-        Described::Etcd | Described::OlderMetastore => None,
+        Described::Etcd => None,
     }
 }
 

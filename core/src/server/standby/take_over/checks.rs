@@ -8,7 +8,6 @@
 
 use std::time::Duration;
 
-use metastore_domain::machine::level::{LEVEL_HAND_OVER, LEVEL_TAKE_OVER};
 use metastore_domain::role::{Standing, Successor};
 use metastore_domain::standby::Obstacle;
 use metastore_messages::source::Description;
@@ -31,8 +30,6 @@ const USERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most messages that are taken from one list that another process has sent.
 const MESSAGES_MAX: usize = 8;
 
-const SOURCE_IS_TOO_OLD: &str = "the source runs an older release of metastore, which cannot hand \
-                                 over, so nothing was changed; upgrade the source first";
 const SOURCE_HAS_NOT_TAKEN_OVER: &str = "this cluster has handed over to its source, which has \
                                          not finished that take-over; run the command there again";
 
@@ -47,7 +44,6 @@ pub(super) async fn plan<'w>(
     let described = survey.session.source.describe_for(own_cluster_id).await;
     match described.map_err(|error| error.to_string())? {
         Described::Etcd => etcd_plan(members, survey, is_thorough).await,
-        Described::OlderMetastore => Err(SOURCE_IS_TOO_OLD.to_owned()),
         Described::Metastore(description) => {
             let plan = metastore_plan(&survey, &description, is_thorough).await;
             Ok((plan, Survey { description: Some(description), ..survey }))
@@ -63,7 +59,7 @@ async fn etcd_plan<'w>(
 ) -> Result<(pb::TakeOverPlan, Survey<'w>), String> {
     let own_cluster_id = members.worker.context.identity.cluster_id;
     let is_fenced = survey.source.fenced_by() == Some(own_cluster_id);
-    let mut obstacles = standby_obstacles(members.worker, LEVEL_TAKE_OVER).await;
+    let mut obstacles = standby_obstacles(members.worker);
     obstacles.extend(etcd_obstacles(members, &survey));
     if obstacles.is_empty() && is_thorough && !is_fenced {
         // Later surveys need not try the URLs that do not respond: every voter responds at some
@@ -103,7 +99,7 @@ async fn metastore_plan(
     let successor =
         Successor::of(context.identity.cluster_id, context.replica.status.state().hand_over);
     let standing = standing(source, successor);
-    let mut obstacles = standby_obstacles(worker, LEVEL_HAND_OVER).await;
+    let mut obstacles = standby_obstacles(worker);
     match standing {
         Standing::HandedOver => {}
         Standing::Primary => obstacles.extend(sanitized(&source.obstacles)),
@@ -160,8 +156,8 @@ async fn survey_source<'w>(members: &mut Members<'w>) -> Result<Survey<'w>, Stri
     Err(if failures.is_empty() { standby::NO_URLS.to_owned() } else { failures })
 }
 
-/// The obstacles in the standby itself. `level` is the feature level that the take-over requires.
-async fn standby_obstacles(worker: &Worker, level: u32) -> Vec<String> {
+/// The obstacles in the standby itself.
+fn standby_obstacles(worker: &Worker) -> Vec<String> {
     let status = &worker.context.replica.status;
     let stopped = status.standby().and_then(|standby| standby.stopped);
     let mut found = Vec::new();
@@ -172,9 +168,6 @@ async fn standby_obstacles(worker: &Worker, level: u32) -> Vec<String> {
         found.push(
             "the standby has an alarm, so it does not follow; see `etcdctl alarm list`".into(),
         );
-    }
-    if let Err(unready) = worker.check_level(level).await {
-        found.push(unready.obstacle("standby", "finish the upgrade first"));
     }
     found
 }

@@ -13,7 +13,6 @@ use metastore_messages::peer::{InspectRequest, Inspection};
 use metastore_messages::words;
 use metastore_settings::escape_unprintable;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use super::checks::sanitized;
 use super::members::Survey;
@@ -84,8 +83,6 @@ pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
 async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Inspected> {
     const SILENT: &str = "it does not respond, so neither its settings nor the writes that reach \
                           the source directly were checked";
-    const OLDER: &str = "it runs an older release, so neither its settings nor the writes that \
-                         reach the source directly were checked";
     let inspect = async |id| {
         if id == context.identity.member_id {
             return Ok(inspection::of_member(context, request).await);
@@ -93,9 +90,7 @@ async fn inspect_members(context: &Context, request: &InspectRequest) -> Vec<Ins
         let mut peer = context.peers.client(id).ok_or(SILENT)?;
         let called =
             call_with_timeout(TRY_TIMEOUT + RESPONSE_TIMEOUT, peer.inspect(request.clone()));
-        called
-            .await
-            .map_err(|status| if status.code() == Code::Unimplemented { OLDER } else { SILENT })
+        called.await.map_err(|_failed| SILENT)
     };
     let members = context.replica.status.members();
     join_all(

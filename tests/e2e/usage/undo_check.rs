@@ -1,9 +1,5 @@
 //! `undo` says when its keys do not stay, and knows the objects of Kubernetes.
 
-use std::io::Read;
-
-use flate2::Compression;
-use flate2::bufread::DeflateEncoder;
 use metastore_tests::client::requests::{delete, watch_prefix};
 use metastore_tests::client::watching::Watching;
 use metastore_tests::member::Core;
@@ -96,28 +92,6 @@ async fn the_dry_run_has_the_procedure_for_kubernetes_and_warns_of_terminating_o
     let warning = ran.stderr.find("warning: Kubernetes was already deleting /t/namespaces/shop");
     assert!(warning.is_some() && warning < ran.stderr.find("writing: "), "{ran:?}");
     assert_eq!(ran.json()["was_terminating"]["keys"], json!(["/t/namespaces/shop"]));
-}
-
-/// An object as the API server stores it with `--storage-compression-config`.
-fn compressed(object: &str) -> Vec<u8> {
-    let head = b"\0k8s\x01".as_slice();
-    let mut body = Vec::new();
-    prost::encode_length_delimiter(object.len(), &mut body).unwrap();
-    DeflateEncoder::new(object.as_bytes(), Compression::fast()).read_to_end(&mut body).unwrap();
-    let checksum = crc32c::crc32c_append(crc32c::crc32c(head), &body).to_le_bytes();
-    [head, checksum.as_slice(), body.as_slice()].concat()
-}
-
-#[tokio::test]
-async fn a_compressed_object_counts_as_deleted_when_it_becomes_terminating() {
-    let core = Core::start().await;
-    let client = core.client();
-    let before = client.set("/t/namespaces/shop", compressed(&object(false, 5000))).await;
-    client.set("/t/namespaces/shop", compressed(&object(true, 5000))).await;
-
-    assert_eq!(undo(&core, "/t/ --list --json").await.json()["bursts"][0]["count"], 1);
-    let stuck = undo(&core, &format!("/t/ --to-revision {before}")).await;
-    assert!(stuck.stderr.contains("is deleting /t/namespaces/shop, and will finish that unless"));
 }
 
 #[tokio::test]

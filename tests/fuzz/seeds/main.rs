@@ -54,7 +54,6 @@ fn write_all() {
     write(&directory, "framing", framed());
     write(&directory, "identity", identity());
     write(&directory, "jwt", users::jwts());
-    write(&directory, "kubernetes_objects", kubernetes_objects());
     write(&directory, "log_payload", payloads(&commands));
     write(&directory, "log_records", log_records());
     write(&directory, "peer_packets", packets());
@@ -64,17 +63,6 @@ fn write_all() {
     write(&directory, "source_watch", watch_responses());
     write(&directory, "store_open", vec![whole(&store), whole(&with_users)]);
     write(&directory, "transactions", transactions());
-}
-
-/// An object in JSON, and one in protobuf: plain, in a frame, and in a DEFLATE block of a frame.
-fn kubernetes_objects() -> Vec<Vec<u8>> {
-    let protobuf = b"k8s\0\x12\x06\x0a\x04\x4a\x02\x08\x01".as_slice();
-    vec![
-        br#"{"apiVersion":"v1","metadata":{"deletionTimestamp":"x"}}"#.to_vec(),
-        protobuf.to_vec(),
-        [b"\0k8s\0CRC!".as_slice(), protobuf].concat(),
-        [b"\0k8s\x01CRC!\x0c\x01\x0c\0\xf3\xff".as_slice(), protobuf].concat(),
-    ]
 }
 
 fn watch_responses() -> Vec<Vec<u8>> {

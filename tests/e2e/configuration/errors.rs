@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metastore_tests::eventually::eventually;
-use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::member::{Core, START_LIMIT, Sidecar};
 use serde_json::Value;
 
 use crate::{text, validate, validate_as_json, variables_of};
@@ -192,9 +192,12 @@ async fn warnings_control_no_terminal_in_either_log() {
         let variables = [hostile, ("METASTORE_LOG_FORMAT", format)];
         let mut core = Core::start_with(&variables).await;
         let mut sidecar = Sidecar::start(&core, &variables).await;
-        for printed in [core.process().output(), sidecar.process().output()] {
-            assert_harmless(&printed);
-            assert!(printed.contains("metastore has no such setting"), "{printed}");
+        for process in [core.process(), sidecar.process()] {
+            // A thread of its own writes the log, so a program can serve before the line appears.
+            let printed = eventually("the warning is logged", START_LIMIT, async || {
+                Some(process.output()).filter(|it| it.contains("metastore has no such setting"))
+            });
+            assert_harmless(&printed.await);
         }
     }
 }

@@ -4,7 +4,7 @@
 use metastore_messages::peer as pb;
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
 use metastore_tests::eventually::eventually;
-use metastore_tests::operator::{id_of, listed, logged};
+use metastore_tests::operator::{announce, first_of, id_of, listed, logged};
 
 use crate::harness::fake_member::Directory;
 use crate::network::strangers::connect;
@@ -13,6 +13,14 @@ const STEP: &str = "upgrade all members to 0.4.0 first";
 
 fn url_of(listed: &str) -> &str {
     listed.split_once('=').unwrap().1
+}
+
+/// The member at `url` may refuse for other reasons at first, but must never admit the applicant.
+async fn assert_gets_the_step(applicant: &Directory, url: &str) {
+    eventually("the applicant gets the upgrade step", LIMIT, async || {
+        applicant.join(url).await.unwrap_err().message().contains(STEP).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,12 +33,20 @@ async fn it_does_not_replace_a_lost_member() {
     members.cores[lost].kill();
     let response = pb::Introduction { volume: 7, ..Default::default() };
     let applicant = Directory::responding(&urls[lost], response);
-    eventually("the applicant gets the upgrade step", LIMIT, async || {
-        let refusal = applicant.join(&urls[other]).await.unwrap_err();
-        refusal.message().contains(STEP).then_some(())
-    })
-    .await;
+    assert_gets_the_step(&applicant, &urls[other]).await;
     assert_eq!(listed(&members.cores[other]).await, before);
+}
+
+/// A second voter is admitted without a leader, and a learner by the leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn it_does_not_take_the_place_of_an_added_member() {
+    for is_learner in [false, true] {
+        let members = first_of(list(2), &[]).await;
+        announce(&members, is_learner).await;
+        let response = pb::Introduction { volume: 7, ..Default::default() };
+        let applicant = Directory::responding(url_of(&members.list[1]), response);
+        assert_gets_the_step(&applicant, url_of(&members.list[0])).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -40,11 +40,10 @@ pub async fn change_as_leader(
     if matches!(request.kind(), Kind::Add | Kind::Join) {
         check_no_member_of_original(context, &request)?;
     }
-    // An applicant that is added with a new id replaces any member at its URLs, so it must first
-    // answer there. That can take seconds, so a trial admission finds out before the lock is taken.
-    let needs_reachability_check =
-        request.kind() == Kind::Join && admit_or_step_down(context, &request).await?.adds_applicant;
-    if needs_reachability_check {
+    // An applicant takes or replaces the member at its URLs, so it must first answer there. That
+    // can take seconds, so it follows a trial admission, and precedes the lock.
+    if request.kind() == Kind::Join {
+        admit_or_step_down(context, &request).await?;
         check_reachable(&request).await?;
     }
     // Changes run one at a time, because each must be checked against the result of the previous
@@ -53,11 +52,6 @@ pub async fn change_as_leader(
     let _guard = one_at_a_time.map_err(|_late| Unavailable::TimedOut)?;
     let Admitted { id, changes, adds_applicant } = admit_or_step_down(context, &request).await?;
     if adds_applicant {
-        if !needs_reachability_check {
-            // The members have changed since the trial admission, so the applicant is unchecked.
-            // `NotLeader` makes the caller ask again.
-            return Err(RequestError::NotLeader);
-        }
         warn_if_replacing_member(context, &request);
     }
     propose_and_audit(worker, &request, changes, deadline).await?;

@@ -12,7 +12,7 @@ use metastore_messages::peer::{Expiry, MembersRequest, MembersResponse};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
-use super::applicants::{applicant, confirm_vacancy, listed_alias};
+use super::applicants::{applicant, check_reachable, confirm_vacancy, listed_alias};
 pub use super::member_changes::{change_as_leader, subject};
 use super::member_changes::{deadline_of, members_response};
 use crate::api::error::RequestError;
@@ -69,6 +69,7 @@ async fn change_with_retries(
         if request.kind() == Kind::Join
             && let Some(id) = confirm_vacancy(context, &applicant(context, &request)).await
         {
+            check_reachable(&request).await?;
             return Ok(MembersResponse { is_needed: true, ..members_response(context, id) });
         }
         let result = attempt_change(worker, &mut request, expiry_ms, give_up_at).await;

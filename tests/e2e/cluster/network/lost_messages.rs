@@ -9,7 +9,7 @@ use metastore_tests::client::requests::put;
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::free_port;
-use metastore_tests::operator::{logged, make_leader};
+use metastore_tests::operator::{is_serving, logged, make_leader};
 use pb::peers_client::PeersClient;
 use pb::peers_server::{Peers, PeersServer};
 use tokio::task::JoinSet;
@@ -153,12 +153,11 @@ async fn a_member_of_an_unsupported_release_is_refused_until_it_is_upgraded() {
     for core in &members.cores {
         logged(core, "upgrade all members to 0.4.0 first").await;
     }
-    let revision = members.client(1).set("meanwhile", "1").await;
-    let status = members.client(0).status(Default::default()).await.unwrap();
-    assert!(
-        status.leader == 0 && status.header.as_ref().unwrap().revision < revision,
-        "{status:?}"
-    );
+    members.client(1).set("meanwhile", "1").await;
+    assert!(!is_serving(&members.cores[0]).await);
+    let output = members.cores[0].output();
+    let (_, since_start) = output.rsplit_once("metastore-core starts").unwrap();
+    assert!(!since_start.contains("the cluster has a new leader"), "{since_start}");
 
     faults.is_unsupported.store(false, Ordering::Relaxed);
     members.ready().await;

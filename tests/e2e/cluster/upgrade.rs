@@ -349,6 +349,9 @@ async fn a_released_standby_gives_each_renewal_its_own_response_while_one_is_blo
         drop(frozen);
     });
     write.abort();
-    let ttls: Vec<_> = responses.unwrap().iter().map(|renewed| (renewed.id, renewed.ttl)).collect();
-    assert_eq!(ttls, [(ids[0], 600), (404, 0), (ids[2], 700)]);
+    let mut ttls: Vec<_> =
+        responses.unwrap().iter().map(|renewed| (renewed.id, renewed.ttl)).collect();
+    // The standby lets the last renewal overtake the blocked one too.
+    ttls.sort_by_key(|(_id, ttl)| *ttl);
+    assert_eq!(ttls, [(404, 0), (ids[0], 600), (ids[2], 700)]);
 }

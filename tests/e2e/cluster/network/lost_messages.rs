@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use metastore_messages::peer as pb;
-use metastore_tests::client::requests::put;
+use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::free_port;
-use metastore_tests::operator::{is_serving, logged, make_leader};
+use metastore_tests::operator::{logged, make_leader};
 use pb::peers_client::PeersClient;
 use pb::peers_server::{Peers, PeersServer};
 use tokio::task::JoinSet;
@@ -154,7 +154,7 @@ async fn a_member_of_an_unsupported_release_is_refused_until_it_is_upgraded() {
         logged(core, "upgrade all members to 0.4.0 first").await;
     }
     members.client(1).set("meanwhile", "1").await;
-    assert!(!is_serving(&members.cores[0]).await);
+    members.client(0).range(key("meanwhile")).await.unwrap_err();
     let output = members.cores[0].output();
     let (_, since_start) = output.rsplit_once("metastore-core starts").unwrap();
     assert!(!since_start.contains("the cluster has a new leader"), "{since_start}");

@@ -37,8 +37,8 @@ def undo(members: Members, contents: str) -> None:
 
 
 def leave_drop_in(members: Members) -> None:
-    """One host at a time, while the others serve. Each runs the command twice."""
-    before = members[0].status()["header"]["cluster_id"]
+    """One host at a time, while the others serve. Each runs the command twice. The first member may be stopped."""
+    before = members[-1].status()["header"]["cluster_id"]
     for member in members:
         operator(members).run(steps.LEAVE_THE_DROP_IN.text(), member.host, member.host)
         write([member], f"after-{member.host.name}")

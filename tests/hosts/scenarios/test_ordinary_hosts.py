@@ -111,7 +111,8 @@ def test_an_empty_etcd_and_an_old_export_do_not_harm_a_move_out(stage: Stage) ->
     before = procedures.with_history(members)[0].contents()
 
     prepare = f"{TO_ETCD.prepare.strip()} --initial-cluster {procedures.listed(members)}"
-    member.run(f"touch {EXPORT}")
+    # With its first snapshot, core creates a directory that would count as a change by the refused rehearsal.
+    member.run(f"etcdctl snapshot save {EXPORT}")
     operator(members).is_refused(member.host, prepare, f"{EXPORT} already exists")
     member.run(f"rm {EXPORT}")
     operator(members).run(prepare)

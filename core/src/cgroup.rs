@@ -16,6 +16,7 @@ const ROOT: &str = "/sys/fs/cgroup";
 /// if the limit is not known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
+    /// The memory above which the kernel kills or throttles the process.
     pub memory_bytes: Option<u64>,
     pub cpu_thousandths: Option<u64>,
 }
@@ -54,12 +55,12 @@ fn read_limits(memberships: &str, root: &Path) -> Limits {
         let is_version_two = controllers.is_empty();
         if is_version_two {
             let groups = group_and_ancestors(root, path);
-            limits.add_memory(&groups, "memory.max");
+            limits.add_memory(&groups, memory_limit_v2);
             limits.add_cpu(&groups, cpu_limit_v2);
         }
         if has_controller(controllers, "memory") {
             let groups = group_and_ancestors(&root.join("memory"), path);
-            limits.add_memory(&groups, "memory.limit_in_bytes");
+            limits.add_memory(&groups, memory_limit_v1);
         }
         if has_controller(controllers, "cpu") {
             let groups = group_and_ancestors(&root.join("cpu"), path);
@@ -71,6 +72,20 @@ fn read_limits(memberships: &str, root: &Path) -> Limits {
 
 fn has_controller(controllers: &str, name: &str) -> bool {
     controllers.split(',').any(|controller| controller == name)
+}
+
+/// A container may see only its own group. `memory.stat` also covers the ancestors that are not
+/// mounted.
+fn memory_limit_v1(group: &Path) -> Option<u64> {
+    let own = read_number(&group.join("memory.limit_in_bytes"));
+    let stat = read(&group.join("memory.stat")).unwrap_or_default();
+    least(own, number_after(&stat, "hierarchical_memory_limit "))
+}
+
+/// Above `memory.high`, the kernel throttles all threads until they have freed memory, which stops
+/// a member as surely as the kill at `memory.max`.
+fn memory_limit_v2(group: &Path) -> Option<u64> {
+    least(read_number(&group.join("memory.max")), read_number(&group.join("memory.high")))
 }
 
 fn cpu_limit_v1(group: &Path) -> Option<u64> {
@@ -86,9 +101,9 @@ fn cpu_limit_v2(group: &Path) -> Option<u64> {
 }
 
 impl Limits {
-    fn add_memory(&mut self, groups: &[PathBuf], file: &str) {
-        let numbers = groups.iter().filter_map(|group| read(&group.join(file))?.parse().ok());
-        let limit = numbers.filter(|bytes: &u64| *bytes < NO_LIMIT).min();
+    fn add_memory(&mut self, groups: &[PathBuf], read_limit: fn(&Path) -> Option<u64>) {
+        let numbers = groups.iter().filter_map(|group| read_limit(group));
+        let limit = numbers.filter(|bytes| *bytes < NO_LIMIT).min();
         self.memory_bytes = least(self.memory_bytes, limit);
     }
 
@@ -141,8 +156,13 @@ impl Throttling {
 /// Both versions have these two lines in `cpu.stat`.
 fn periods(group: &Path) -> Option<Periods> {
     let text = read(&group.join("cpu.stat"))?;
-    let number = |name| text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
-    Some(Periods { throttled: number("nr_throttled ")?, all: number("nr_periods ")? })
+    let throttled = number_after(&text, "nr_throttled ")?;
+    Some(Periods { throttled, all: number_after(&text, "nr_periods ")? })
+}
+
+/// The number in the line of `text` that begins with `name`.
+fn number_after(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok())
 }
 
 /// The directories of a group and of all its ancestors, whose limits apply too. In a container,
@@ -155,6 +175,10 @@ fn group_and_ancestors(root: &Path, path: &str) -> Vec<PathBuf> {
 
 fn read(path: &Path) -> Option<String> {
     Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
+}
+
+fn read_number(path: &Path) -> Option<u64> {
+    read(path)?.parse().ok()
 }
 
 /// A cgroup's CPU quota in thousandths of a processor. `None` for "max" and "-1": no limit.
@@ -196,6 +220,34 @@ mod tests {
         assert_eq!(limits.cpu_thousandths, Some(500));
         let none = mounted(&[("memory.max", "max"), ("cpu.max", "max 100000")]);
         assert_eq!(read_limits("0::/", none.path()), Limits::default());
+    }
+
+    #[test]
+    fn memory_high_is_a_limit_in_the_group_and_in_its_parent() {
+        for (files, expected) in [
+            ([("a/b/memory.max", "max"), ("a/b/memory.high", "512")], Some(512)),
+            ([("a/b/memory.max", "2048"), ("a/b/memory.high", "512")], Some(512)),
+            ([("a/b/memory.max", "256"), ("a/b/memory.high", "512")], Some(256)),
+            ([("a/b/memory.max", "2048"), ("a/memory.high", "512")], Some(512)),
+            ([("a/b/memory.max", "max"), ("a/b/memory.high", "max")], None),
+        ] {
+            let limits = read_limits("0::/a/b\n", mounted(&files).path());
+            assert_eq!(limits.memory_bytes, expected, "{files:?}");
+        }
+    }
+
+    #[test]
+    fn version_one_reports_the_limit_of_a_parent_that_is_not_mounted() {
+        const NONE: &str = "9223372036854771712";
+        for (own, inherited, expected) in
+            [(NONE, "512", Some(512)), ("2048", "512", Some(512)), (NONE, NONE, None)]
+        {
+            let stat =
+                format!("rss 7\nhierarchical_memory_limit {inherited}\nhierarchical_memsw_limit 9");
+            let root =
+                mounted(&[("memory/memory.limit_in_bytes", own), ("memory/memory.stat", &stat)]);
+            assert_eq!(read_limits("4:memory:/pod/core\n", root.path()).memory_bytes, expected);
+        }
     }
 
     #[test]

@@ -106,8 +106,8 @@ impl Limits {
         let limit = limit >> 20;
         let needed = needed >> 20;
         let reason = format!(
-            "with this cache core may need {needed}MiB, and is killed beyond {limit}MiB (the limit of its \
-             cgroup)"
+            "with this cache core may need {needed}MiB, and is killed or throttled beyond \
+             {limit}MiB (the limit of its cgroup)"
         );
         let remedy = format!("set a smaller cache, or allow the container {needed}MiB or more");
         Some(settings.finding("METASTORE_BLOCK_CACHE_BYTES", reason, remedy))
@@ -207,7 +207,7 @@ mod tests {
             (
                 Limits { memory_bytes: Some(319 << 20), ..enough },
                 "METASTORE_BLOCK_CACHE_BYTES",
-                "may need 320MiB, and is killed beyond 319MiB",
+                "may need 320MiB, and is killed or throttled beyond 319MiB",
             ),
             (Limits { cpu_thousandths: Some(999), ..enough }, "cgroup CPU quota", "999m"),
         ] {

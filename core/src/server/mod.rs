@@ -22,7 +22,7 @@
 //! | `upkeep` | `maintenance/upkeep.rs` | each second: measures the disk, flushes the store, allows log truncation |
 //! | `reclaim` | `maintenance/reclaim.rs` | frees the disk space of compacted history |
 //! | `warm` | `maintenance/warm.rs` | reads the store's files into the page cache after a start, and then ends |
-//! | `trim` | `freed_memory.rs` | only with a memory limit: returns freed memory to the system while core is near that limit |
+//! | `trim` | `freed_memory.rs` | returns freed memory to the system |
 //! | `usage` | `maintenance/usage.rs` | scans the store for the key prefixes that use the most space |
 //! | `standby` | `standby/thread.rs` | only in a standby, which is a live copy of another cluster (its source): measures the lag, and on the leader copies the source and takes over |
 //! | `traces` | `maintenance/traces.rs` | sends traces to a collector |

@@ -156,13 +156,11 @@ async fn start_and_serve(
     Ok(end)
 }
 
-/// Starts the thread `trim` if memory is limited. The caller fills the returned cell with the
-/// clients' memory budget once the member is running.
+/// Starts the thread `trim`. The caller fills the returned cell with the clients' memory budget
+/// once the member is running.
 fn start_trimming(limit_bytes: Option<u64>) -> Result<Arc<OnceLock<Arc<Budget>>>, Fault> {
     let memory_budget = Arc::new(OnceLock::new());
-    if let Some(limit_bytes) = limit_bytes {
-        super::freed_memory::start(limit_bytes, Arc::clone(&memory_budget))?;
-    }
+    super::freed_memory::start(limit_bytes, Arc::clone(&memory_budget))?;
     Ok(memory_budget)
 }
 

@@ -86,7 +86,7 @@ fn low_memory(memory: Option<Memory>) -> Option<Finding> {
     let memory = memory
         .filter(|it| it.limit_bytes > 0 && is_near_limit(it.resident_bytes, it.limit_bytes))?;
     let evidence = format!(
-        "core uses {} of {} of memory, and is killed at its limit",
+        "core uses {} of {} of memory, and is killed or throttled at its limit",
         bytes(memory.resident_bytes),
         bytes(memory.limit_bytes)
     );

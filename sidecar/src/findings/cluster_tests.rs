@@ -236,7 +236,9 @@ fn another_member_that_is_unready_or_short_of_memory_is_named() {
                 let memory = Memory { resident_bytes: 500 << 20, limit_bytes: 512 << 20 };
                 reported(&mut all[1]).memory = Some(memory);
             },
-            &["memory_low m1: core uses 500 MiB of 512 MiB of memory, and is killed at its limit"],
+            &[
+                "memory_low m1: core uses 500 MiB of 512 MiB of memory, and is killed or throttled at its limit",
+            ],
         ),
     ]);
 }

@@ -7,14 +7,24 @@
 //! ends.
 //!
 //! 100,000,000 keys make 780,000 chunks in 3,000 groups. A chunk takes 24 bytes plus its first key.
+//! A chunk with a long first key therefore contains more keys, and is merged before it is empty.
 
 use bytes::Bytes;
 use metastore_domain::KeyRange;
 
-/// A chunk with more keys than this is split.
-const CHUNK_KEYS_MAX: i64 = 256;
-/// When this many chunks are empty, they are merged into their predecessors.
-const EMPTY_CHUNKS_MAX: usize = 64;
+/// The number of keys in a new chunk, unless its first key is long.
+const CHUNK_KEYS: i64 = 128;
+const LONG_START_BYTES: usize = 2 << 10;
+/// A new chunk with a long first key gets one key for each such number of bytes.
+const START_BYTES_PER_KEY: usize = 16;
+/// It gets no more keys of that length than fit into this size, because a count reads the keys of
+/// two chunks.
+const LONG_CHUNK_BYTES: usize = 16 << 20;
+/// A chunk with a long first key is *sparse* below this fraction of its usual keys. Any other chunk
+/// is sparse if it is empty.
+const SPARSE_DIVISOR: i64 = 8;
+/// When this many chunks are sparse, they are merged into their predecessors.
+const SPARSE_CHUNKS_MAX: usize = 64;
 /// The number of chunks in a new group. A group with more than twice as many is divided.
 const GROUP_CHUNKS: usize = 256;
 
@@ -23,6 +33,43 @@ pub(super) struct Chunk {
     /// The key at which the chunk begins. The first chunk begins at the empty key.
     pub start: Box<[u8]>,
     pub keys: i64,
+}
+
+impl Chunk {
+    /// Whether a chunk that is being built has its usual number of keys.
+    pub(super) fn is_full(&self) -> bool {
+        self.keys >= self.usual_keys()
+    }
+
+    fn usual_keys(&self) -> i64 {
+        if !self.has_long_start() {
+            return CHUNK_KEYS;
+        }
+        let bytes = self.start.len();
+        let keys = (bytes / START_BYTES_PER_KEY).min(LONG_CHUNK_BYTES / bytes);
+        CHUNK_KEYS.max(keys as i64)
+    }
+
+    fn has_long_start(&self) -> bool {
+        self.start.len() > LONG_START_BYTES
+    }
+
+    /// Whether the chunk must be split.
+    fn is_large(&self) -> bool {
+        self.keys > 2 * self.usual_keys()
+    }
+
+    fn is_sparse(&self) -> bool {
+        self.keys == 0 || (self.has_long_start() && self.keys < self.usual_keys() / SPARSE_DIVISOR)
+    }
+}
+
+/// What a merge has done to a chunk.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Merged<'c> {
+    Removed(&'c Chunk),
+    /// The chunk has taken over the keys of a removed chunk.
+    Grown(&'c Chunk),
 }
 
 /// The indexes of a chunk. They are valid until the next split or merge.
@@ -36,10 +83,10 @@ pub(super) struct Place {
 pub(super) struct Chunks {
     /// Each group contains at least one chunk.
     groups: Vec<Group>,
-    /// Whether a chunk may have more than [`CHUNK_KEYS_MAX`] keys.
+    /// Whether a chunk may have to be split.
     may_have_large: bool,
-    /// The approximate number of chunks without keys.
-    empty_chunks: usize,
+    /// The approximate number of sparse chunks.
+    sparse_chunks: usize,
 }
 
 #[derive(Debug)]
@@ -47,13 +94,33 @@ struct Group {
     chunks: Vec<Chunk>,
     keys: i64,
     may_have_large: bool,
-    may_have_empty: bool,
+    may_have_sparse: bool,
 }
 
 impl Group {
     fn new(chunks: Vec<Chunk>) -> Self {
         let keys = chunks.iter().map(|it| it.keys).sum();
-        Self { chunks, keys, may_have_large: true, may_have_empty: true }
+        Self { chunks, keys, may_have_large: true, may_have_sparse: true }
+    }
+
+    /// Merges the sparse chunks. The group's first chunk stays if it contains keys, because they
+    /// would move to another group. The chunk that begins at the empty key always stays.
+    fn merge_sparse(&mut self, on_change: &mut impl FnMut(Merged<'_>)) {
+        self.may_have_sparse = false;
+        for empty in self.chunks.extract_if(.., |it| it.keys == 0 && !it.start.is_empty()) {
+            on_change(Merged::Removed(&empty));
+        }
+        // `dedup_by` removes `next` if the closure returns `true`.
+        self.chunks.dedup_by(|next, chunk| {
+            let is_merged = next.is_sparse();
+            if is_merged {
+                chunk.keys += next.keys;
+                self.may_have_large |= chunk.is_large();
+                on_change(Merged::Removed(next));
+                on_change(Merged::Grown(chunk));
+            }
+            is_merged
+        });
     }
 
     /// Puts ascending chunks into new groups.
@@ -67,7 +134,7 @@ impl Group {
 impl Chunks {
     /// `chunks` must be in ascending order, and the first chunk must begin at the empty key.
     pub(super) fn new(chunks: Vec<Chunk>) -> Self {
-        Self { groups: Group::divide(chunks).collect(), may_have_large: true, empty_chunks: 0 }
+        Self { groups: Group::divide(chunks).collect(), may_have_large: true, sparse_chunks: 0 }
     }
 
     /// The chunk that `key` belongs to.
@@ -120,13 +187,14 @@ impl Chunks {
     pub(super) fn add(&mut self, place: Place, change: i64) {
         let Some(group) = self.groups.get_mut(place.group) else { return };
         let Some(chunk) = group.chunks.get_mut(place.chunk) else { return };
+        let was_sparse = chunk.is_sparse();
         chunk.keys += change;
         group.keys += change;
-        group.may_have_large |= chunk.keys > CHUNK_KEYS_MAX;
-        group.may_have_empty |= chunk.keys == 0;
-        self.may_have_large |= chunk.keys > CHUNK_KEYS_MAX;
-        if chunk.keys == 0 {
-            self.empty_chunks += 1;
+        group.may_have_large |= chunk.is_large();
+        group.may_have_sparse |= chunk.is_sparse();
+        self.may_have_large |= chunk.is_large();
+        if chunk.keys == 0 || (chunk.is_sparse() && !was_sparse) {
+            self.sparse_chunks += 1;
         }
     }
 
@@ -140,7 +208,7 @@ impl Chunks {
             if !group.may_have_large {
                 continue;
             }
-            if let Some(chunk) = group.chunks.iter().position(|it| it.keys > CHUNK_KEYS_MAX) {
+            if let Some(chunk) = group.chunks.iter().position(Chunk::is_large) {
                 let place = Place { group: index, chunk };
                 let range = KeyRange::between(self.start(place)?, self.start(self.next(place)));
                 return Some((place, range));
@@ -163,20 +231,16 @@ impl Chunks {
         }
     }
 
-    /// Merges each empty chunk into its predecessor, if at least [`EMPTY_CHUNKS_MAX`] chunks are
-    /// empty. The first chunk always stays. Calls `on_removed` with the first key of each removed
-    /// chunk.
-    pub(super) fn merge_empty(&mut self, mut on_removed: impl FnMut(&[u8])) {
-        if self.empty_chunks < EMPTY_CHUNKS_MAX {
+    /// Merges each sparse chunk into its predecessor, if at least [`SPARSE_CHUNKS_MAX`] chunks are
+    /// sparse. Calls `on_change` for each change, in order.
+    pub(super) fn merge_sparse(&mut self, mut on_change: impl FnMut(Merged<'_>)) {
+        if self.sparse_chunks < SPARSE_CHUNKS_MAX {
             return;
         }
-        self.empty_chunks = 0;
-        for group in self.groups.iter_mut().filter(|it| it.may_have_empty) {
-            group.may_have_empty = false;
-            let empty = group.chunks.extract_if(.., |it| it.keys == 0 && !it.start.is_empty());
-            for chunk in empty {
-                on_removed(&chunk.start);
-            }
+        self.sparse_chunks = 0;
+        for group in self.groups.iter_mut().filter(|it| it.may_have_sparse) {
+            group.merge_sparse(&mut on_change);
+            self.may_have_large |= group.may_have_large;
         }
         self.join_small_groups();
     }
@@ -230,6 +294,29 @@ mod tests {
         assert_eq!(chunks.keys_between(place(&chunks, 0), chunks.end()), 12_800_000 + 2000 * 129);
     }
 
+    #[test]
+    fn long_borders_do_not_stay_for_a_few_keys_each() {
+        let long = |number: u64| [&[7; 16 << 10][..], &number.to_be_bytes()].concat();
+        let others = (1..300).map(|it| Chunk { start: long(it).into(), keys: 1024 });
+        let all: Vec<_> = [chunk(0, 1)].into_iter().chain(others).collect();
+        let mut rows: BTreeMap<_, _> = all.iter().map(|it| (it.start.clone(), it.keys)).collect();
+        let mut chunks = Chunks::new(all);
+        assert!(chunks.find_large().is_none());
+        for number in 1..300 {
+            chunks.add(chunks.place_of(&long(number)), -1022);
+            rows.insert(long(number).into(), 2);
+        }
+        chunks.merge_sparse(|change| match change {
+            Merged::Removed(chunk) => assert_eq!(rows.remove(&chunk.start), Some(2)),
+            Merged::Grown(chunk) => *rows.get_mut(&chunk.start).unwrap() = chunk.keys,
+        });
+        let left = chunks.groups.iter().flat_map(|it| &it.chunks);
+        assert!(left.map(|it| (&it.start, &it.keys)).eq(&rows));
+        assert_eq!(rows.len(), 2, "one chunk of each group is left");
+        assert_eq!(chunks.keys_between(place(&chunks, 0), chunks.end()), 1 + 299 * 2);
+        assert!(chunks.find_large().is_some(), "the first chunk has 511 keys");
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
@@ -253,9 +340,12 @@ mod tests {
                         chunks.add(place(&chunks, *start), -std::mem::take(keys));
                     }
                     let number = |start: &[u8]| u64::from_be_bytes(start.try_into().unwrap());
-                    chunks.merge_empty(|start| assert_eq!(model.remove(&number(start)), Some(0)));
+                    chunks.merge_sparse(|change| {
+                        let Merged::Removed(chunk) = change else { panic!("{change:?}") };
+                        assert_eq!(model.remove(&number(&chunk.start)), Some(0));
+                    });
                     let empty = model.values().filter(|keys| **keys == 0).count();
-                    prop_assert!(empty <= EMPTY_CHUNKS_MAX);
+                    prop_assert!(empty <= SPARSE_CHUNKS_MAX);
                 }
                 let first = place(&chunks, 0);
                 let mut at = place(&chunks, 0);

@@ -20,7 +20,7 @@ use metastore_domain::{Fault, KeyRange, Mutation, Order};
 use parking_lot::RwLock;
 
 use super::births::net_created_between;
-use super::chunks::{Chunk, Chunks, Place};
+use super::chunks::{Chunk, Chunks, Merged, Place};
 use super::column_gaps::ColumnGaps;
 use super::deleted::gaps::Gaps;
 use super::deleted::live::CursorSource;
@@ -30,9 +30,6 @@ use crate::store::codec::{self, encode_number, row_of_latest};
 use crate::store::columns::Column;
 use crate::store::engine::{Engine, Reads};
 use crate::store::state::StateRow;
-
-/// The number of keys in the chunks that a split makes.
-const CHUNK_KEYS: i64 = 128;
 
 /// The key counts of all chunks. Only the writing thread updates them; all threads read them.
 #[derive(Debug, Default)]
@@ -130,7 +127,7 @@ impl Counts {
 
     /// Records in `changes` how a mutation changes the key counts, and updates the gaps. `reads`
     /// sees the rows written so far, and `batch` will hold the mutation. Before a batch first
-    /// creates or deletes a key, this also splits large chunks and merges empty chunks, and adds
+    /// creates or deletes a key, this also splits large chunks and merges sparse chunks, and adds
     /// their rows to `batch`.
     pub fn track(
         &self,
@@ -145,7 +142,7 @@ impl Counts {
         if changes.by_chunk.is_empty() {
             // Split and merge only while `changes` is empty: both shift the places of chunks.
             self.split_large(reads, batch)?;
-            self.merge_empty(batch);
+            self.merge_sparse(batch);
         }
         let difference = if *born { 1 } else { -1 };
         changes.add(&self.counted.read().chunks, key, difference);
@@ -203,10 +200,12 @@ impl Counts {
         Ok(count)
     }
 
-    /// Merges the chunks that contain no keys, and deletes their rows.
-    fn merge_empty(&self, batch: &mut Batch) {
-        let delete_row = |start: &[u8]| batch.delete(Column::Counts, &[start]);
-        self.counted.write().chunks.merge_empty(delete_row);
+    /// Merges the chunks that contain too few keys, and updates the rows.
+    fn merge_sparse(&self, batch: &mut Batch) {
+        self.counted.write().chunks.merge_sparse(|change| match change {
+            Merged::Removed(chunk) => batch.delete(Column::Counts, &[&chunk.start]),
+            Merged::Grown(chunk) => put_chunk(batch, chunk),
+        });
     }
 
     /// Splits the chunks that contain too many keys. It reads their keys to find the new borders.
@@ -216,11 +215,11 @@ impl Counts {
             let Some((place, range)) = large else { return Ok(()) };
             let mut parts = vec![Chunk { start: range.start().as_ref().into(), keys: 0 }];
             visit_live(self.latest_cursors(reads), &range, &mut |key| match parts.last_mut() {
-                Some(last) if last.keys < CHUNK_KEYS => last.keys += 1,
+                Some(last) if !last.is_full() => last.keys += 1,
                 _ => parts.push(Chunk { start: key.into(), keys: 1 }),
             })?;
-            for Chunk { start, keys } in &parts {
-                batch.put(Column::Counts, &[start], &[&encode_number(*keys)]);
+            for part in &parts {
+                put_chunk(batch, part);
             }
             self.counted.write().chunks.split(place, parts);
         }
@@ -231,26 +230,28 @@ impl Counts {
 pub(crate) fn write_chunks(engine: &dyn Engine) -> Result<i64, Fault> {
     const BATCH_BYTES: usize = 1 << 20;
     let mut batch = Batch::default();
-    let mut start = Vec::new();
-    let mut keys = 0;
+    let mut chunk = Chunk { start: [].into(), keys: 0 };
     let mut total = 0;
     let mut cursor = engine.newest().scan(Column::Latest, &[], None)?;
     while let Some((key, _row)) = cursor.row() {
-        if keys == CHUNK_KEYS {
-            batch.put(Column::Counts, &[&start], &[&encode_number(keys)]);
-            start = key.to_vec();
-            keys = 0;
+        if chunk.is_full() {
+            put_chunk(&mut batch, &chunk);
+            chunk = Chunk { start: key.into(), keys: 0 };
             if batch.encoded_bytes() > BATCH_BYTES {
                 engine.write(&std::mem::take(&mut batch))?;
             }
         }
-        keys += 1;
+        chunk.keys += 1;
         total += 1;
         cursor.advance()?;
     }
-    batch.put(Column::Counts, &[&start], &[&encode_number(keys)]);
+    put_chunk(&mut batch, &chunk);
     engine.write(&batch)?;
     Ok(total)
+}
+
+fn put_chunk(batch: &mut Batch, chunk: &Chunk) {
+    batch.put(Column::Counts, &[&chunk.start], &[&encode_number(chunk.keys)]);
 }
 
 fn count_live(cursors: CursorSource<'_>, range: &KeyRange) -> Result<i64, Fault> {
@@ -319,6 +320,7 @@ fn impossible_sum_fault() -> Fault {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use metastore_domain::{Revision, Version};
 
     use super::*;
@@ -347,7 +349,7 @@ mod tests {
         }
         batch.put(Column::Counts, &[b""], &[&encode_number(384)]);
         for start in 10..200 {
-            batch.put(Column::Counts, &[&[start]], &[&encode_number(CHUNK_KEYS)]);
+            batch.put(Column::Counts, &[&[start]], &[&encode_number(128)]);
         }
         engine.write(&batch).unwrap();
         let counts = Counts::default();
@@ -356,6 +358,34 @@ mod tests {
         let birth = Mutation::LogBirth { at, key: "a".into(), born: true };
         counts.track(&mut ChunkChanges::default(), &birth, engine.newest(), &mut batch).unwrap();
         assert_eq!(batch.iter().count(), 3);
+    }
+
+    #[test]
+    fn long_keys_get_fewer_chunks_and_are_counted_exactly() {
+        const KEYS: u16 = 3000;
+        let key =
+            |number: u16| Bytes::from([&[7; (16 << 10) - 2][..], &number.to_be_bytes()].concat());
+        let engine = MemoryEngine::default();
+        let mut batch = Batch::default();
+        let version = Version::encode(2, Revision::start_of(2), 1, b"", 0);
+        for number in 0..KEYS {
+            batch.add(&Mutation::SetLive { key: key(number), version: version.clone() });
+        }
+        engine.write(&batch).unwrap();
+        write_chunks(&engine).unwrap();
+        let counts = Counts::default();
+        let reads = engine.newest();
+        counts.load(reads).unwrap();
+        let chunks_from_second = {
+            let chunks = &counts.counted.read().chunks;
+            let places =
+                std::iter::successors(Some(chunks.place_of(&[])), |it| Some(chunks.next(*it)));
+            places.map_while(|it| Some(chunks.get(it)?.keys)).skip(1).collect::<Vec<_>>()
+        };
+        assert_eq!(chunks_from_second, [1024, 1024, 824]);
+        let range = KeyRange::between(key(100), Some(key(2900)));
+        let revision = StateRow::read(reads).unwrap().revision;
+        assert_eq!(counts.count(&range, reads, revision, reads).unwrap(), 2800);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 # `build_tests`, `build_all` and `build_suite` name the programs in METASTORE_CORE_BIN and METASTORE_SIDECAR_BIN.
 
 # These suites keep core busy for minutes, so they get an optimised one.
-need_speed=(abuse ageing cluster deletes simulation)
+need_speed=(abuse ageing cluster deletes memory simulation)
 # These suites, and all unit tests, start neither core nor the sidecar.
 in_process=(backup_simulation simulation tidy workspace)
 # Cargo's options for the suites without a real clock.

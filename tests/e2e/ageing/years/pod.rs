@@ -1,14 +1,12 @@
 //! The observed member and its sidecar, with two more members and an object store.
 
-use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use metastore_tests::backups::commands::{run, temporary, text};
 use metastore_tests::backups::mock::Mock;
 use metastore_tests::backups::remote::Remote;
 use metastore_tests::cluster::{Members, launch_by, list};
-use metastore_tests::member::{Core, Process, ShiftedClock, Sidecar, core_binary};
+use metastore_tests::member::{Cgroup, Core, ShiftedClock, Sidecar, core_binary};
 
 use crate::{CORE_MIB, SIDECAR_MIB};
 
@@ -88,29 +86,5 @@ impl Pod {
         run(&core_binary(), &arguments, &self.remote.variables(&self.clock.with(&[])))
             .await
             .succeeded();
-    }
-}
-
-/// A cgroup below that of the test.
-struct Cgroup(PathBuf);
-
-impl Cgroup {
-    /// `None` without root or cgroup v1. The test checks the peak of memory in any case.
-    fn limit(process: &Process, mib: u64) -> Option<Self> {
-        let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-        let (_, own) = groups.lines().find_map(|line| line.split_once(":memory:"))?;
-        let pid = process.pid().to_string();
-        let group = Self(format!("/sys/fs/cgroup/memory{own}/metastore-ageing-{pid}").into());
-        fs::create_dir(&group.0).ok()?;
-        fs::write(group.0.join("memory.limit_in_bytes"), (mib << 20).to_string()).unwrap();
-        fs::write(group.0.join("cgroup.procs"), &pid).unwrap();
-        eprintln!("the kernel limits process {pid} to {mib} MiB");
-        Some(group)
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        fs::remove_dir(&self.0).ok();
     }
 }

@@ -5,6 +5,7 @@
 
 mod admin;
 mod binaries;
+mod cgroup;
 mod ports;
 mod process;
 mod programs;
@@ -14,6 +15,7 @@ mod unread_log;
 
 pub use admin::{admin, admin_channel};
 pub use binaries::{core_binary, released_binary, shared_library, sidecar_binary};
+pub use cgroup::Cgroup;
 pub use ports::free_port;
 pub use process::{Process, START_LIMIT, raise_file_limit};
 pub use programs::{ANY_DISK, Core, Sidecar, copy_directory};

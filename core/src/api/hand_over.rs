@@ -64,9 +64,7 @@ pub(super) async fn hand_over(
         confirm_renewals_ended(worker).await?;
         response.revision = replica.status.visible_revision();
         response.compacted = replica.status.compacted();
-        let (ids, ttls) = replica.leases.granted_ttls().into_iter().unzip();
-        response.lease_ids = ids;
-        response.lease_ttls = ttls;
+        (response.lease_ids, response.lease_ttls) = replica.leases.granted_ttls();
     }
     Ok(EncodedResponse::of(&response))
 }

@@ -197,6 +197,14 @@ impl Driver {
         self.node.read_index(context.to_be_bytes().to_vec());
     }
 
+    /// Makes a ReadIndex request that needs no further messages after a tick, because its
+    /// heartbeats replace those that are not sent yet. A response to it also counts for all earlier
+    /// requests. This member must not be the sole voter, whose requests cause no heartbeats.
+    pub fn read_index_with_heartbeat(&mut self, context: u64) {
+        self.node.raft.msgs.retain(|it| it.get_msg_type() != MessageType::MsgHeartbeat);
+        self.read_index(context);
+    }
+
     /// Builds an unsolicited append response that names the newest entry that is committed and
     /// durable here. The leader needs it if it has truncated its log so far that it cannot find
     /// this member's position by sending appends.

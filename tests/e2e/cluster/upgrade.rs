@@ -21,6 +21,7 @@ use tonic::{Code, Request};
 
 use metastore_tests::load::{Load, Totals};
 
+use crate::renewals::outlives;
 use crate::stalled_disks::start_on;
 
 /// Acknowledged writes after each step, before the next one begins.
@@ -325,6 +326,25 @@ async fn stop_without_errors(members: &mut Members) {
         let errors: Vec<_> = output.lines().filter(|line| line.contains(" ERROR ")).collect();
         assert!(errors.is_empty(), "{errors:#?}");
     }
+}
+
+/// A lease expires only while the followers confirm the leader's heartbeats.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of a release: make test-upgrade"]
+async fn a_leader_renews_and_expires_leases_with_followers_of_the_release() {
+    let list = list(3);
+    let data = tempfile::Builder::new().prefix("ms-").tempdir().unwrap();
+    let launch = |(index, version): (usize, Version)| {
+        let data = data.path().join(index.to_string());
+        launch_by(|given| Core::launch_program(&version.program(), &data, given), &list, index, &[])
+    };
+    let versions = [Version::New, Version::Released, Version::Released];
+    let mut members =
+        Members { cores: versions.into_iter().enumerate().map(launch).collect(), list };
+    members.ready().await;
+    make_leader(&members, 0).await;
+    outlives(&members.client(1), sleep(Duration::from_secs(4))).await;
+    assert_eq!(members.leader().await, 0);
 }
 
 /// A standby expects the responses of its source in the order of the requests.

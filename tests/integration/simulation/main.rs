@@ -77,8 +77,8 @@ fn the_first_seeds_of_one_member_pass() {
 
 #[test]
 fn the_first_seeds_of_a_cluster_pass() {
-    use Plan::{Grow, Honest, Load, Operate, RestoreCopies, SlowDisks};
-    for plan in [Honest, Grow, Operate, RestoreCopies, Load, SlowDisks] {
+    use Plan::{Grow, Honest, Load, Operate, Renewals, RestoreCopies, SlowDisks};
+    for plan in [Honest, Grow, Operate, RestoreCopies, Load, SlowDisks, Renewals] {
         passing(FIRST_SEEDS, plan, run_cluster);
     }
 }
@@ -187,6 +187,11 @@ fn a_cluster_keeps_its_leader_and_its_leases_under_load() {
 }
 
 #[test]
+fn a_cluster_keeps_a_lease_for_its_ttl_after_each_acknowledged_renewal() {
+    clusters(Plan::Renewals, 4);
+}
+
+#[test]
 fn a_cluster_has_a_leader_while_its_disks_are_slow() {
     clusters(Plan::SlowDisks, 1);
 }
@@ -260,6 +265,7 @@ fn bugs_of_several_members_are_found() {
         (Plan::RepeatReadIndex, "a stale read"),
         (Plan::RepeatProposals, "is in the log twice"),
         (Plan::KeepDeadlines, "and had time until"),
+        (Plan::RenewWhileLeading, "and had time until"),
         (Plan::LoseEvents, "events"),
         (Plan::LoseRows, "the revision of a member"),
         (Plan::TrustOldLists, "an entry that"),

@@ -95,6 +95,11 @@ pub(crate) enum Plan {
     BlockWhenFull,
     /// Nothing is wrong in a cluster whose syncs take up to 2 s.
     SlowDisks,
+    /// Nothing is wrong in a cluster whose leader renews a lease through pauses, cuts and aborted
+    /// transfers.
+    Renewals,
+    /// A planted bug of such a cluster: a member renews leases for as long as it thinks it leads.
+    RenewWhileLeading,
     /// A planted bug: a flush leaves out the newest rows of one column.
     TearFlushes,
     /// A planted bug: other values are deleted with those of compacted versions.
@@ -119,6 +124,10 @@ impl Plan {
 
     pub(crate) fn is_loaded(self) -> bool {
         matches!(self, Self::Load | Self::CountEntries | Self::BlockWhenFull)
+    }
+
+    pub(crate) fn renews(self) -> bool {
+        matches!(self, Self::Renewals | Self::RenewWhileLeading)
     }
 
     pub(crate) fn restores_copies(self) -> bool {
@@ -195,6 +204,9 @@ pub(crate) fn run_cluster(seed: u64, plan: Plan) -> Result<Report, Failure> {
         }
         if plan == Plan::SlowDisks {
             return cluster.bear_slow_disks().and_then(|()| cluster.finish());
+        }
+        if plan.renews() {
+            return cluster.renew_through_faults().and_then(|()| cluster.finish());
         }
         for step in 0..STEPS_OF_CLUSTER {
             if plan.restores_copies() && step == STEPS_OF_CLUSTER / 2 {

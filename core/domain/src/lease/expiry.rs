@@ -4,12 +4,23 @@
 //! Renewals are not replicated, so a new leader restarts every countdown. To keep a long lease from
 //! being extended by each change of leader, the leader periodically writes its remaining time to
 //! the Raft log as a *checkpoint*.
+//!
+//! The consensus thread waits for these functions, so none of them visits every lease. The
+//! countdowns are kept in blocks (`id_table.rs`). A restart and the search for expired leases use
+//! the summary of each block, and the search for checkpoints proceeds in steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use super::Leases;
+use super::id_table::{Block, IdTable, Record};
 
-/// A lease with its deadline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// One search for checkpoints examines at most this many leases.
+const SEARCHED_MAX: usize = 100_000;
+
+/// A lease with its deadline. It is packed, because padding would add 7 bytes to every lease.
+#[derive(Debug, Clone, Copy)]
+#[repr(Rust, packed)]
 struct Countdown {
+    id: i64,
+    /// It is 0 if the lease is being revoked.
     ttl_ms: i64,
     deadline: i64,
     /// The remaining time at the newest applied checkpoint, or 0 if there is none.
@@ -20,6 +31,115 @@ struct Countdown {
     /// The time of the last grant, checkpoint or renewal request. The next checkpoint is due one
     /// interval later.
     checkpoint_interval_start: i64,
+}
+
+impl Countdown {
+    /// `ttl` is in seconds.
+    fn new(id: i64, ttl: i64, now: i64) -> Self {
+        let ttl_ms = ttl.saturating_mul(1000);
+        Self {
+            id,
+            ttl_ms,
+            deadline: now.saturating_add(ttl_ms),
+            checkpoint_left_ms: 0,
+            has_checkpoint: false,
+            checkpoint_interval_start: now,
+        }
+    }
+
+    /// `left` is in seconds, and 0 removes the checkpoint.
+    fn with_checkpoint(self, left: i64, now: i64) -> Self {
+        Self {
+            checkpoint_left_ms: left.saturating_mul(1000),
+            has_checkpoint: left > 0,
+            checkpoint_interval_start: now,
+            ..self
+        }
+    }
+
+    fn is_being_revoked(self) -> bool {
+        self.ttl_ms == 0
+    }
+
+    /// The time that a restart gives to this lease.
+    fn restart_span_ms(self) -> i64 {
+        if self.checkpoint_left_ms > 0 { self.checkpoint_left_ms } else { self.ttl_ms }
+    }
+
+    /// This countdown after the pending restart of its block, if there is one.
+    fn current(self, summary: &Summary) -> Self {
+        match summary.pending_restart {
+            Some(at) if !self.is_being_revoked() => Self {
+                deadline: at.saturating_add(self.restart_span_ms()),
+                has_checkpoint: self.checkpoint_left_ms > 0,
+                checkpoint_interval_start: at,
+                ..self
+            },
+            Some(_) | None => self,
+        }
+    }
+}
+
+/// The summary of a block of countdowns. A minimum of no countdowns is `i64::MAX`.
+#[derive(Debug, Clone, Copy)]
+struct Summary {
+    /// The earliest deadline of a lease that is being revoked. A restart does not move it.
+    revoked_deadline: i64,
+    /// The earliest deadline of the other leases.
+    live_deadline: i64,
+    /// The shortest time that a restart gives to one of those leases.
+    restart_span_ms: i64,
+    /// The time of a restart that is not applied to the countdowns yet.
+    pending_restart: Option<i64>,
+}
+
+impl Summary {
+    fn earliest_deadline(&self) -> i64 {
+        self.revoked_deadline.min(self.live_deadline)
+    }
+}
+
+impl Record for Countdown {
+    type Summary = Summary;
+
+    fn id(&self) -> i64 {
+        self.id
+    }
+
+    fn summarize(records: &[Self]) -> Summary {
+        let mut summary = Summary {
+            revoked_deadline: i64::MAX,
+            live_deadline: i64::MAX,
+            restart_span_ms: i64::MAX,
+            pending_restart: None,
+        };
+        for countdown in records {
+            if countdown.is_being_revoked() {
+                summary.revoked_deadline = summary.revoked_deadline.min(countdown.deadline);
+            } else {
+                summary.live_deadline = summary.live_deadline.min(countdown.deadline);
+                summary.restart_span_ms = summary.restart_span_ms.min(countdown.restart_span_ms());
+            }
+        }
+        summary
+    }
+
+    fn catch_up(records: &mut [Self], summary: &Summary) {
+        if summary.pending_restart.is_some() {
+            for countdown in records {
+                *countdown = countdown.current(summary);
+            }
+        }
+    }
+}
+
+/// A lease in a listing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Listed {
+    pub id: i64,
+    /// The granted time in seconds.
+    pub ttl: i64,
+    pub deadline: i64,
 }
 
 /// The error for a renewal of a lease that has a checkpoint in the log. Another entry must first
@@ -41,46 +161,39 @@ impl TimeToLive {
     }
 }
 
-/// Deadlines of all leases, the earliest first.
+/// Deadlines of all leases.
 #[derive(Debug, Default)]
 pub struct Deadlines {
-    /// The countdown of each lease, by id.
-    countdowns: BTreeMap<i64, Countdown>,
-    /// The deadline and the id of each lease.
-    order: BTreeSet<(i64, i64)>,
+    countdowns: IdTable<Countdown>,
     /// The lease at which the next search for checkpoints begins.
     search_from: i64,
 }
 
 impl Deadlines {
+    /// Starts the countdown of each of the `leases` with its full TTL, and records its checkpoint.
+    pub fn of(leases: &Leases, now: i64) -> Self {
+        let countdown =
+            |(id, ttl)| Countdown::new(id, ttl, now).with_checkpoint(leases.left(id), now);
+        Self { countdowns: IdTable::from_sorted(leases.iter().map(countdown)), search_from: 0 }
+    }
+
     /// Starts or restarts the countdown of a lease. `ttl` is in seconds. It is 0 for a lease whose
     /// keys are being deleted in several steps: a deadline that has passed is then kept, so that
     /// the lease keeps its position in the order of expiry.
     pub fn start(&mut self, id: i64, ttl: i64, now: i64) {
-        let ttl_ms = ttl.saturating_mul(1000);
-        let after_ttl = now.saturating_add(ttl_ms);
-        let deadline = match self.countdowns.get(&id) {
-            Some(countdown) if ttl == 0 => countdown.deadline.min(after_ttl),
-            Some(_) | None => after_ttl,
-        };
-        self.stop(id);
-        let countdown = Countdown {
-            ttl_ms,
-            deadline,
-            checkpoint_left_ms: 0,
-            has_checkpoint: false,
-            checkpoint_interval_start: now,
-        };
-        self.countdowns.insert(id, countdown);
-        self.order.insert((deadline, id));
+        let mut countdown = Countdown::new(id, ttl, now);
+        if countdown.is_being_revoked()
+            && let Some(before) = self.get(id)
+        {
+            countdown.deadline = now.min(before.deadline);
+        }
+        self.countdowns.set(countdown);
     }
 
     /// Records that a checkpoint was applied. `left` is in seconds, and 0 removes the checkpoint.
     pub fn checkpoint(&mut self, id: i64, left: i64, now: i64) {
-        if let Some(countdown) = self.countdowns.get_mut(&id) {
-            countdown.checkpoint_left_ms = left.saturating_mul(1000);
-            countdown.has_checkpoint = left > 0;
-            countdown.checkpoint_interval_start = now;
+        if let Some(countdown) = self.get(id) {
+            self.countdowns.set(countdown.with_checkpoint(left, now));
         }
     }
 
@@ -89,7 +202,7 @@ impl Deadlines {
     ///
     /// A lease needs a checkpoint if its TTL exceeds `interval_ms` and its last grant, renewal or
     /// checkpoint is at least `interval_ms` old. Each search continues where the last one ended, so
-    /// every lease gets its turn however many are due.
+    /// every lease gets its turn however many exist or are due.
     pub fn due_for_checkpoint(
         &mut self,
         now: i64,
@@ -101,43 +214,43 @@ impl Deadlines {
                 && countdown.deadline > now
                 && now.saturating_sub(countdown.checkpoint_interval_start) >= interval_ms
         };
-        let from_cursor = self.countdowns.range(self.search_from..);
-        let before_cursor = self.countdowns.range(..self.search_from);
-        let due: Vec<_> = from_cursor
-            .chain(before_cursor)
-            .filter(|(_, countdown)| is_due(countdown))
-            .take(limit)
-            .map(|(id, countdown)| (*id, seconds_rounded_up(countdown.deadline - now)))
-            .collect();
-        for (id, _) in &due {
-            if let Some(countdown) = self.countdowns.get_mut(id) {
-                countdown.has_checkpoint = true;
-                countdown.checkpoint_interval_start = now;
+        let round = self.iter_from(self.search_from).chain(self.iter_from(i64::MIN));
+        let mut search_from = self.search_from;
+        let mut due = Vec::new();
+        for countdown in round.take(self.count().min(SEARCHED_MAX)) {
+            if due.len() == limit {
+                break;
             }
-            self.search_from = id.wrapping_add(1);
+            if is_due(&countdown) {
+                due.push(countdown);
+            }
+            search_from = countdown.id.wrapping_add(1);
         }
-        due
+        self.search_from = search_from;
+        for countdown in &due {
+            let marked =
+                Countdown { has_checkpoint: true, checkpoint_interval_start: now, ..*countdown };
+            self.countdowns.set(marked);
+        }
+        due.iter().map(|it| (it.id, seconds_rounded_up(it.deadline - now))).collect()
     }
 
     pub fn stop(&mut self, id: i64) {
-        if let Some(countdown) = self.countdowns.remove(&id) {
-            self.order.remove(&(countdown.deadline, id));
-        }
+        self.countdowns.remove(id);
     }
 
     /// Gives the lease its full time again and returns that time in seconds; `None` if the lease
     /// does not exist or has run out.
     pub fn renew(&mut self, id: i64, now: i64) -> Result<Option<i64>, Checkpointed> {
-        let Some(countdown) = self.countdowns.get_mut(&id) else { return Ok(None) };
-        let is_being_revoked = countdown.ttl_ms == 0;
-        if countdown.deadline <= now || is_being_revoked {
+        let Some(countdown) = self.get(id) else { return Ok(None) };
+        if countdown.deadline <= now || countdown.is_being_revoked() {
             return Ok(None);
         }
         if countdown.has_checkpoint {
             // Postpone the next checkpoint. If one were proposed right after the entry that removes
             // this one, the lease would be renewed between the two entries, and the log would keep
             // the remaining time from before the renewal.
-            countdown.checkpoint_interval_start = now;
+            self.countdowns.set(Countdown { checkpoint_interval_start: now, ..countdown });
             return Err(Checkpointed);
         }
         let ttl = countdown.ttl_ms / 1000;
@@ -147,7 +260,7 @@ impl Deadlines {
 
     /// As in etcd, the remaining time is rounded down: a new lease of 10 s reports 9.
     pub fn time_to_live(&self, id: i64, now: i64) -> Option<TimeToLive> {
-        let countdown = self.countdowns.get(&id)?;
+        let countdown = self.get(id)?;
         // Subtracting a millisecond makes a whole number of seconds round down too.
         Some(TimeToLive {
             granted: countdown.ttl_ms / 1000,
@@ -155,50 +268,63 @@ impl Deadlines {
         })
     }
 
-    /// Each lease with its granted time in seconds.
-    pub fn ttls(&self) -> impl Iterator<Item = (i64, i64)> {
-        self.countdowns.iter().map(|(id, countdown)| (*id, countdown.ttl_ms / 1000))
-    }
-
-    /// All leases, in the order in which they end.
-    pub fn by_deadline(&self) -> Vec<i64> {
-        self.order.iter().map(|(_, id)| *id).collect()
+    /// The leases whose id is at least `first`, in the order of their ids.
+    pub fn list_from(&self, first: i64) -> impl Iterator<Item = Listed> {
+        let listed = |countdown: Countdown| Listed {
+            id: countdown.id,
+            ttl: countdown.ttl_ms / 1000,
+            deadline: countdown.deadline,
+        };
+        self.iter_from(first).map(listed)
     }
 
     pub fn count(&self) -> usize {
-        self.countdowns.len()
+        self.countdowns.count()
     }
 
-    /// Leases that have run out, at most `limit` of them.
+    /// Leases that have run out, at most `limit` of them, in the order in which they ended.
     pub fn expired(&self, now: i64, limit: usize) -> Vec<i64> {
-        self.order
-            .iter()
-            .take_while(|(deadline, _)| *deadline <= now)
-            .take(limit)
-            .map(|(_, id)| *id)
-            .collect()
+        let blocks = self.countdowns.blocks().filter(|it| it.summary.earliest_deadline() <= now);
+        // The earliest `limit` leases are in the `limit` blocks that begin to expire first.
+        let earliest = |block: &&Block<Countdown>| {
+            (block.summary.earliest_deadline(), block.records.first().map(Record::id))
+        };
+        let mut expired = Vec::new();
+        for Block { records, summary } in lowest(blocks.collect(), limit, earliest) {
+            let countdowns = records.iter().map(|it| it.current(summary));
+            expired.extend(countdowns.filter(|it| it.deadline <= now));
+        }
+        lowest(expired, limit, |it| (it.deadline, it.id)).iter().map(Record::id).collect()
     }
 
     /// Restarts every countdown on a new leader. Each lease gets the time of its last checkpoint,
-    /// or else its full TTL, plus `grace_ms`.
+    /// or else its full TTL, plus `grace_ms`. This changes only the summaries: the countdowns of a
+    /// block follow when one of them changes.
     pub fn restart_all(&mut self, now: i64, grace_ms: i64) {
-        let all: Vec<_> = self.countdowns.iter().map(|(id, countdown)| (*id, *countdown)).collect();
         let after_grace = now.saturating_add(grace_ms);
-        for (id, before) in all {
-            self.start(id, before.ttl_ms / 1000, after_grace);
-            // `start` has given the lease its full TTL, and has cleared its checkpoint. If there
-            // was a checkpoint, restore it, and move the deadline accordingly.
-            if before.checkpoint_left_ms > 0
-                && let Some(countdown) = self.countdowns.get_mut(&id)
-            {
-                self.order.remove(&(countdown.deadline, id));
-                countdown.deadline = after_grace.saturating_add(before.checkpoint_left_ms);
-                countdown.checkpoint_left_ms = before.checkpoint_left_ms;
-                countdown.has_checkpoint = true;
-                self.order.insert((countdown.deadline, id));
-            }
+        for summary in self.countdowns.summaries_mut() {
+            summary.pending_restart = Some(after_grace);
+            summary.live_deadline = after_grace.saturating_add(summary.restart_span_ms);
         }
     }
+
+    fn get(&self, id: i64) -> Option<Countdown> {
+        self.countdowns.get(id).map(|(countdown, summary)| countdown.current(summary))
+    }
+
+    fn iter_from(&self, first: i64) -> impl Iterator<Item = Countdown> {
+        self.countdowns.iter_from(first).map(|(countdown, summary)| countdown.current(summary))
+    }
+}
+
+/// Returns the `limit` items with the lowest keys, in ascending order.
+fn lowest<T, K: Ord>(mut items: Vec<T>, limit: usize, key: impl Fn(&T) -> K) -> Vec<T> {
+    if items.len() > limit {
+        items.select_nth_unstable_by_key(limit, &key);
+        items.truncate(limit);
+    }
+    items.sort_unstable_by_key(key);
+    items
 }
 
 /// A checkpoint rounds the remaining time up, so that no lease ends early.
@@ -208,6 +334,8 @@ fn seconds_rounded_up(ms: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
@@ -290,8 +418,46 @@ mod tests {
         let mut deadlines = Deadlines::default();
         deadlines.start(1, 30, 0);
         deadlines.start(2, 10, 0);
-        assert_eq!(deadlines.by_deadline(), vec![2, 1]);
+        assert_eq!(deadlines.expired(30_000, 10), vec![2, 1]);
         deadlines.stop(2);
-        assert_eq!(deadlines.by_deadline(), vec![1]);
+        assert_eq!(deadlines.expired(30_000, 10), vec![1]);
+    }
+
+    #[test]
+    fn a_restart_reaches_every_lease_whether_or_not_its_block_changes() {
+        let ttl = |id: i64| 100 + id * 7919 % 1000;
+        let left = |id: i64| if id % 3 == 0 { ttl(id) / 2 } else { 0 };
+        let leases = Leases::restore((0..2000).map(|id| (id, ttl(id), left(id))));
+        let mut deadlines = Deadlines::of(&leases, 0);
+        deadlines.restart_all(1_000_000, 1000);
+        deadlines.restart_all(5_000_000, 1000);
+        assert_eq!(deadlines.renew(1, 5_010_000), Ok(Some(ttl(1))));
+        assert_eq!(deadlines.renew(1998, 5_010_000), Err(Checkpointed));
+        (500..900).for_each(|id| deadlines.stop(id));
+
+        let deadline = |id| match (id, left(id)) {
+            (1, _) => 5_010_000 + 1000 * ttl(id),
+            (_, 0) => 5_001_000 + 1000 * ttl(id),
+            (_, left) => 5_001_000 + 1000 * left,
+        };
+        let mut ids: Vec<_> = (0..500).chain(900..2000).collect();
+        let listed = ids.iter().map(|&id| Listed { id, ttl: ttl(id), deadline: deadline(id) });
+        assert!(deadlines.list_from(i64::MIN).eq(listed));
+        ids.sort_by_key(|id| deadline(*id));
+        for now in [5_050_999, 5_051_000, 5_200_000, 7_000_000] {
+            for limit in [1, 5, 2000] {
+                let expired = ids.iter().copied().filter(|id| deadline(*id) <= now).take(limit);
+                assert_eq!(deadlines.expired(now, limit), Vec::from_iter(expired), "{now}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_search_for_checkpoints_is_bounded_and_the_next_one_continues_it() {
+        let last = i64::try_from(SEARCHED_MAX).unwrap();
+        let short = (0..last).map(|id| (id, 1, 0));
+        let mut deadlines = Deadlines::of(&Leases::restore(short.chain([(last, 60, 0)])), 0);
+        assert_eq!(deadlines.due_for_checkpoint(10_000, 10_000, 10), []);
+        assert_eq!(deadlines.due_for_checkpoint(10_000, 10_000, 10), [(last, 50)]);
     }
 }

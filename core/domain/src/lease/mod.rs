@@ -3,6 +3,7 @@
 
 pub mod clock;
 pub mod expiry;
+mod id_table;
 pub mod locks;
 mod table;
 

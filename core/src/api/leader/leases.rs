@@ -6,8 +6,9 @@
 //!
 //! Two different tests decide whether this member may use its own lease deadlines:
 //!
-//! * `may_renew` means that it leads *now*. The consensus thread grants this right for a short time
-//!   and keeps extending it, so the right lapses while that thread waits for the disk.
+//! * `may_renew` means that a majority has recently confirmed its heartbeats, so that any successor
+//!   will honour the renewal (`replica/lease/right.rs`). This right lapses during a transfer, and
+//!   while the consensus thread waits for the disk.
 //! * [`may_answer`] is weaker. It also passes if a majority has confirmed that this member still
 //!   led at some moment *after the call arrived*. That suffices to renew a lease, because any later
 //!   leader restarts the lease's deadline after that moment.

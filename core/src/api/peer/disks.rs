@@ -97,8 +97,8 @@ fn note_lease_renewer(context: &Context) {
 /// a problem.
 fn has_sign_of_trouble(context: &Context, reports: &[Option<Report>]) -> bool {
     let leases = &context.replica.leases;
-    // The consensus thread allows renewals for a third of an election timeout at a time. A disk
-    // that has blocked for a fifth of that timeout is thus noticed before the permission ends.
+    // The right to renew lasts for most of an election timeout after a confirmed heartbeat. A disk
+    // that has blocked for a fifth of that timeout is thus noticed before the right ends.
     (leases.is_kept_here() && !leases.may_renew(clock::monotonic_ms()))
         || context.replica.status.has_waited_for_disk(election_timeout_ms(context) / 5)
         || reports.iter().flatten().any(|it| it.waits_for_disk || it.refuses_keep_alives)

@@ -17,8 +17,6 @@ pub(crate) enum Requester {
     Read(u64),
     /// The ReadIndex request of another member.
     Member { id: u64, request: u64 },
-    /// A check that this member is still the leader.
-    LeadershipCheck,
 }
 
 /// The request that awaits a response, with the term and the time at which it was sent.
@@ -55,8 +53,6 @@ pub(crate) struct ReadIndexQueue {
     number_base: u64,
     /// The number of the newest request.
     newest_number: u64,
-    /// How many leadership checks have no response yet.
-    leadership_checks: usize,
     /// After this time without a response, the request is sent again, under a new number: with the
     /// same number, the raft library would count late responses to the first request for the retry.
     timeout_ms: i64,
@@ -73,7 +69,6 @@ impl ReadIndexQueue {
             indexed: Vec::new(),
             number_base,
             newest_number: number_base,
-            leadership_checks: 0,
             timeout_ms,
         }
     }
@@ -85,17 +80,6 @@ impl ReadIndexQueue {
             self.waiting.retain(|it| !matches!(it, Requester::Member { id, .. } if *id == new));
         }
         self.waiting.push(requester);
-    }
-
-    /// Requests a confirmation of the leadership, because another member may lead by now. This
-    /// member renews no lease until a request that is sent after this call has been answered.
-    pub(crate) fn confirm_leadership(&mut self) {
-        self.leadership_checks += 1;
-        self.add(Requester::LeadershipCheck);
-    }
-
-    pub(crate) fn is_confirming(&self) -> bool {
-        self.leadership_checks > 0
     }
 
     /// Begins a request for all waiting requesters, and returns its number. The caller must send
@@ -130,7 +114,8 @@ impl ReadIndexQueue {
     /// counts too, because on a slow network every response may be late.
     pub(crate) fn complete(&mut self, number: u64, index: u64) -> Vec<(u64, ReadIndex)> {
         let mut responses = Vec::new();
-        // Ignores responses to requests from before a restart: their index may be too old.
+        // Ignores responses to requests from before a restart, because their index may be too old,
+        // and to the requests that only confirm the leadership (`replica/lease/right.rs`).
         let is_of_this_process = self.number_base < number && number <= self.newest_number;
         if !is_of_this_process {
             return responses;
@@ -148,7 +133,6 @@ impl ReadIndexQueue {
                     // The peer protocol calls the number of a request `question`.
                     responses.push((id, ReadIndex { question: request, index }));
                 }
-                Requester::LeadershipCheck => self.leadership_checks -= 1,
             }
         }
         responses
@@ -157,7 +141,6 @@ impl ReadIndexQueue {
     /// Drops all requesters except this member's own reads, because this member is not the leader.
     /// Other members will ask the new leader.
     pub(crate) fn retain_local_reads(&mut self) {
-        self.leadership_checks = 0;
         let is_local_read = |requester: &Requester| matches!(requester, Requester::Read(_));
         self.waiting.retain(is_local_read);
         if let Some(in_flight) = &mut self.in_flight {
@@ -231,18 +214,5 @@ mod tests {
         read_index.add(Requester::Read(3));
         read_index.complete(3, 8);
         assert!(ready(&mut read_index).is_empty(), "read 3 came after request 3");
-    }
-
-    #[test]
-    fn a_response_from_before_a_second_pause_does_not_confirm_the_leadership() {
-        let mut read_index = ReadIndexQueue::new(100, 50);
-        read_index.confirm_leadership();
-        assert_eq!(read_index.next(1, 0), Some(101));
-        read_index.confirm_leadership();
-        read_index.complete(101, 9);
-        assert!(read_index.is_confirming());
-        assert_eq!(read_index.next(1, 10), Some(102));
-        read_index.complete(102, 9);
-        assert!(!read_index.is_confirming());
     }
 }

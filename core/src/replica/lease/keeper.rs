@@ -8,12 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use metastore_domain::Mutation;
+use metastore_domain::lease::Leases;
 use metastore_domain::lease::clock::LeaseClock;
-use metastore_domain::lease::expiry::{Checkpointed, Deadlines, TimeToLive};
-use parking_lot::Mutex;
+use metastore_domain::lease::expiry::{Checkpointed, Deadlines, Listed, TimeToLive};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of leases in one checkpoint.
 const CHECKPOINTS_MAX: usize = 1000;
+/// A listing releases the lock after this many leases, because the consensus thread needs it.
+const LISTED_AT_ONCE: usize = 4096;
 /// This time is added to every lease when a standby takes over from its source cluster, because the
 /// source's response to a keep-alive may still be in transit.
 const TAKE_OVER_GRACE_MS: i64 = 1000;
@@ -95,8 +98,8 @@ impl LeaseKeeper {
         self.renewal.load() != Renewal::NotLeader
     }
 
-    /// Whether a lease may be renewed now. The right expires unless the consensus thread extends
-    /// it, because a leader that was paused does not know whether another member leads by now.
+    /// Whether a lease may be renewed now. The right ends by the clock (`right.rs`), because a
+    /// leader that is paused or cut off does not know whether another member leads by now.
     pub fn may_renew(&self, now_ms: i64) -> bool {
         match self.renewal.load() {
             Renewal::NotLeader | Renewal::Suspended => false,
@@ -165,18 +168,35 @@ impl LeaseKeeper {
         self.deadlines.lock().time_to_live(id, 0).map(|time| time.granted)
     }
 
-    /// Each lease with its [`Self::granted_ttl`].
-    pub fn granted_ttls(&self) -> Vec<(i64, i64)> {
-        self.deadlines.lock().ttls().collect()
+    /// The ids of all leases, and the [`Self::granted_ttl`] of each.
+    pub fn granted_ttls(&self) -> (Vec<i64>, Vec<i64>) {
+        let capacity = self.count() + LISTED_AT_ONCE;
+        let mut all = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
+        self.list_into(&mut all, |lease| (lease.id, lease.ttl));
+        all
     }
 
     pub fn count(&self) -> usize {
         self.deadlines.lock().count()
     }
 
+    /// The ids of all leases, in ascending order.
+    pub fn ids(&self) -> Vec<i64> {
+        self.list(|lease| lease.id)
+    }
+
     /// All leases, in the order in which they end.
     pub fn by_deadline(&self) -> Vec<i64> {
-        self.deadlines.lock().by_deadline()
+        let mut all = self.list(|lease| (lease.deadline, lease.id));
+        all.sort_unstable();
+        all.iter().map(|(_, id)| *id).collect()
+    }
+
+    /// Starts the deadlines of the stored leases. They are provisional, because a new leader
+    /// restarts them.
+    pub(crate) fn load(&self, leases: &Leases) {
+        let deadlines = Deadlines::of(leases, self.lease_clock_at(0));
+        *self.deadlines.lock() = deadlines;
     }
 
     /// Starts the deadline of a lease that was granted for `ttl` seconds.
@@ -239,8 +259,8 @@ impl LeaseKeeper {
 
     /// Sets the deadlines of all leases, because this member leads now. A lease gets the time of
     /// its last checkpoint, or its full time. It also gets `grace_ms`, because the clients have to
-    /// find the new leader, and because the earlier leader may not know yet that it has lost the
-    /// leadership.
+    /// find the new leader, and because the earlier leader's right to renew may not have ended yet
+    /// (`right.rs`).
     pub(crate) fn restart_deadlines(&self, now_ms: i64, grace_ms: i64) {
         // Another leader may have replaced the entries of an earlier leadership.
         self.revoking.lock().clear();
@@ -255,10 +275,16 @@ impl LeaseKeeper {
     /// Sets whether this member renews leases. The consensus thread calls this in each iteration.
     ///
     /// The lease clock runs for `span_ms` from `now_ms`, and then stops unless another call extends
-    /// that time. It does not run on if renewals are suspended, or if all members refuse
-    /// keep-alives.
+    /// that time. It does not run beyond the end of the right to renew, and does not run on if all
+    /// members refuse keep-alives.
     pub(crate) fn set_renewal(&self, renewal: Renewal, now_ms: i64, span_ms: i64) {
-        self.run_clock(now_ms, if renewal == Renewal::Suspended { 0 } else { span_ms });
+        match renewal {
+            Renewal::NotLeader | Renewal::Always => self.run_clock(now_ms, span_ms),
+            Renewal::Until(until_ms) if now_ms < until_ms => {
+                self.run_clock(now_ms, span_ms.min(until_ms - now_ms));
+            }
+            Renewal::Until(_) | Renewal::Suspended => self.clock.lock().stop(now_ms),
+        }
         self.renewal.store(renewal);
     }
 
@@ -269,6 +295,26 @@ impl LeaseKeeper {
     pub fn keep_running(&self, now_ms: i64, span_ms: i64) {
         if self.renewal.load() == Renewal::Always {
             self.run_clock(now_ms, span_ms);
+        }
+    }
+
+    fn list<T>(&self, select: impl Fn(Listed) -> T) -> Vec<T> {
+        let mut all = Vec::with_capacity(self.count() + LISTED_AT_ONCE);
+        self.list_into(&mut all, select);
+        all
+    }
+
+    /// Appends `select` of each lease to `all`, in the order of the ids. A lease that is granted or
+    /// revoked during the call may be missing.
+    fn list_into<T>(&self, all: &mut impl Extend<T>, select: impl Fn(Listed) -> T) {
+        let mut next = Some(i64::MIN);
+        while let Some(first) = next {
+            let deadlines = self.deadlines.lock();
+            let mut leases = deadlines.list_from(first);
+            all.extend(leases.by_ref().take(LISTED_AT_ONCE).map(&select));
+            next = leases.next().map(|lease| lease.id);
+            drop(leases);
+            MutexGuard::unlock_fair(deadlines);
         }
     }
 
@@ -315,6 +361,31 @@ mod tests {
             }
             assert_eq!(keeper.expired(1000 * seconds.end, 1), expired);
         }
+    }
+
+    #[test]
+    fn no_lease_runs_down_while_the_right_to_renew_has_lapsed() {
+        for lapsed in [Renewal::Until(1999), Renewal::Suspended] {
+            let keeper = LeaseKeeper::default();
+            keeper.start_deadline(7, 1, 1000);
+            keeper.set_renewal(Renewal::Until(1999), 1900, 300);
+            assert!(keeper.expired(2100, 1).is_empty());
+            for now_ms in (2100..9000).step_by(100) {
+                keeper.set_renewal(lapsed, now_ms, 300);
+            }
+            assert!(keeper.expired(9000, 1).is_empty());
+            keeper.set_renewal(Renewal::Until(9900), 9000, 300);
+            assert_eq!(keeper.expired(9001, 1), [7]);
+        }
+    }
+
+    #[test]
+    fn a_listing_in_several_steps_contains_each_lease_once() {
+        let keeper = LeaseKeeper::default();
+        let ids = -5000..5000;
+        keeper.load(&Leases::restore(ids.clone().map(|id| (id, 10_000 - id, 0))));
+        assert_eq!(keeper.ids(), Vec::from_iter(ids.clone()));
+        assert_eq!(keeper.by_deadline(), Vec::from_iter(ids.rev()));
     }
 
     #[test]

@@ -27,6 +27,7 @@ impl Replica {
         let raft_status = self.driver.raft_status();
         self.submit_proposals(&raft_status, outputs);
         self.request_read_index(&raft_status, outputs);
+        self.request_confirmation(&raft_status);
         let append_began = (self.config.clock)();
         self.status.set_consensus_call(Operation::LogAppend);
         self.driver.withhold_committed(self.is_backlog_full());
@@ -44,6 +45,9 @@ impl Replica {
         let append_ended = (self.config.clock)();
         self.entry_times.record_append(self.driver.last_index(), append_began, append_ended);
         for (request_number, index) in iteration.reads {
+            if let Some(leadership) = &mut self.leadership {
+                leadership.renewal_right.confirm(request_number);
+            }
             for (member, read_index) in self.read_index.complete(request_number, index) {
                 outputs.packet_to(member).read_index = Some(read_index);
             }
@@ -190,6 +194,17 @@ impl Replica {
             self.syncing_since = Some(self.now_ms);
         }
         self.status.set_syncing(self.syncing_since);
+    }
+
+    /// On the leader: asks the voters to confirm the leadership, for the right to renew leases.
+    fn request_confirmation(&mut self, raft_status: &RaftStatus) {
+        if !raft_status.leads_with_commit || raft_status.is_sole_voter {
+            return;
+        }
+        let right = &mut self.leadership.get_or_insert_default().renewal_right;
+        if let Some(request) = right.next_request(self.now_ms) {
+            self.driver.read_index_with_heartbeat(request);
+        }
     }
 
     /// Requests a read index for the waiting reads: from raft on the leader, else from the leader.

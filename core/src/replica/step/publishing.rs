@@ -62,26 +62,22 @@ impl Replica {
             self.leases.restart_deadlines(self.now_ms, self.config.election_timeout_ms);
             self.leases.set_led_term(raft_status.term);
         }
-        // The right to renew leases is granted for this time, and each iteration extends it. The
-        // time is well below the election timeout, after which another member may be elected.
-        let renewal_span_ms = self.config.election_timeout_ms / 3;
-        let was_paused = self.now_ms - self.iteration_ended_at > renewal_span_ms;
-        self.iteration_ended_at = self.now_ms;
-        if raft_status.leads_with_commit && was_paused {
-            // After a pause another member may lead. No lease is renewed until a quorum confirms
-            // the leadership.
-            self.read_index.confirm_leadership();
+        if self.driver.is_transferring() {
+            self.leadership.get_or_insert_default().renewal_right.suspend(self.now_ms);
         }
+        let timeout_ms = self.config.election_timeout_ms;
         let renewal = if !self.leads() {
             Renewal::NotLeader
         } else if raft_status.is_sole_voter {
             Renewal::Always
-        } else if self.read_index.is_confirming() || self.driver.is_transferring() {
-            Renewal::Suspended
         } else {
-            Renewal::Until(self.now_ms + renewal_span_ms)
+            let right = &self.leadership.get_or_insert_default().renewal_right;
+            right.ends_at(timeout_ms).map_or(Renewal::Suspended, Renewal::Until)
         };
-        self.leases.set_renewal(renewal, self.now_ms, renewal_span_ms);
+        // Each iteration lets the lease clock run for this time, so a longer pause of this member
+        // does not count against the leases.
+        let clock_span_ms = timeout_ms / 3;
+        self.leases.set_renewal(renewal, self.now_ms, clock_span_ms);
     }
 
     /// On the leader: publishes the progress of the other members, also for the ranking of voters.

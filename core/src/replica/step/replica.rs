@@ -30,6 +30,7 @@ use crate::replica::deadline::LeaderClock;
 use crate::replica::inbox::Input;
 use crate::replica::lease::expiry::Expiry;
 use crate::replica::lease::keeper::LeaseKeeper;
+use crate::replica::lease::right::RenewalRight;
 use crate::replica::outputs::Outputs;
 use crate::replica::space::alarms::AlarmLog;
 use crate::replica::status::delays::Delays;
@@ -81,8 +82,6 @@ pub struct Replica {
     /// When the commit index last advanced. It is the current time while this member does not lead,
     /// or has no uncommitted entries. `None` before the first iteration.
     pub(super) commit_moved_at: Option<i64>,
-    /// When the last iteration ended.
-    pub(super) iteration_ended_at: i64,
 
     // The state machine.
     /// Runs committed entries on the state machine. It is `None` while an apply job owns it, so
@@ -224,7 +223,6 @@ impl Replica {
             seen_rollover_stages: 0,
             last_commit: 0,
             commit_moved_at: None,
-            iteration_ended_at: 0,
             applier: Some(Box::new(applier)),
             applied,
             revision,
@@ -344,9 +342,9 @@ impl Replica {
 }
 
 fn new_read_index_queue(config: &ReplicaConfig) -> ReadIndexQueue {
-    // The boot id is random, so the request numbers differ at each start. Halving it leaves room to
-    // count upwards without an overflow.
-    let number_base = config.boot >> 1;
+    // The boot id is random, so the request numbers differ at each start. The shift leaves room to
+    // count upwards without reaching the numbers of `RenewalRight`.
+    let number_base = config.boot >> 2;
     let retry_after_ms = config.election_timeout_ms / 2;
     ReadIndexQueue::new(number_base, retry_after_ms)
 }
@@ -364,6 +362,7 @@ pub(super) struct Leadership {
     pub(super) forwarded: ForwardedProposals,
     pub(super) consistency: ConsistencyCheck,
     pub(super) slow_leader: SlowLeader,
+    pub(super) renewal_right: RenewalRight,
     /// `None` until the leader has first determined the spare members.
     pub(super) survey: Option<Survey>,
 }

@@ -89,6 +89,7 @@ impl Replica {
     }
 
     fn tick_as_leader(&mut self, tick: &Tick<'_>, outputs: &mut Outputs) {
+        self.leadership.get_or_insert_default().renewal_right.tick();
         self.transfer_leadership_if_stuck(tick.raft_status.commit, tick.followers);
         if tick.is_periodic {
             self.publish_progress(tick.raft_status, tick.followers);

@@ -142,5 +142,5 @@ fn is_unwritten(context: &Context) -> bool {
     !was_ever_standby
         && status.visible_revision() == Revision::FIRST
         && !status.auth().is_used()
-        && context.replica.leases.by_deadline().is_empty()
+        && context.replica.leases.count() == 0
 }

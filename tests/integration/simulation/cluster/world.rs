@@ -51,6 +51,8 @@ pub(crate) struct Cluster {
     pub(super) harshness: usize,
     /// How many packets of 100 take so long that two members may campaign at once.
     slow_percent: u64,
+    /// This delay is added to every packet.
+    pub(super) distance_ms: i64,
     /// Now and then a raft message comes again, late and out of order.
     has_strays: bool,
     pub(crate) network: Network,
@@ -96,7 +98,7 @@ impl Cluster {
             ..ClusterMember::default()
         };
         let first: Vec<_> = (1..=count).map(member).collect();
-        let has_deadlines = plan.is_loaded() || plan == Plan::SlowDisks;
+        let has_deadlines = plan.is_loaded() || plan.renews() || plan == Plan::SlowDisks;
         let speeds = if rng.percent(30) && !has_deadlines { (50, 200) } else { RIGHT };
         let node = |member: &ClusterMember| {
             // One wrong disk is no majority.
@@ -119,6 +121,7 @@ impl Cluster {
             log_bytes_max,
             harshness,
             slow_percent,
+            distance_ms: 0,
             has_strays: seed % 10 == 3,
             network: Network::default(),
             history: History::new(Arc::clone(&applied)),
@@ -169,7 +172,11 @@ impl Cluster {
         let id = node.id;
         let config = Member::config(id, boot, snapshot_catchup_entries, sizes, 1_700_000_000_000);
         let config = ReplicaConfig { log_bytes_max: self.log_bytes_max, ..config };
-        let mut member = Member::open(&node.machine, config).map_err(unexpected)?;
+        let mut member = match Member::open(&node.machine, config) {
+            Ok(member) => member,
+            // The recovery of the store writes too.
+            Err(fault) => return self.fail(slot, fault).and_then(|()| self.start(slot)),
+        };
         member.replica.set_now(node.clock(self.now_ms));
         node.outcomes.restarted(id, boot);
         node.linear = LinearReads::default();
@@ -331,7 +338,7 @@ impl Cluster {
             self.check_sent(slot, &packet)?;
             let is_slow = self.has_faults && self.rng.percent(self.slow_percent);
             let slowest = if is_slow { 800 } else { 20 };
-            let arrives_at = now_ms + self.rng.between(0, slowest);
+            let arrives_at = now_ms + self.distance_ms + self.rng.between(0, slowest);
             let Some(to) = self.slot_of(peer) else {
                 self.nodes[slot].give(Input::Unreachable { peer });
                 continue;

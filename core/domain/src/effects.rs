@@ -42,8 +42,20 @@ pub trait Spill {
     /// The number of keys that a command handles before it spills a part.
     fn keys_per_part(&self) -> usize;
 
-    /// Writes one part of the change.
-    fn take(&self, part: Vec<Mutation>) -> Result<(), Fault>;
+    /// A command spills the mutations that it has collected when they exceed this weight.
+    fn bytes_per_part(&self) -> usize;
+
+    /// Takes one part of the change, and writes at least its [early rows](Mutation::is_early_row).
+    fn take(&self, part: Vec<Mutation>) -> Result<Spilled, Fault>;
+}
+
+/// What a command can read from the store after it has spilled a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spilled {
+    /// The store has the early rows, but still the old live versions.
+    EarlyRows,
+    /// The store has all mutations so far, so the command need not remember them.
+    AllRows,
 }
 
 /// The result of a command that was not rejected.
@@ -153,6 +165,7 @@ impl TxnResponse {
             }
             OperationResponse::Range(_) => StoredRows::Many,
             OperationResponse::Put { previous } => StoredRows::of_put(previous.as_ref()),
+            OperationResponse::SpilledPut { .. } => StoredRows::Few,
             OperationResponse::DeleteRange(deleted) => deleted.stored_rows(),
             OperationResponse::Txn(nested) => nested.stored_rows(),
         });
@@ -167,7 +180,9 @@ impl TxnResponse {
                     previous.key = detached(&previous.key);
                 }
                 OperationResponse::Txn(nested) => nested.detach_keys(),
-                OperationResponse::Put { previous: None } | OperationResponse::DeleteRange(_) => {}
+                OperationResponse::Put { previous: None }
+                | OperationResponse::SpilledPut { .. }
+                | OperationResponse::DeleteRange(_) => {}
             }
         }
     }
@@ -185,7 +200,14 @@ pub struct OperationResult {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OperationResponse {
     Range(RangeAt),
-    Put { previous: Option<KeyValue> },
+    Put {
+        previous: Option<KeyValue>,
+    },
+    /// A put of a spilled change that returns its previous version. Like a deleted version, that
+    /// is read from the event log when the response is built.
+    SpilledPut {
+        previous: Deleted,
+    },
     DeleteRange(Deleted),
     Txn(TxnResponse),
 }
@@ -315,22 +337,24 @@ pub enum Mutation {
 }
 
 impl Mutation {
-    /// Whether the row may be written before the rest of its change. Readers ignore `LogEvent` and
-    /// `LogBirth` rows until their revision is visible. An early `Attach` or `Detach` does show in
-    /// the key list of a lease a moment early, which is accepted.
-    pub fn can_be_spilled(&self) -> bool {
+    /// Whether a spilled part writes the row at once, although its change is not visible yet.
+    ///
+    /// * Readers ignore `LogEvent`, `LogBirth` and `SetValue` until their revision is visible.
+    /// * `Attach` and `Detach` show in the key list of a lease a moment early, which is accepted.
+    /// * `SetLease` and `SetLeaseLeft` are spilled only if they give a lease more time.
+    pub fn is_early_row(&self) -> bool {
         match self {
             Self::LogEvent(_)
             | Self::LogBirth { .. }
+            | Self::SetValue { .. }
             | Self::Attach { .. }
-            | Self::Detach { .. } => true,
-            Self::SetValue { .. }
-            | Self::SetLive { .. }
+            | Self::Detach { .. }
+            | Self::SetLease { .. }
+            | Self::SetLeaseLeft { .. } => true,
+            Self::SetLive { .. }
             | Self::RemoveLive { .. }
             | Self::RemoveLiveRange { .. }
             | Self::DetachUntil { .. }
-            | Self::SetLease { .. }
-            | Self::SetLeaseLeft { .. }
             | Self::RemoveLease { .. }
             | Self::Compacted { .. }
             | Self::SetAlarms(_)
@@ -374,8 +398,8 @@ impl Mutation {
             | Self::Attach { key, .. }
             | Self::Detach { key, .. } => key.len(),
             Self::Auth(row) => row.weight(),
-            Self::RemoveLiveRange { .. }
-            | Self::DetachUntil { .. }
+            Self::RemoveLiveRange { first, last } => first.len() + last.len(),
+            Self::DetachUntil { .. }
             | Self::SetLease { .. }
             | Self::SetLeaseLeft { .. }
             | Self::RemoveLease { .. }

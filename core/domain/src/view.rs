@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::effects::{Mutation, Spill};
+use super::effects::{Mutation, Spill, Spilled};
 use super::kv::key::successor;
 use super::kv::spans::Spans;
 use super::kv::version::APART_BYTES;
@@ -167,6 +167,15 @@ impl<'v, V: View> Overlay<'v, V> {
 
     pub(super) fn spill(&self) -> Option<&'v dyn Spill> {
         self.spill
+    }
+
+    /// Forgets the pending writes that the base contains after a spill.
+    pub(super) fn forget(&mut self, spilled: Spilled) {
+        self.values.clear();
+        if spilled == Spilled::AllRows {
+            self.written.clear();
+            self.removed = Spans::default();
+        }
     }
 
     /// Makes a mutation visible to later reads.

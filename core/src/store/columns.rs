@@ -113,7 +113,7 @@ pub const META_CONFIGURATION: &[u8] = b"configuration";
 pub const META_LINEAGE: &[u8] = b"lineage";
 /// `meta`: the alarms that are raised, 10 bytes each: member (8), kind (1), cause (1).
 pub const META_ALARMS: &[u8] = b"alarms";
-/// `meta`: [`FORMAT`], 4 bytes.
+/// `meta`: [`FORMAT`], 4 bytes. A large change replaces it for a while (`snapshot/hidden.rs`).
 pub const META_FORMAT: &[u8] = b"format";
 /// `meta`: an empty marker. It exists if the release that created the cluster can read a compressed
 /// raft log.

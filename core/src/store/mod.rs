@@ -33,22 +33,21 @@
 //! After a crash, [`Store::recover`] reads `meta/state`, and all later entries are applied again.
 //! They read the same rows as the first time, and so write the same rows.
 //!
-//! # A long delete, step by step
+//! # A large change, step by step
 //!
-//! A delete may remove more keys than memory can hold. `domain/src/mvcc/delete.rs` reads 1,000 keys
-//! at a time, and `replica/write/store_writer.rs` writes their events before the next 1,000 are
-//! read:
+//! An entry may change more rows than memory can hold (`docs/design/large-changes.md`).
+//! `domain/src/mvcc/writer.rs` then passes them to `replica/write/store_writer.rs` in parts:
 //!
-//! 1. For each group of keys, the rows of `events`, `history`, `births` and `garbage` are written
+//! 1. For each part, the rows of `events`, `history`, `births`, `garbage` and `values` are written
 //!    early. These *early rows* carry the next revision.
 //! 2. Readers do not see the early rows, because they stop at the revision in `meta/state`. The
-//!    keys are still in `latest`. The only visible effect is that `lease_keys` shows a moment too
-//!    early that a key has left its lease.
-//! 3. The last batch removes the range of keys from `latest` and moves `meta/state` to the new
-//!    revision. At this moment the whole delete becomes visible.
-//! 4. After a crash before step 3, some early rows may be on the disk. The entry is applied again
-//!    and produces the same rows. Batches that are already stored are not written a second time,
-//!    because the disk may have no space for them.
+//!    only visible effect is that `lease_keys` shows a moment too early which lease a key has.
+//! 3. The rows of `latest` wait for the last batch. If they become too many, they are written too,
+//!    but *hidden* from readers (`snapshot/hidden.rs`).
+//! 4. The last batch moves `meta/state` to the new revision, and the whole change becomes visible.
+//! 5. After a crash before step 4, [`Store::recover`] reverses the hidden writes. The entry is
+//!    applied again and produces the same early rows. Those that are already stored are not written
+//!    a second time, because the disk may have no space for them.
 //!
 //! A reader of `events`, `history` or `births` must therefore stop at the newest revision. If a
 //! member's data is used to start a new cluster, the entry may never be applied, so the early rows
@@ -61,6 +60,8 @@
 //! * [`Store::reclaim`] removes compacted rows permanently, and a RocksDB snapshot does not protect
 //!   them. The record of the compaction must be durable first. A reader whose response takes
 //!   several reads holds a [`HistoryGuard`], which delays the removal.
+//! * [`Store::newest`] shows hidden writes. Other threads may use it for the rows of `latest` only
+//!   to estimate, or if they check the revision that is being written (`replica/read/reader.rs`).
 //! * A row that does not decode is a fault, and the member stops. Readers never skip it.
 //!
 //! # Folders

@@ -64,6 +64,7 @@ impl Store {
     /// (one for about 128 keys); the keys themselves are not read. The key counters are loaded into
     /// the store, and are not returned.
     pub fn recover(&self) -> Result<Recovered, Fault> {
+        self.restore_live_rows()?;
         let reads = self.engine().newest();
         let level = check_version(reads)?;
         let state = StateRow::read(reads)?;
@@ -71,7 +72,7 @@ impl Store {
             revision: state.revision,
             compacted: state.compacted,
             totals: state.totals,
-            leases: Leases::restore(read_all(reads, Column::Lease, codec::decode_lease)?),
+            leases: leases(reads)?,
             alarms: alarms(reads)?,
             membership: membership(reads)?,
             marks: Marks::restore(read_all(reads, Column::Marks, two_numbers)?),
@@ -175,6 +176,18 @@ fn membership(reads: &dyn Reads) -> Result<Membership, Fault> {
     Ok(found)
 }
 
+/// Reads the leases row by row, because a list of all rows would double their memory.
+fn leases(reads: &dyn Reads) -> Result<Leases, Fault> {
+    let mut leases = Leases::default();
+    visit_all(reads, Column::Lease, codec::decode_lease, |(id, ttl, left)| {
+        leases.set(id, ttl);
+        if left > 0 {
+            leases.checkpoint(id, left);
+        }
+    })?;
+    Ok(leases)
+}
+
 fn alarms(reads: &dyn Reads) -> Result<Alarms, Fault> {
     match reads.get(Column::Meta, META_ALARMS)? {
         Some(row) => {
@@ -196,12 +209,23 @@ fn read_all<T>(
     decode: impl Fn(&[u8], &[u8]) -> Option<T>,
 ) -> Result<Vec<T>, Fault> {
     let mut found = Vec::new();
+    visit_all(reads, column, decode, |row| found.push(row))?;
+    Ok(found)
+}
+
+/// Decodes every row of a column, and passes it to `visit`.
+fn visit_all<T>(
+    reads: &dyn Reads,
+    column: Column,
+    decode: impl Fn(&[u8], &[u8]) -> Option<T>,
+    mut visit: impl FnMut(T),
+) -> Result<(), Fault> {
     let mut cursor: Box<dyn Cursor + '_> = reads.cursor(column, &[], None)?;
     while let Some((key, row)) = cursor.row() {
-        found.push(decode(key, row).ok_or_else(|| codec::damaged_row(column, key))?);
+        visit(decode(key, row).ok_or_else(|| codec::damaged_row(column, key))?);
         cursor.advance()?;
     }
-    Ok(found)
+    Ok(())
 }
 
 #[cfg(test)]

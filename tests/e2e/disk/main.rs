@@ -13,6 +13,7 @@
 
 use metastore_tests::filler;
 
+mod kept_values;
 mod pod;
 mod writer;
 

@@ -284,6 +284,15 @@ impl Engine for FragileEngine {
         self.engine.snapshot()
     }
 
+    fn hide_writes(&self) {
+        self.engine.hide_writes();
+    }
+
+    fn show_writes(&self) {
+        self.engine.show_writes();
+        self.probe.look();
+    }
+
     fn release_history(&self, revision: i64) {
         self.engine.release_history(revision);
         // This function returns no fault. The caller gets one at its next step.

@@ -34,6 +34,10 @@ fn transaction(txn: &TxnResponse, reader: &Reader) -> Result<ClientResponse, Fau
             Ok(ClientResponse::Range(found(listing).map_err(as_fault)?.0))
         }
         OperationResponse::Put { previous } => put(previous, reader),
+        OperationResponse::SpilledPut { previous } => {
+            let mut replaced = reader.removed(*previous, &reader.keep());
+            Ok(ClientResponse::Put { previous: kvs(&mut replaced).map_err(as_fault)?.pop() })
+        }
         OperationResponse::DeleteRange(deleted) => delete(*deleted, reader),
         OperationResponse::Txn(nested) => transaction(nested, reader),
     };

@@ -196,8 +196,11 @@ impl Pair {
         let sizes =
             WriteSizes { part_keys: keys, part_bytes: bytes, apart_bytes: self.apart_bytes };
         let config = Member::config(MEMBER, self.rng.roll(), 5, sizes, 1_700_000_000_000);
-        let opened = Member::open(&self.machine, config);
-        self.member = Some(opened.map_err(|fault| Finding(format!("it does not start: {fault}")))?);
+        match Member::open(&self.machine, config) {
+            Ok(member) => self.member = Some(member),
+            // The recovery of the store writes too.
+            Err(fault) => return self.fail(&fault).and_then(|()| self.open()),
+        }
         Ok(())
     }
 
@@ -229,9 +232,13 @@ impl Pair {
         require(orphan.is_none(), || format!("a key would never expire: {orphan:?}"))
     }
 
-    /// A fault is a crash if the power has failed, and a finding if not.
     fn guarded(&mut self, work: impl FnOnce(&mut Member) -> Result<(), Fault>) -> Verdict {
         let Some(Err(fault)) = self.member.as_mut().map(work) else { return Ok(()) };
+        self.fail(&fault)
+    }
+
+    /// A fault is a crash if the power has failed, and a finding if not.
+    fn fail(&mut self, fault: &Fault) -> Verdict {
         require(self.machine.power.has_failed(), || format!("the member stops: {fault}"))?;
         self.trace.line(format!("crash at {:?}", self.machine.power.restore()));
         self.member = None;

@@ -130,7 +130,11 @@ impl World {
         self.now_ms += shift.abs();
         let unix_ms = 1_700_000_000_000 + 120 * shift;
         let config = Member::config(MEMBER, boot, snapshot_catchup_entries, sizes, unix_ms);
-        let mut member = Member::open(&self.machine, config).map_err(unexpected)?;
+        let mut member = match Member::open(&self.machine, config) {
+            Ok(member) => member,
+            // The recovery of the store writes too.
+            Err(fault) => return self.fail(fault),
+        };
         self.check_opened(&member)?;
         self.outcomes.restarted(MEMBER, boot);
         self.linear = LinearReads::default();

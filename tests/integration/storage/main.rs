@@ -2,7 +2,7 @@
 //! state that no client can cause.
 //!
 //! They cover damaged files, differing rows, an unfinished delete, the files that the store
-//! rewrites to free space, and the import of a damaged database of etcd.
+//! rewrites to free space, the import of a damaged database of etcd, and the memory of an entry.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -11,6 +11,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod apply_memory;
 mod damage;
 mod differing;
 mod import;

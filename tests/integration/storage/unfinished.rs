@@ -9,7 +9,7 @@ use metastore_core::store::engine::rocks::{OpenMode, RocksEngine};
 use metastore_core::store::snapshot::has_unfinished_change;
 use metastore_core::store::{Batch, Engine, Store};
 use metastore_domain::auth::Caller;
-use metastore_domain::effects::{LoggedEvent, Spill};
+use metastore_domain::effects::{LoggedEvent, Spill, Spilled};
 use metastore_domain::{Command, Fault, Mutation, Overlay, Revision};
 use metastore_messages::admin::HoldCheckpointRequest;
 use metastore_messages::etcdserverpb as pb;
@@ -31,10 +31,14 @@ impl Spill for EarlyRows<'_> {
         KEYS / 3
     }
 
-    fn take(&self, part: Vec<Mutation>) -> Result<(), Fault> {
+    fn bytes_per_part(&self) -> usize {
+        4 << 20
+    }
+
+    fn take(&self, part: Vec<Mutation>) -> Result<Spilled, Fault> {
         let mut batch = Batch::default();
-        part.iter().filter(|it| it.can_be_spilled()).for_each(|it| batch.add(it));
-        self.0.engine().write(&batch)
+        part.iter().filter(|it| it.is_early_row()).for_each(|it| batch.add(it));
+        self.0.engine().write(&batch).map(|()| Spilled::EarlyRows)
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::auth::{AuthChange, TokenChange};
-use super::follow::{Follow, KeyChange};
+use super::follow::Follow;
 use crate::KeyRange;
 use crate::alarm::{AlarmCause, AlarmKind};
 use crate::cluster::membership::MemberChange;
@@ -223,32 +223,6 @@ impl Command {
             visit(put);
         } else if let Self::Txn(txn) = self {
             txn.visit_puts(visit);
-        }
-    }
-
-    /// Whether the command needs a write batch of its own. It does in these cases:
-    ///
-    /// * It reads rows that must be written first: the event log, or the keys of a lease.
-    /// * It may delete more keys than memory should hold.
-    /// * It changes the members that commit the next entries.
-    pub fn needs_own_write(&self) -> bool {
-        match self {
-            Self::Compact { .. } | Self::LeaseRevoke { .. } | Self::ChangeMember(_) => true,
-            Self::Follow(Follow::Compact { .. }) => true,
-            Self::Follow(follow) => follow.changes().iter().any(KeyChange::may_delete_many),
-            Self::DeleteRange(delete) => delete.range.as_single().is_none(),
-            Self::Txn(txn) => txn.any(&|operation| match operation {
-                Operation::DeleteRange(delete) => delete.range.as_single().is_none(),
-                Operation::Range(_) | Operation::Put(_) | Operation::Txn(_) => false,
-            }),
-            Self::Put(_)
-            | Self::LeaseGrant { .. }
-            | Self::LeaseCheckpoint(_)
-            | Self::RaiseAlarm { .. }
-            | Self::ClearAlarm { .. }
-            | Self::PublishMember { .. }
-            | Self::Auth(_)
-            | Self::Tokens(_) => false,
         }
     }
 

@@ -6,6 +6,7 @@
 
 mod auth;
 mod follow;
+mod grouping;
 mod kinds;
 mod sizes;
 mod work;

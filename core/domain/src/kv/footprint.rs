@@ -20,7 +20,11 @@ pub struct Footprint {
 impl Footprint {
     /// Adds spans, each given by its first and its last key.
     pub fn add<'k>(&mut self, spans: impl IntoIterator<Item = (&'k Bytes, &'k Bytes)>) {
-        self.spans.extend(spans.into_iter().map(|(first, last)| (detached(first), detached(last))));
+        for (first, last) in spans {
+            let first = detached(first);
+            let last = if first == last { first.clone() } else { detached(last) };
+            self.spans.push((first, last));
+        }
         self.spans.sort();
         // Join the spans that overlap.
         self.join(|last, next| next <= last);

@@ -6,7 +6,7 @@
 
 use super::state_machine::{Machine, Outcome, store_auth_rows};
 use crate::command::{Follow, SourceRevision};
-use crate::effects::{Mutation, Response};
+use crate::effects::{Mutation, Response, Spill};
 use crate::mvcc::Change;
 use crate::role::{Change as TakeOverStep, Claim, HandOver, Standby, Stop, TakeOver};
 use crate::{Fault, Overlay, Rejection, View, standby};
@@ -20,7 +20,7 @@ impl Machine {
         change: &mut Change,
     ) -> Result<Outcome, Fault> {
         let Some(standby) = self.standby.filter(|it| it.stopped.is_none()) else {
-            return Ok(self.apply_while_not_following(command, change));
+            return self.apply_while_not_following(command, overlay.spill(), change);
         };
         Ok(match command {
             Follow::Revision(revision) => self.copy_revision(overlay, standby, revision, change)?,
@@ -42,21 +42,30 @@ impl Machine {
                 Ok(Response::Follow)
             }
             Follow::Stop { .. } | Follow::HandOver(_) => Err(Rejection::OutOfOrder),
-            Follow::TakeOver { attempt, change: step } => self.take_over(attempt, &step, change),
+            Follow::TakeOver { attempt, change: step } => {
+                self.take_over(attempt, &step, overlay.spill(), change)?
+            }
         })
     }
 
     /// Like [`Self::follow`], for a primary, or for a standby that has stopped following.
-    fn apply_while_not_following(&mut self, command: Follow, change: &mut Change) -> Outcome {
-        match command {
-            Follow::TakeOver { attempt, change: step } => self.take_over(attempt, &step, change),
-            Follow::HandOver(claim) => self.hand_over(&claim, change),
+    fn apply_while_not_following(
+        &mut self,
+        command: Follow,
+        spill: Option<&dyn Spill>,
+        change: &mut Change,
+    ) -> Result<Outcome, Fault> {
+        Ok(match command {
+            Follow::TakeOver { attempt, change: step } => {
+                self.take_over(attempt, &step, spill, change)?
+            }
+            Follow::HandOver(claim) => self.hand_over(&claim, spill, change)?,
             // A new primary still copies the last changes of users from its former source.
             Follow::Users(users) if self.is_settling() => {
                 self.auth.follow(*users).map(|rows| store_auth_rows(rows, change))
             }
             _ => Err(Rejection::OutOfOrder),
-        }
+        })
     }
 
     /// Writes the next revision of the source.
@@ -94,15 +103,26 @@ impl Machine {
     }
 
     /// Applies one step of a take-over attempt.
-    fn take_over(&mut self, attempt: u64, step: &TakeOverStep, change: &mut Change) -> Outcome {
+    fn take_over(
+        &mut self,
+        attempt: u64,
+        step: &TakeOverStep,
+        spill: Option<&dyn Spill>,
+        change: &mut Change,
+    ) -> Result<Outcome, Fault> {
         let after =
-            TakeOver::after_change(self.take_over, self.standby, self.revision, attempt, step)?;
+            TakeOver::after_change(self.take_over, self.standby, self.revision, attempt, step);
+        let after = match after {
+            Ok(after) => after,
+            Err(rejection) => return Ok(Err(rejection)),
+        };
         if let TakeOverStep::Finish { leases, may_renew } = step {
             change.mutations.extend(standby::leases::extend(&mut self.leases, leases));
             // The source was not seen to step down, and may still renew leases, so give them extra
             // time.
             if *may_renew {
-                change.mutations.extend(standby::leases::double_remaining_times(&mut self.leases));
+                let mutations = &mut change.mutations;
+                standby::leases::double_remaining_times(&mut self.leases, spill, mutations)?;
             }
         }
         if after.has_succeeded() && self.standby.is_some() {
@@ -111,27 +131,34 @@ impl Machine {
         }
         self.take_over = Some(after);
         change.mutations.push(Mutation::SetTakeOver(self.take_over));
-        Ok(Response::Follow)
+        Ok(Ok(Response::Follow))
     }
 
     /// Makes this primary a standby of the cluster that sent `claim`, provided that the claim is
     /// current and that its sender can still copy everything that it lacks.
-    fn hand_over(&mut self, claim: &Claim, change: &mut Change) -> Outcome {
+    fn hand_over(
+        &mut self,
+        claim: &Claim,
+        spill: Option<&dyn Spill>,
+        change: &mut Change,
+    ) -> Result<Outcome, Fault> {
         let is_primary = self.standby.is_none() && !self.is_settling();
         let can_catch_up =
             claim.can_catch_up(self.compacted, self.revision, self.auth.tables.version());
         if !is_primary || !can_catch_up {
-            return Err(Rejection::OutOfOrder);
+            return Ok(Err(Rejection::OutOfOrder));
         }
-        let after = HandOver::after_claim(self.hand_over, claim).ok_or(Rejection::OutOfOrder)?;
+        let Some(after) = HandOver::after_claim(self.hand_over, claim) else {
+            return Ok(Err(Rejection::OutOfOrder));
+        };
         self.hand_over = Some(after);
         // `source_bump` is the revision to which a restore had raised this cluster's former source.
         // It is kept because it is an input of HashKV, whose results must not change.
         let source_bump = self.take_over.and_then(|it| it.source_bump);
         self.standby = Some(Standby { source_bump, ..Standby::of(claim.successor.cluster_id) });
-        change.mutations.extend(standby::leases::clear_checkpoints(&mut self.leases));
+        standby::leases::clear_checkpoints(&mut self.leases, spill, &mut change.mutations)?;
         change.mutations.push(Mutation::SetStandby(self.standby));
         change.mutations.push(Mutation::SetHandOver(self.hand_over));
-        Ok(Response::Follow)
+        Ok(Ok(Response::Follow))
     }
 }

@@ -1,8 +1,8 @@
 //! Deletes the keys of a range, or the keys of a lease.
 //!
 //! There may be more keys than fit in memory. A delete therefore reads them in parts, and *spills*
-//! each part: it writes the part's history rows to the store before it reads the next part. All
-//! keys stay live until the whole change is written, and are then removed together.
+//! each part before it reads the next (`writer.rs`). Adjacent keys are removed together, by one
+//! range delete after their last part.
 
 use std::ops::ControlFlow;
 
@@ -44,12 +44,22 @@ pub fn range<V: View>(
     writer.tally().previous_reads += u32::from(delete.prev_kv);
     // The response reads the deleted versions later, from this position of the history on.
     let previous = delete.prev_kv.then(|| writer.next_position());
+    let mut count = 0;
+    for range in writer.begin_emptying(&delete.range) {
+        count += delete_keys_of(writer, &range)?;
+        writer.spill_if_full()?;
+    }
+    Ok(Deleted { count, previous })
+}
+
+/// Deletes the keys of a range, and returns their number.
+fn delete_keys_of<V: View>(writer: &mut Writer<'_, '_, V>, range: &KeyRange) -> Result<i64, Fault> {
     let keys_max = writer.keys_per_part();
-    let first_part = read_part(writer.view(), &delete.range, keys_max)?;
-    let count = match first_part.rows.first() {
+    let first_part = read_part(writer.view(), range, keys_max)?;
+    match first_part.rows.first() {
         Some(first_row) if first_part.rest.is_some() => {
             let first_key = first_row.key.clone();
-            delete_range_in_parts(writer, first_key, first_part, keys_max)?
+            delete_range_in_parts(writer, first_key, first_part, keys_max)
         }
         _ => {
             // All keys fit in one part, so each is removed by a mutation of its own.
@@ -57,10 +67,9 @@ pub fn range<V: View>(
             for kv in first_part.rows {
                 writer.remove(kv.key, kv.version);
             }
-            count
+            Ok(count)
         }
-    };
-    Ok(Deleted { count, previous })
+    }
 }
 
 /// Deletes a range that has several parts and begins with the key `first`. Each part only adds its

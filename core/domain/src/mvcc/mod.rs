@@ -7,6 +7,7 @@
 
 pub mod compact;
 pub mod delete;
+mod emptied;
 pub mod framing;
 pub mod put;
 pub mod range;

@@ -1,17 +1,20 @@
 //! Turns the writes of one transaction into row mutations and events, and updates the totals.
 //!
 //! Each write has a position, which is etcd's pair of main and sub revision. A very large change is
-//! *spilled*: parts of it are written to the store early, so that it need not fit into memory.
+//! *spilled*: parts of it are written to the store early, so that it need not fit into memory. A
+//! command calls [`Writer::spill_if_full`] after each of its operations, and [`Writer::spill`]
+//! between the parts of an operation that has many keys.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::emptied::Emptied;
 use crate::effects::{Event, LoggedEvent, Mutation};
 use crate::kv::footprint::Footprint;
 use crate::kv::tally::Tally;
 use crate::kv::totals::Totals;
-use crate::{Fault, Overlay, Revision, Version, View};
+use crate::{Fault, KeyRange, Overlay, Revision, Version, View};
 
 /// Writes keys at one revision; each write gets the next position in it.
 pub struct Writer<'o, 'v, V> {
@@ -24,7 +27,10 @@ pub struct Writer<'o, 'v, V> {
     /// The lease that is being revoked, or 0. Its keys are deleted without a `Detach` for each key.
     ending_lease: i64,
     change: Change,
+    /// The weight of the mutations in `change`.
+    change_bytes: usize,
     first_events: FirstEvents,
+    emptied: Emptied,
 }
 
 /// Finds the first event of a key. Events are indexed only when a key is written twice, which few
@@ -91,7 +97,9 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
             sub,
             ending_lease: 0,
             change: Change::default(),
+            change_bytes: 0,
             first_events: FirstEvents::default(),
+            emptied: Emptied::default(),
         }
     }
 
@@ -124,6 +132,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         let is_delete = false;
         self.advance_and_log(at, &key, is_delete, old.clone());
         if old.is_none() {
+            self.emptied.remove(&key);
             self.record(Mutation::LogBirth { at, key: key.clone(), born: true });
         }
         // A value of `apart_bytes` or more is stored in a row of its own.
@@ -140,12 +149,6 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     /// Deletes `key`, whose live version is `old`.
     pub fn remove(&mut self, key: Bytes, old: Version) {
         self.log_delete(key.clone(), old);
-        if self.ending_lease != 0 && self.overlay.spill().is_some() {
-            // Bypass the overlay, which would otherwise keep every key of the lease in memory.
-            // Nothing reads the key again.
-            self.change.mutations.push(Mutation::RemoveLive { key });
-            return;
-        }
         self.record(Mutation::RemoveLive { key });
     }
 
@@ -166,6 +169,12 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         self.record(Mutation::RemoveLiveRange { first, last });
     }
 
+    /// Declares that all keys of `range` are deleted next. Returns the parts of it that earlier
+    /// operations have not emptied, in ascending order.
+    pub(super) fn begin_emptying(&mut self, range: &KeyRange) -> Vec<KeyRange> {
+        self.emptied.add(range)
+    }
+
     /// Declares that the following deletes remove the keys of `lease` because it is being revoked.
     pub(super) fn set_ending_lease(&mut self, lease: i64) {
         self.ending_lease = lease;
@@ -174,6 +183,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     /// Adds a mutation to the change, and makes it visible to later reads.
     pub(super) fn record(&mut self, mutation: Mutation) {
         self.overlay.absorb(&mutation);
+        self.change_bytes += mutation.weight();
         self.change.mutations.push(mutation);
     }
 
@@ -187,11 +197,24 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     pub(super) fn spill(&mut self) -> Result<(), Fault> {
         if let Some(spill) = self.overlay.spill() {
             self.change.extend_footprint();
-            spill.take(std::mem::take(&mut self.change.mutations))?;
-            self.change.events.clear();
+            let spilled = spill.take(std::mem::take(&mut self.change.mutations))?;
+            self.overlay.forget(spilled);
+            self.change_bytes = 0;
+            self.change.events = Vec::new();
             self.change.is_spilled = true;
         }
         Ok(())
+    }
+
+    /// Spills the mutations so far if they fill a part.
+    pub(crate) fn spill_if_full(&mut self) -> Result<(), Fault> {
+        let is_full =
+            self.overlay.spill().is_some_and(|spill| self.change_bytes > spill.bytes_per_part());
+        if is_full { self.spill() } else { Ok(()) }
+    }
+
+    pub(crate) fn has_spilled(&self) -> bool {
+        self.change.is_spilled
     }
 
     pub fn tally(&mut self) -> &mut Tally {

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::command::{KeyChange, SourceRevision};
+use crate::effects::Spill;
 use crate::lease::Leases;
 use crate::{Fault, Mutation, Overlay, View};
 
@@ -75,30 +76,47 @@ pub(crate) fn extend(leases: &mut Leases, granted: &[(i64, i64)]) -> Vec<Mutatio
 /// Gives each lease twice its TTL, until its next renewal. A source that was paused during a
 /// take-over can still renew a lease when it resumes. The holder waits at most one TTL for that
 /// response, and then relies on the lease for another TTL.
-pub(crate) fn double_remaining_times(leases: &mut Leases) -> Vec<Mutation> {
-    let all: Vec<_> = leases.iter().collect();
-    let mut mutations = Vec::new();
-    for (id, ttl) in all {
-        let left = Leases::TTL_MAX.min(2 * ttl);
-        if let Some(ttl) = leases.checkpoint(id, left) {
-            mutations.push(Mutation::SetLeaseLeft { id, ttl, left });
-        }
-    }
-    mutations
+pub(crate) fn double_remaining_times(
+    leases: &mut Leases,
+    spill: Option<&dyn Spill>,
+    mutations: &mut Vec<Mutation>,
+) -> Result<(), Fault> {
+    set_remaining_times(leases, |ttl| Leases::TTL_MAX.min(2 * ttl), spill, mutations)
 }
 
 /// Resets the remaining time of each lease to its full TTL. A standby does not learn of renewals,
 /// so an old checkpoint could end a lease too early.
-pub(crate) fn clear_checkpoints(leases: &mut Leases) -> Vec<Mutation> {
+pub(crate) fn clear_checkpoints(
+    leases: &mut Leases,
+    spill: Option<&dyn Spill>,
+    mutations: &mut Vec<Mutation>,
+) -> Result<(), Fault> {
     // A remaining time of 0 means that the lease has no checkpoint.
-    let ids: Vec<_> = leases.iter().map(|(id, _)| id).filter(|id| leases.left(*id) != 0).collect();
-    let mut mutations = Vec::new();
-    for id in ids {
-        if let Some(ttl) = leases.checkpoint(id, 0) {
-            mutations.push(Mutation::SetLeaseLeft { id, ttl, left: 0 });
+    set_remaining_times(leases, |_ttl| 0, spill, mutations)
+}
+
+/// Sets the remaining time of every lease to a function of its TTL. There may be millions, so
+/// `mutations` is spilled whenever it fills a part.
+fn set_remaining_times(
+    leases: &mut Leases,
+    left_of: impl Fn(i64) -> i64,
+    spill: Option<&dyn Spill>,
+    mutations: &mut Vec<Mutation>,
+) -> Result<(), Fault> {
+    let mut next = leases.first_from(i64::MIN);
+    while let Some((id, ttl)) = next {
+        let left = left_of(ttl);
+        if leases.left(id) != left && leases.checkpoint(id, left).is_some() {
+            mutations.push(Mutation::SetLeaseLeft { id, ttl, left });
         }
+        if let Some(spill) = spill
+            && mutations.len() >= spill.keys_per_part()
+        {
+            spill.take(std::mem::take(mutations))?;
+        }
+        next = id.checked_add(1).and_then(|from| leases.first_from(from));
     }
-    mutations
+    Ok(())
 }
 
 /// Adds a lease or changes its TTL, and returns the mutation if the table has changed. The id 0

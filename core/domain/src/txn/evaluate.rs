@@ -1,7 +1,7 @@
 //! Runs a transaction: chooses its branches, checks their operations, and then executes them.
 
 use crate::command::{DeleteRange, Operation, Put, Range, Txn};
-use crate::effects::{OperationResponse, OperationResult, RangeAt, TxnResponse};
+use crate::effects::{Deleted, OperationResponse, OperationResult, RangeAt, TxnResponse};
 use crate::lease::Leases;
 use crate::mvcc::{Writer, compact, delete, put};
 use crate::{Fault, Rejection, Revision, View};
@@ -115,13 +115,27 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
                 writer.tally().ranges += 1;
                 OperationResponse::Range(position_of(writer, query))
             }
-            TxnStep::Put(it) => OperationResponse::Put { previous: put::write(writer, it)? },
+            TxnStep::Put(it) => execute_put(writer, it)?,
             TxnStep::DeleteRange(it) => OperationResponse::DeleteRange(delete::range(writer, &it)?),
             TxnStep::Txn(nested) => OperationResponse::Txn(execute(writer, nested)?),
         };
         results.push(OperationResult { revision: writer.revision(), response });
     }
     Ok(TxnResponse { succeeded: chosen.succeeded, results })
+}
+
+fn execute_put<V: View>(
+    writer: &mut Writer<'_, '_, V>,
+    put: Put,
+) -> Result<OperationResponse, Fault> {
+    let at = writer.next_position();
+    let previous = put::write(writer, put)?;
+    writer.spill_if_full()?;
+    Ok(if previous.is_some() && writer.has_spilled() {
+        OperationResponse::SpilledPut { previous: Deleted { count: 1, previous: Some(at) } }
+    } else {
+        OperationResponse::Put { previous }
+    })
 }
 
 /// The position at which a range is read: after the earlier writes of the transaction, or at the

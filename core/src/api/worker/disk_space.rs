@@ -1,10 +1,11 @@
 //! What a worker does about disk space before it proposes a command: it raises the alarm NOSPACE
-//! after a refused write, and computes the space that deletes need. `replica/space/quota.rs`
-//! describes the rules.
+//! after a refused write, and computes the space that deletes and kept values need.
+//! `replica/space/quota.rs` describes the rules.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use metastore_domain::alarm::{AlarmCause, AlarmKind};
 use metastore_domain::{Command, Rejection};
 use tokio::time::Instant;
@@ -28,11 +29,19 @@ impl Worker {
             if let Some((command, _proposing)) = replica.quota.alarm_to_raise(cause) {
                 let delete_bytes = 0;
                 // If this fails, the next refused request tries again.
-                let _tried = self.replicate(command, AS_MEMBER, delete_bytes).await;
+                let _tried = self.replicate(command, AS_MEMBER, delete_bytes, None).await;
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// The size of the values that a command copies because it keeps the values of `keys`.
+    pub(super) async fn kept_bytes(&self, keys: Vec<Bytes>) -> Result<u64, RequestError> {
+        let quota = Arc::clone(&self.context.replica.quota);
+        let counting = tokio::task::spawn_blocking(move || quota.kept_bytes(&keys));
+        let counted = counting.await.map_err(|_stopping| Unavailable::Stopping)?;
+        Ok(counted.map_err(|fault| status::fault(&fault))?)
     }
 
     /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and

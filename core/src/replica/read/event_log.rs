@@ -9,7 +9,7 @@ use metastore_domain::watch::Spec;
 use metastore_domain::{Fault, Revision, Version};
 
 use crate::store::Rows;
-use crate::store::codec::EventRow;
+use crate::store::codec::{EventRow, decode_row};
 
 /// Skipping an event that no watcher wants takes about as long as reading 256 bytes.
 const UNWANTED_WEIGHT: usize = 256;
@@ -61,19 +61,25 @@ pub(super) struct Logged {
     is_delete: bool,
     /// The version that was replaced or deleted, if it is needed.
     ended: Option<Version>,
+    /// For a put, the length of the replaced version with its value.
+    replaced_bytes: usize,
 }
 
 impl Logged {
     fn of(event: &EventRow<'_>, ended: Option<Version>) -> Self {
         let at = event.at;
         let is_delete = event.is_delete;
-        Self { at, key: Bytes::copy_from_slice(event.key), is_delete, ended }
+        let replaced = if is_delete { None } else { decode_row(event.key, event.ended) };
+        let replaced_bytes = replaced.map_or(0, |row| row.whole_len());
+        Self { at, key: Bytes::copy_from_slice(event.key), is_delete, ended, replaced_bytes }
     }
 
-    /// Estimates the size of the event in bytes. The written version is not counted: all versions
-    /// that a transaction writes came in one request, which limits their size.
+    /// Estimates the size of the event in bytes. The written version counts as large as the one
+    /// that it has replaced, because a put may keep the value. All other values that a transaction
+    /// writes came in one request, which limits their size.
     pub(crate) fn weight(&self) -> usize {
-        self.key.len() + self.ended.as_ref().map_or(0, Version::whole_len) + size_of::<Event>()
+        let ended_bytes = self.ended.as_ref().map_or(0, Version::whole_len);
+        self.key.len() + ended_bytes + self.replaced_bytes + size_of::<Event>()
     }
 
     /// Builds the event by looking up its versions, without their large values.
@@ -82,7 +88,7 @@ impl Logged {
     /// version was compacted meanwhile, which the caller checks. Or it was written at the compacted
     /// revision and replaced in the same transaction, and then etcd does not have the event either.
     pub(super) fn complete(self, rows: &Rows<'_>, compacted: i64) -> Result<Option<Event>, Fault> {
-        let Self { at, key, is_delete, ended } = self;
+        let Self { at, key, is_delete, ended, .. } = self;
         let version = if is_delete { None } else { rows.written_at(&key, at)? };
         if version.is_none() && !is_delete {
             return Ok(None);

@@ -50,8 +50,8 @@ impl Reader {
             let mut bytes = 0;
             for event in logged {
                 let main = event.at.main;
-                // `whole_revisions` has counted only keys and previous versions. The events now get
-                // their written versions too, so the size is checked again before each revision.
+                // `whole_revisions` has only estimated the written versions. The events get them
+                // now, so the size is checked again before each revision.
                 let begins_revision = events.last().is_some_and(|last| last.at.main < main);
                 if begins_revision && bytes >= pass.bytes {
                     reached = main - 1;

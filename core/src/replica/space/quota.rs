@@ -31,8 +31,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use metastore_domain::alarm::{Alarm, AlarmCause, AlarmKind};
-use metastore_domain::{Command, Fault};
+use metastore_domain::{Command, Fault, View};
 
 use super::delete_cost;
 use super::disk_share::DiskShare;
@@ -126,17 +127,18 @@ impl Quota {
     }
 
     /// Reserves the space that the puts of a command need. If the disk or the quota has too little,
-    /// this returns the cause of the alarm to raise.
-    pub fn reserve_growth(&self, command: &Command) -> Result<(), AlarmCause> {
+    /// this returns the cause of the alarm to raise. `kept_bytes` is from [`Self::kept_bytes`].
+    pub fn reserve_growth(&self, command: &Command, kept_bytes: u64) -> Result<(), AlarmCause> {
         if !command.grows() {
             return Ok(());
         }
         let space = &self.status.space;
-        let mut is_reserved = space.reserve_growth(command.disk_bytes());
+        let disk_bytes = command.disk_bytes() + kept_bytes;
+        let mut is_reserved = space.reserve_growth(disk_bytes);
         if !is_reserved {
             // The last measurement may be a second old, and the reserved bytes are an upper bound.
             self.refresh_free_space();
-            is_reserved = space.reserve_growth(command.disk_bytes());
+            is_reserved = space.reserve_growth(disk_bytes);
         }
         if !is_reserved {
             space.note_full();
@@ -144,10 +146,17 @@ impl Quota {
         }
         // If the quota refuses the command, the bytes reserved above need not be released. Each
         // measurement of the disk, about once a second, discards all reservations for growth.
-        let bytes = i64::try_from(command.charged_bytes()).unwrap_or(i64::MAX);
+        let bytes = i64::try_from(command.charged_bytes() + kept_bytes).unwrap_or(i64::MAX);
         let used = self.status.logical_bytes().saturating_add(bytes);
         let quota = self.limits.load().quota_bytes;
         if quota < 0 || used <= quota { Ok(()) } else { Err(AlarmCause::Quota) }
+    }
+
+    /// The size of the values of `keys`. A put that keeps the value of its key stores it again,
+    /// although the request does not contain it. Reads the row of each key.
+    pub fn kept_bytes(&self, keys: &[Bytes]) -> Result<u64, Fault> {
+        let rows = self.store.newest();
+        keys.iter().map(|key| Ok(rows.live(key)?.map_or(0, |it| it.whole_len() as u64))).sum()
     }
 
     /// Reserves bytes for a scratch file, if the disk has ample space afterwards. The error is the

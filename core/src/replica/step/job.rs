@@ -48,16 +48,11 @@ impl Applier {
     ) -> Result<Self, Fault> {
         let status = Arc::clone(status);
         let leases = Arc::clone(leases);
-        // These deadlines are provisional, because a new leader restarts them (`publishing.rs`).
-        let now_ms = 0;
-        for (id, ttl) in machine.leases.iter() {
-            let seconds_left = machine.leases.left(id);
-            leases.start_deadline(id, ttl, now_ms);
-            leases.checkpoint(id, seconds_left, now_ms);
-        }
+        leases.load(&machine.leases);
         let checksums = Checksums::new(config.compared_entries, applied.index);
         let mut writer =
             StoreWriter::new(store.clone(), Arc::clone(&status), config.sizes, checksums);
+        writer.leases = Some(Arc::clone(&leases));
         writer.resume_log_backup(applied.index)?;
         status.set_auth(&machine.auth);
         // Nothing is written here, but `publish` requires that the revision has been announced.

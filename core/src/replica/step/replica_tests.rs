@@ -54,6 +54,14 @@ impl Engine for Disk {
         self.engine.flush()
     }
 
+    fn hide_writes(&self) {
+        self.engine.hide_writes();
+    }
+
+    fn show_writes(&self) {
+        self.engine.show_writes();
+    }
+
     fn get_durable(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         self.engine.get_durable(column, key)
     }

@@ -134,7 +134,7 @@ pub(crate) fn decide(
     // loop below share the writer.
     let needs_own_write = remaining.as_slice().first().is_some_and(BacklogEntry::needs_own_write);
     let sizes = writer.sizes;
-    let shared = SharedWriter { writer: RefCell::new(writer) };
+    let shared = SharedWriter { writer: RefCell::new(writer), prefetched };
     let mut overlay = Overlay::new(&rows).with_values_apart(sizes.apart_bytes);
     if needs_own_write {
         overlay = overlay.with_spill(&shared);

@@ -26,13 +26,17 @@ pub struct Replay {
 
 impl Replay {
     pub fn open(store: &Store) -> Result<Self, Fault> {
+        Self::with_sizes(store, WriteSizes::USUAL)
+    }
+
+    pub fn with_sizes(store: &Store, sizes: WriteSizes) -> Result<Self, Fault> {
         let recovered = store.recover()?;
         let machine = recovered.machine;
         let applied = recovered.applied;
         // No other member compares checksums, so none are computed, and no section ever ends.
         let checksums = Checksums::new(u64::MAX, applied.index);
         let status = Arc::new(MemberStatus::new());
-        let writer = StoreWriter::new(store.clone(), status, WriteSizes::USUAL, checksums);
+        let writer = StoreWriter::new(store.clone(), status, sizes, checksums);
         Ok(Self { store: store.clone(), machine, writer, applied })
     }
 

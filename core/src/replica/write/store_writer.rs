@@ -4,31 +4,34 @@
 //! is a large change, such as a delete of many keys, which would not fit into memory. Some of its
 //! rows are *spilled*, that is, written earlier in batches of their own. Readers ignore these rows
 //! until their revision is visible, and after a crash the entry is applied again.
+//! `store/mod.rs` describes the steps.
 //!
 //! "I3" in the assertions is the invariant "One write" of ARCHITECTURE.md.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use metastore_domain::effects::Spill;
+use metastore_domain::effects::{Spill, Spilled};
 use metastore_domain::kv::version::APART_BYTES;
 use metastore_domain::{Fault, Machine, Mutation};
 use metastore_messages::failpoints::Failpoint;
 
 use crate::raft::members::{self, Members};
 use crate::replica::cluster::checksums::Checksums;
+use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::status::quotas::Changes;
 use crate::replica::status::{MemberStatus, Operation};
+use crate::store::codec::encode_position;
 use crate::store::read::counts::ChunkChanges;
 use crate::store::snapshot::entry_revisions::EntryRevisions;
-use crate::store::{Applied, Batch, Column, Store};
+use crate::store::{Applied, Batch, Column, Prefetched, Store};
 
 /// The size thresholds that decide how changes are written to the store.
 #[derive(Debug, Clone, Copy)]
 pub struct WriteSizes {
     /// The number of keys that a large delete reads at once, so that it need not fit into memory.
     pub part_keys: usize,
-    /// Rows that wait to be spilled are written when they exceed this many bytes.
+    /// A large change writes the rows that it has collected when they exceed this many bytes.
     pub part_bytes: usize,
     /// Values of this length and more are stored in the column `values`, not in their rows.
     pub apart_bytes: usize,
@@ -55,6 +58,12 @@ pub(crate) struct StoreWriter {
     count_changes: ChunkChanges,
     /// Rows of a large change that wait to be spilled.
     to_spill: Batch,
+    /// The weight of the mutations that spilled parts have left in `batch`.
+    held_bytes: usize,
+    /// Whether the current change has written live rows, which readers must not see yet.
+    is_hiding: bool,
+    /// Gets the changes of leases that are spilled. The job passes on all others.
+    pub(crate) leases: Option<Arc<LeaseKeeper>>,
     pub(crate) checksums: Checksums,
     /// What the next write changes in the prefixes with a quota; `None` without quotas.
     pub(crate) quota_changes: Option<Changes>,
@@ -79,6 +88,9 @@ impl StoreWriter {
             batch: Batch::default(),
             count_changes: ChunkChanges::default(),
             to_spill: Batch::default(),
+            held_bytes: 0,
+            is_hiding: false,
+            leases: None,
             checksums,
             quota_changes: None,
             entry_revisions: EntryRevisions::default(),
@@ -139,9 +151,14 @@ impl StoreWriter {
 
         status.begin_write(machine.revision);
         status.set_apply_call(Operation::StoreWrite);
-        store.engine().write(batch)?;
+        if std::mem::take(&mut self.is_hiding) {
+            store.write_and_show(batch)?;
+        } else {
+            store.engine().write(batch)?;
+        }
         status.clear_apply_call();
         batch.clear();
+        self.held_bytes = 0;
 
         self.update_counts(machine.revision)
     }
@@ -170,30 +187,82 @@ impl StoreWriter {
         store.counts().track(count_changes, mutation, store.engine().newest(), batch)
     }
 
-    /// Adds a part of a large change: spills its rows where that is possible, and adds the
-    /// others to the next write.
-    fn add_part(&mut self, part: &[Mutation]) -> Result<(), Fault> {
+    /// Adds a part of a large change. Its early rows are written at once. Its other rows wait for
+    /// the last write, unless they have become too many.
+    fn add_part(&mut self, part: &[Mutation]) -> Result<Spilled, Fault> {
+        // A marker row does not prove that these rows are stored: the release that has written it
+        // may have kept them for the last write.
+        let mut unmarked = Batch::default();
         for mutation in part {
-            if !mutation.can_be_spilled() {
-                self.add(mutation)?;
-                continue;
-            }
             self.account_for(mutation)?;
-            self.to_spill.add(mutation);
-            if ends_with_marker_row(mutation)
-                && self.to_spill.encoded_bytes() > self.sizes.part_bytes
-            {
-                self.spill()?;
+            match mutation {
+                _ if !mutation.is_early_row() => {
+                    self.batch.add(mutation);
+                    self.held_bytes += mutation.weight();
+                }
+                Mutation::SetValue { at, value } => {
+                    let reads = self.store.engine().newest();
+                    let stored = reads.get_pinned(Column::Values, &encode_position(*at))?;
+                    if stored.is_none_or(|stored| (*stored).as_ref() != value.as_ref()) {
+                        unmarked.add(mutation);
+                    }
+                }
+                Mutation::SetLease { .. } | Mutation::SetLeaseLeft { .. } => {
+                    unmarked.add(mutation);
+                    if let Some(leases) = &self.leases {
+                        leases.apply_mutation(mutation);
+                    }
+                }
+                _ => self.add_to_spill(mutation)?,
             }
         }
         // A part ends between two keys, and the `Attach` of a key precedes its `LogEvent`. So if
         // this batch ends with a put, that put is a marker row.
         self.spill()?;
+        // The events come first, because they say how to undo the other rows.
+        self.write_early(&unmarked)?;
+        let is_full = self.held_bytes > self.sizes.part_bytes;
+        if is_full {
+            self.write_hidden()?;
+        }
         Failpoint::BetweenDeleteParts.reach();
-        // This is needed if `spill` has skipped its write, so that a long replay does not look like
-        // one call that hangs.
+        // This is needed if no batch was written, so that a long replay does not look like one call
+        // that hangs.
         self.report_that_reading_resumes();
         self.status.advance_large_change();
+        Ok(if is_full { Spilled::AllRows } else { Spilled::EarlyRows })
+    }
+
+    fn add_to_spill(&mut self, mutation: &Mutation) -> Result<(), Fault> {
+        self.to_spill.add(mutation);
+        let is_full = self.to_spill.encoded_bytes() > self.sizes.part_bytes;
+        if is_full && ends_with_marker_row(mutation) { self.spill() } else { Ok(()) }
+    }
+
+    /// Writes the live rows that the parts so far have changed, without showing them to readers.
+    fn write_hidden(&mut self) -> Result<(), Fault> {
+        if !self.is_hiding {
+            self.is_hiding = true;
+            // From here on, a reader of a single key needs a snapshot too.
+            self.status.begin_write(self.store.newest().state()?.revision + 1);
+            // This may wait for the flush of a checkpoint.
+            self.status.set_apply_call(Operation::StoreWrite);
+            self.store.hide_from(&mut self.batch);
+        }
+        self.batch.sort();
+        self.write_early(&self.batch)?;
+        self.batch.clear();
+        self.held_bytes = 0;
+        Ok(())
+    }
+
+    /// Writes a batch of a large change other than its last, unless the batch is empty.
+    fn write_early(&self, batch: &Batch) -> Result<(), Fault> {
+        if batch.iter().next().is_some() {
+            self.status.set_apply_call(Operation::StoreWrite);
+            self.store.engine().write(batch)?;
+            self.report_that_reading_resumes();
+        }
         Ok(())
     }
 
@@ -211,9 +280,7 @@ impl StoreWriter {
             "I3: a part of a change is visible before its last batch"
         );
         self.to_spill.sort();
-        self.status.set_apply_call(Operation::StoreWrite);
-        self.store.engine().write(&self.to_spill)?;
-        self.report_that_reading_resumes();
+        self.write_early(&self.to_spill)?;
         self.to_spill.clear();
         Ok(())
     }
@@ -250,6 +317,8 @@ fn ends_with_marker_row(mutation: &Mutation) -> bool {
 /// Between the commands, the caller of the state machine uses the same writer.
 pub(crate) struct SharedWriter<'s> {
     pub(crate) writer: RefCell<&'s mut StoreWriter>,
+    /// The rows that were read in advance. A part makes those of its keys outdated.
+    pub(crate) prefetched: &'s Prefetched,
 }
 
 impl Spill for SharedWriter<'_> {
@@ -257,7 +326,16 @@ impl Spill for SharedWriter<'_> {
         self.writer.borrow().sizes.part_keys
     }
 
-    fn take(&self, part: Vec<Mutation>) -> Result<(), Fault> {
+    fn bytes_per_part(&self) -> usize {
+        self.writer.borrow().sizes.part_bytes
+    }
+
+    fn take(&self, part: Vec<Mutation>) -> Result<Spilled, Fault> {
+        for mutation in &part {
+            if let Mutation::LogEvent(event) = mutation {
+                self.prefetched.forget(&event.key);
+            }
+        }
         self.writer.borrow_mut().add_part(&part)
     }
 }

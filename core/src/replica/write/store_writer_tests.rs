@@ -13,6 +13,7 @@ use crate::replica::{
     CallTimes, FIRST_BASE, Input, LeaseKeeper, Outputs, Proposer, Replica, ReplicaConfig, bootstrap,
 };
 use crate::store::engine::memory::MemoryEngine;
+use crate::store::snapshot::undo_unfinished_change;
 use crate::store::{Column, Engine};
 
 struct Fixture {
@@ -77,19 +78,25 @@ impl Fixture {
         self.replica = open(&self.engine, &self.log, self.sizes);
     }
 
-    /// All rows but the applied index, which moves at each start.
-    fn rows(&self) -> BTreeMap<(&'static str, Bytes), Bytes> {
-        let mut rows = BTreeMap::new();
-        for column in Column::ALL.into_iter().filter(|column| *column != Column::Meta) {
-            let mut cursor = self.engine.newest().cursor(column, &[], None).unwrap();
-            while let Some((key, row)) = cursor.row() {
-                let key_in_column = (column.name(), Bytes::copy_from_slice(key));
-                rows.insert(key_in_column, Bytes::copy_from_slice(row));
-                cursor.advance().unwrap();
-            }
-        }
-        rows
+    fn rows(&self) -> Rows {
+        rows_of(self.engine.as_ref())
     }
+}
+
+type Rows = BTreeMap<(&'static str, Bytes), Bytes>;
+
+/// All rows but the applied index, which moves at each start.
+fn rows_of(engine: &dyn Engine) -> Rows {
+    let mut rows = BTreeMap::new();
+    for column in Column::ALL.into_iter().filter(|column| *column != Column::Meta) {
+        let mut cursor = engine.newest().cursor(column, &[], None).unwrap();
+        while let Some((key, row)) = cursor.row() {
+            let key_in_column = (column.name(), Bytes::copy_from_slice(key));
+            rows.insert(key_in_column, Bytes::copy_from_slice(row));
+            cursor.advance().unwrap();
+        }
+    }
+    rows
 }
 
 fn txn(success: Vec<command::Operation>) -> Command {
@@ -105,6 +112,12 @@ fn put(key: &str, number: i64, lease: i64) -> command::Operation {
     command::Operation::Put(Put { key, value, lease, prev_kv, ignore_value, ignore_lease })
 }
 
+/// Moves a key to the lease 8.
+fn keep(key: &str, number: i64) -> command::Operation {
+    let command::Operation::Put(put) = put(key, number, 8) else { unreachable!() };
+    command::Operation::Put(Put { value: Bytes::new(), ignore_value: true, ..put })
+}
+
 fn delete(from: &'static str, to: Option<&'static str>) -> command::Operation {
     let range = KeyRange::between(Bytes::from(from), to.map(Bytes::from));
     command::Operation::DeleteRange(DeleteRange { range, prev_kv: false })
@@ -112,31 +125,53 @@ fn delete(from: &'static str, to: Option<&'static str>) -> command::Operation {
 
 #[test]
 fn a_long_change_leaves_the_same_rows_however_it_is_cut() {
-    let whole = WriteSizes { part_keys: 1000, part_bytes: 1 << 20, apart_bytes: 100 };
-    for operations in [
+    let transactions = [
         // A key is deleted, and comes again with the lease that it had.
         vec![delete("m", None), put("z", 1, 7), delete("a", Some("m"))],
         // A key gets another lease, and is deleted.
         vec![delete("a", Some("m")), put("z", 1, 8), delete("m", None)],
-    ] {
-        let mut expected = Fixture::new(whole);
-        expected.propose(txn(operations.clone()));
-        for bytes in [0, 50, 100, 161, 250] {
-            let mut kept = 0;
-            loop {
-                let mut fixture =
-                    Fixture::new(WriteSizes { part_keys: 5, part_bytes: bytes, apart_bytes: 100 });
-                fixture.propose(txn(operations.clone()));
-                let writes = fixture.engine.unflushed();
-                assert_eq!(fixture.rows(), expected.rows(), "pieces of {bytes} bytes");
-                fixture.crash(kept);
-                let case = format!("pieces of {bytes} bytes, a crash after {kept} of {writes}");
-                assert_eq!(fixture.rows(), expected.rows(), "{case}");
-                kept += 1;
-                if kept > writes {
-                    break;
-                }
+        // A new key is deleted again, by a range that was deleted before.
+        vec![delete("m", None), put("n", 1, 8), put("z", 2, 0), delete("m", None)],
+        // Keys keep their values, one of which the transaction then deletes.
+        vec![keep("a", 1), keep("z", 0), keep("a", 2), delete("z", None)],
+    ];
+    // The keys of this lease alternate with other keys.
+    let revocation = Command::LeaseRevoke { id: 7, limit: Command::ALL_KEYS };
+    for command in transactions.map(txn).into_iter().chain([revocation]) {
+        for apart_bytes in [1, 100] {
+            let mut expected =
+                Fixture::new(WriteSizes { part_keys: 1000, part_bytes: 1 << 20, apart_bytes });
+            expected.propose(command.clone());
+            for part_bytes in [0, 50, 100, 161, 250, 600] {
+                let sizes = WriteSizes { part_keys: 5, part_bytes, apart_bytes };
+                assert_each_crash_leaves(&expected, &command, sizes);
             }
+        }
+    }
+}
+
+fn assert_each_crash_leaves(expected: &Fixture, command: &Command, sizes: WriteSizes) {
+    for kept in 0.. {
+        let mut fixture = Fixture::new(sizes);
+        let before = fixture.rows();
+        fixture.propose(command.clone());
+        let writes = fixture.engine.unflushed();
+        let case = format!("{sizes:?}, a crash after {kept} of {writes} writes of {command:?}");
+        assert_eq!(fixture.rows(), expected.rows(), "{case}");
+
+        // Without its entry, the change can be undone until its last write.
+        fixture.engine.crash(kept);
+        let copy = Store::new(Arc::new(fixture.engine.copy()));
+        copy.recover().unwrap();
+        undo_unfinished_change(&copy).unwrap();
+        assert_eq!(rows_of(copy.engine()), if kept < writes { before } else { expected.rows() });
+
+        // A second crash interrupts the recovery, which must then be repeated.
+        Store::new(Arc::clone(&fixture.engine) as _).recover().unwrap();
+        fixture.crash(fixture.engine.unflushed() / 2);
+        assert_eq!(fixture.rows(), expected.rows(), "{case}");
+        if kept == writes {
+            break;
         }
     }
 }

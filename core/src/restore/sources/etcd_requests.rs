@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use metastore_domain::auth::Caller;
-use metastore_domain::effects::Spill;
+use metastore_domain::effects::{Spill, Spilled};
 use metastore_domain::{Command, Fault, Machine, Mutation, Overlay};
 use metastore_messages::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 use prost::Message;
@@ -20,7 +20,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::api::etcd::convert;
 use crate::raft::{Committed, Proposal, ProposalId, payload};
-use crate::replica::Replay;
+use crate::replica::{Replay, WriteSizes};
 use crate::store::Store;
 use crate::store::etcd::read::wal::Entry;
 
@@ -170,16 +170,21 @@ fn revoke(writer: &mut Replay, id: i64) -> Result<(), Fault> {
     writer.apply(vec![Committed { index: applied.index + 1, term: applied.term, payload }])
 }
 
-/// Discards the parts of a large delete during the dry run, so that they do not fill the memory.
+/// Discards the parts of a large change during the dry run, so that they do not fill the memory.
 struct Discard;
 
 impl Spill for Discard {
     fn keys_per_part(&self) -> usize {
-        1000
+        WriteSizes::USUAL.part_keys
     }
 
-    fn take(&self, _part: Vec<Mutation>) -> Result<(), Fault> {
-        Ok(())
+    fn bytes_per_part(&self) -> usize {
+        WriteSizes::USUAL.part_bytes
+    }
+
+    /// The dry run needs only the leases and the users, so no key has to be remembered.
+    fn take(&self, _part: Vec<Mutation>) -> Result<Spilled, Fault> {
+        Ok(Spilled::AllRows)
     }
 }
 

@@ -36,8 +36,15 @@ pub trait Engine: Send + Sync {
         self.newest().get_pinned(column, key).map_err(|_fault| NotCached)
     }
 
-    /// Returns a reader whose reads all see the rows of this moment.
+    /// Returns a reader whose reads all see the rows of this moment, except hidden writes.
     fn snapshot(&self) -> Box<dyn Reads + '_>;
+
+    /// Hides the following writes until [`Self::show_writes`]. Meanwhile, [`Self::snapshot`] shows
+    /// the rows as they are now, and [`Self::checkpoint`] waits. Hidden writes still reach
+    /// [`Self::newest`], and may become durable.
+    fn hide_writes(&self);
+
+    fn show_writes(&self);
 
     /// Allows the engine to drop the rows of `history` whose versions were overwritten or deleted
     /// at or before `revision`.

@@ -46,6 +46,18 @@ struct State {
     flushed: Columns,
     /// The batches since the last flush, in order.
     unflushed: Vec<Batch>,
+    /// What snapshots show while writes are hidden.
+    before_hidden: Option<Columns>,
+}
+
+impl State {
+    fn all_flushed(columns: Columns) -> Self {
+        Self { newest: columns.clone(), flushed: columns, ..Self::default() }
+    }
+
+    fn visible(&self) -> Columns {
+        self.before_hidden.as_ref().unwrap_or(&self.newest).clone()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +74,7 @@ impl MemoryEngine {
         for batch in state.unflushed.iter().take(kept) {
             survived.apply(batch);
         }
-        *state = State { newest: survived.clone(), flushed: survived, unflushed: Vec::new() };
+        *state = State::all_flushed(survived);
     }
 
     /// Like [`Self::crash`], but simulates a bug in which the columns are not flushed atomically:
@@ -96,11 +108,9 @@ impl MemoryEngine {
         }
     }
 
-    /// Another engine with the same rows, all of them flushed.
+    /// Another engine with the same visible rows, all of them flushed.
     pub fn copy(&self) -> Self {
-        let newest = self.state.lock().newest.clone();
-        let state = State { flushed: newest.clone(), newest, unflushed: Vec::new() };
-        Self { state: Mutex::new(state) }
+        Self { state: Mutex::new(State::all_flushed(self.state.lock().visible())) }
     }
 
     /// The number of batches that a crash may lose.
@@ -171,7 +181,16 @@ impl Engine for MemoryEngine {
     }
 
     fn snapshot(&self) -> Box<dyn Reads + '_> {
-        Box::new(self.state.lock().newest.clone())
+        Box::new(self.state.lock().visible())
+    }
+
+    fn hide_writes(&self) {
+        let mut state = self.state.lock();
+        state.before_hidden = Some(state.newest.clone());
+    }
+
+    fn show_writes(&self) {
+        self.state.lock().before_hidden = None;
     }
 
     fn release_history(&self, revision: i64) {

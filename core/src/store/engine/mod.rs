@@ -12,6 +12,7 @@ mod rocks_calls;
 mod rocks_columns;
 pub(crate) mod rocks_errors;
 mod rocks_flush;
+mod rocks_hiding;
 pub(super) mod rocks_options;
 mod rocks_rows;
 mod rocks_verify;

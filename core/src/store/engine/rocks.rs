@@ -29,6 +29,7 @@ use super::rocks_calls::compact_files;
 use super::rocks_columns::open_columns;
 use super::rocks_errors::fault;
 use super::rocks_flush;
+use super::rocks_hiding::Hiding;
 use super::rocks_options::{Memory, Removals, column_options};
 use super::rocks_rows::FileRows;
 use super::rocks_verify::{verify_files, verify_open};
@@ -53,6 +54,7 @@ pub struct RocksEngine {
     db: Arc<DB>,
     /// The rows that the compaction filters are to remove.
     removals: Removals,
+    hiding: Hiding,
     file_rows: FileRows,
     read_ahead: ReadAhead,
     /// Decides how many files of the column `latest` may wait in level 0.
@@ -109,6 +111,7 @@ impl RocksEngine {
         Self {
             db: Arc::new(db),
             removals,
+            hiding: Hiding::default(),
             file_rows: FileRows::default(),
             read_ahead: ReadAhead::default(),
             level_zero: LevelZero::default(),
@@ -233,6 +236,14 @@ impl Engine for RocksEngine {
 
     fn snapshot(&self) -> Box<dyn Reads + '_> {
         Box::new(reads::RocksSnapshot::of(self))
+    }
+
+    fn hide_writes(&self) {
+        self.hiding.hide(&self.db);
+    }
+
+    fn show_writes(&self) {
+        self.hiding.show();
     }
 
     fn release_history(&self, revision: i64) {
@@ -401,10 +412,12 @@ impl Engine for RocksEngine {
     }
 
     fn checkpoint(&self, path: &Path) -> Result<(), Fault> {
-        // The checkpoint's own flush can return early, and would then leave out the newest rows.
-        self.flush()?;
-        let checkpoint = Checkpoint::new(&self.db).map_err(|error| self.fault(&error))?;
-        checkpoint.create_checkpoint(path).map_err(|error| self.fault(&error))
+        self.hiding.without_hidden_writes(|| {
+            // The checkpoint's own flush can return early, and would leave out the newest rows.
+            self.flush()?;
+            let checkpoint = Checkpoint::new(&self.db).map_err(|error| self.fault(&error))?;
+            checkpoint.create_checkpoint(path).map_err(|error| self.fault(&error))
+        })
     }
 
     fn verify(&self) -> Result<(), Fault> {

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use metastore_domain::{Fault, Order};
 use rocksdb::{
     ColumnFamily, DB, DBAccess, DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions,
-    SnapshotWithThreadMode,
 };
 
 use super::super::interface::{Cursor, Pinned, Purpose, Reads};
+use super::super::rocks_hiding::Moment;
 use super::RocksEngine;
 use crate::store::columns::Column;
 
@@ -116,17 +116,17 @@ impl Reads for RocksEngine {
 
 pub(super) struct RocksSnapshot<'e> {
     engine: &'e RocksEngine,
-    snapshot: SnapshotWithThreadMode<'e, DB>,
+    moment: Moment<'e>,
 }
 
 impl<'e> RocksSnapshot<'e> {
     pub(super) fn of(engine: &'e RocksEngine) -> Self {
-        Self { engine, snapshot: engine.db.snapshot() }
+        Self { engine, moment: engine.hiding.snapshot(&engine.db) }
     }
 
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
+        options.set_snapshot(self.moment.get());
         options
     }
 }
@@ -143,7 +143,7 @@ impl Reads for RocksSnapshot<'_> {
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let family = self.engine.family(column)?;
-        let iterator = self.snapshot.raw_iterator_cf_opt(family, scan_options(from, to));
+        let iterator = self.moment.get().raw_iterator_cf_opt(family, scan_options(from, to));
         Ok(Box::new(RocksCursor::new(self.engine, iterator, column, Order::Ascending, from)?))
     }
 
@@ -152,7 +152,8 @@ impl Reads for RocksSnapshot<'_> {
     }
 
     fn get_pinned(&self, column: Column, key: &[u8]) -> Result<Option<Pinned<'_>>, Fault> {
-        let found = self.snapshot.get_pinned_cf(self.engine.family_for_lookups(column, 1)?, key);
+        let found =
+            self.moment.get().get_pinned_cf(self.engine.family_for_lookups(column, 1)?, key);
         Ok(found.map_err(|error| self.engine.fault(&error))?.map(|row| Box::new(row) as _))
     }
 
@@ -180,7 +181,8 @@ impl Reads for RocksSnapshot<'_> {
         to: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'r>, Fault> {
         let family = self.engine.family(column)?;
-        let iterator = self.snapshot.raw_iterator_cf_opt(family, cursor_options(order, from, to));
+        let iterator =
+            self.moment.get().raw_iterator_cf_opt(family, cursor_options(order, from, to));
         Ok(Box::new(RocksCursor::new(self.engine, iterator, column, order, from)?))
     }
 }

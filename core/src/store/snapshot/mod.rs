@@ -7,6 +7,7 @@
 mod checkpoint;
 pub mod entry_revisions;
 mod frozen;
+mod hidden;
 mod incoming;
 pub mod origin;
 pub mod tables;

@@ -65,6 +65,10 @@ fn undo_event(event: &EventRow<'_>, revision: i64, batch: &mut Batch) -> Result<
     batch.delete(Column::Events, &[&position]);
     // `Births` has a row at this position if the event has created or deleted its key.
     batch.delete(Column::Births, &[&position]);
+    // A put may have written a large value.
+    if !event.is_delete {
+        batch.delete(Column::Values, &[&position]);
+    }
     // If the event has replaced or deleted a version, it has moved that version to the history.
     let Some(old_version) = event.ended()? else { return Ok(()) };
     batch.delete(Column::History, &[&codec::escape_key(event.key), &position]);

@@ -209,7 +209,7 @@ impl Cluster {
     /// The power of a member fails.
     pub(crate) fn crash(&mut self, slot: usize) -> Verdict {
         let node = &mut self.nodes[slot];
-        if node.member.take().is_none() {
+        if node.member.take().is_none() && !node.machine.power.has_failed() {
             return Ok(());
         }
         node.machine.power.restore();

@@ -18,7 +18,8 @@ pub fn remove(store: &Path) -> Result<u64, Fault> {
     let options = for_reading();
     let columns = DB::list_cf(&options, store).map_err(|error| fault(store, &error))?;
     // Opening for reading writes nothing.
-    let opened = DB::open_cf_for_read_only(&options, store, columns, false);
+    let columns = columns.into_iter().map(|name| (name, options.clone()));
+    let opened = DB::open_cf_with_opts_for_read_only(&options, store, columns, false);
     let files = opened.and_then(|db| db.live_files()).map_err(|error| fault(store, &error))?;
     let used: HashSet<_> =
         files.iter().map(|file| file.name.trim_start_matches('/').to_owned()).collect();

@@ -4,6 +4,7 @@ pub mod budget;
 pub mod interface;
 pub mod leftovers;
 mod level_zero;
+mod long_keys;
 pub mod manifest;
 pub mod memory;
 mod read_ahead;

@@ -23,6 +23,7 @@ use rocksdb::{
 use super::budget::{Budget, DataBytes};
 use super::interface::{Engine, NotCached, Pinned, Reads, Stall, TableFile};
 use super::level_zero::{FILES_FOR_READS, LevelZero};
+use super::long_keys::{self, LongKeys};
 use super::manifest;
 use super::read_ahead::ReadAhead;
 use super::rocks_calls::compact_files;
@@ -59,6 +60,8 @@ pub struct RocksEngine {
     read_ahead: ReadAhead,
     /// Decides how many files of the column `latest` may wait in level 0.
     level_zero: LevelZero,
+    /// Chooses the layout of new files by the length of the keys.
+    long_keys: LongKeys,
     /// Measures whether the store is too busy for optional compactions.
     write_load: WriteLoad,
     /// `compact_tombstones` has made its first, more thorough pass.
@@ -86,15 +89,18 @@ impl RocksEngine {
         let volume = path.parent().map_or(0, volume_bytes);
         let removals = Removals::default();
         let memory = Memory::new(budget, volume);
+        let long_keys = LongKeys::as_recorded(path, memory.compactions.file_bytes);
         let mut columns = Vec::new();
         for column in Column::ALL {
-            let options =
-                column_options(column, &memory, &removals).map_err(|error| fault(path, &error))?;
+            let layout = long_keys.options_of(column);
+            let options = column_options(column, &memory, &removals, &layout)
+                .map_err(|error| fault(path, &error))?;
             columns.push((column.name(), options));
         }
         let is_new = mode == OpenMode::Create;
         let db = open_columns(path, is_new, &memory, columns)?;
         let mut engine = Self::new(db, removals, Some(memory));
+        engine.long_keys = long_keys;
         let db = Arc::clone(&engine.db);
         engine.read_ahead.start(move |key| reads::load_value(&db, key));
         engine.tune();
@@ -115,6 +121,7 @@ impl RocksEngine {
             file_rows: FileRows::default(),
             read_ahead: ReadAhead::default(),
             level_zero: LevelZero::default(),
+            long_keys: LongKeys::default(),
             write_load: WriteLoad::default(),
             has_compacted_tombstones: AtomicBool::new(false),
             memory,
@@ -195,14 +202,17 @@ impl Engine for RocksEngine {
         self.level_zero.record_write(bytes);
         self.write_load.record_write(bytes);
         let mut writes = WriteBatch::with_capacity_bytes(bytes);
+        let mut long_key_bytes = 0;
         for (column, write) in batch.iter() {
             let family = family_of(&families, column);
+            long_key_bytes += long_keys::bytes_in(&write);
             match write {
                 WriteRef::Put { key, value } => writes.put_cf(family, key, value),
                 WriteRef::Delete { key } => writes.delete_cf(family, key),
                 WriteRef::DeleteRange { from, to } => writes.delete_range_cf(family, from, to),
             }
         }
+        self.long_keys.record_write(&self.db, long_key_bytes);
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         self.db.write_opt(writes, &options).map_err(|error| self.fault(&error))
@@ -391,8 +401,11 @@ impl Engine for RocksEngine {
                 .then_with(|| a.start_key.cmp(&b.start_key))
         });
         let is_busy = self.write_load.measure_is_busy(Instant::now());
-        let rules = small_files::rules(is_busy);
         for level_files in files.chunk_by(|a, b| column_and_level(a) == column_and_level(b)) {
+            // A merge builds one index in memory, and a small file of long keys may have a large
+            // index. Such files are therefore merged as seldom as those of a busy store.
+            let has_long_keys = level_files.first().is_some_and(|it| self.long_keys.are_in(it));
+            let rules = small_files::rules(is_busy || has_long_keys);
             let sizes: Vec<_> = level_files.iter().map(|file| file.size as u64).collect();
             let chosen = rules.iter().find_map(|rule| rule.choose(&sizes, self.file_bytes_max()));
             // A run is a sequence of files that are adjacent in the order of keys.
@@ -431,11 +444,12 @@ impl Engine for RocksEngine {
         let latest = self.db.property_int_value_cf(family, ESTIMATE_LIVE_DATA_SIZE);
         let latest = latest.ok().flatten().unwrap_or_default();
         memory.fit(DataBytes { latest, all: self.sum_of_property(TOTAL_SST_FILES_SIZE) });
+        self.long_keys.check_if_due(&self.db);
         if let Some(file_count) = self.level_zero.update_choice() {
             let file_count = file_count.to_string();
             let trigger = [("level0_file_num_compaction_trigger", file_count.as_str())];
-            // RocksDB applies the option even if it cannot write its `OPTIONS` file, which core
-            // never reads.
+            // RocksDB applies the option even if it cannot write its `OPTIONS` file. Core does
+            // not read this option from there.
             if let Err(error) = self.db.set_options_cf(family, &trigger) {
                 tracing::debug!(%error, "RocksDB cannot record a changed option");
             }

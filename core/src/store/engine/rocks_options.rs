@@ -12,7 +12,10 @@ use bytes::Bytes;
 use metastore_messages::sequential::PIECE_BYTES;
 use parking_lot::RwLock;
 use rocksdb::compaction_filter::Decision;
-use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
+use rocksdb::{
+    BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, LogLevel, Options,
+    WriteBufferManager,
+};
 
 use super::budget::{Budget, Compactions, DataBytes};
 use super::level_zero::FILES_FOR_READS;
@@ -29,7 +32,7 @@ const MIB: usize = 1 << 20;
 /// and therefore has room for the growth.
 const CACHE_GROWTH: u64 = 16;
 /// Four times RocksDB's default, so that a scan looks up only a quarter as many blocks.
-const BLOCK_BYTES: usize = 16 << 10;
+pub(super) const BLOCK_BYTES: usize = 16 << 10;
 /// A block of `values` contains one or two values. A block is read and decompressed whole, but its
 /// values are seldom needed together. Smaller blocks would enlarge the index, which is in memory.
 const VALUE_BLOCK_BYTES: usize = 8 << 10;
@@ -48,6 +51,13 @@ const SORTED_LOOKUPS: &str = "memtable_batch_lookup_optimization=true";
 /// numbers. For columns in the order of revisions that would be a waste: their files are deleted
 /// whole. The value is a delay in seconds. The crate has no function for this option.
 const NEVER_REWRITTEN: &str = "bottommost_file_compaction_delay=4294967295";
+/// Counts the uncompressed index towards the size at which a compaction begins a new file. The
+/// index is built in memory, and with long keys that compress well it can be hundreds of times as
+/// large as the file. The crate has no function for this option.
+const INDEX_COUNTS_AS_FILE: &str = "target_file_size_is_upper_bound=true";
+/// The columns whose rows are sorted by the keys of clients, which may be long.
+pub(super) const KEY_COLUMNS: [Column; 4] =
+    [Column::Latest, Column::History, Column::LeaseKeys, Column::Counts];
 /// Makes a flush or a compaction wait until the disk has written one piece of a file before it
 /// hands over the next piece. Otherwise a sync of the raft log would wait behind the whole file.
 /// The crate has no function for this option.
@@ -159,12 +169,16 @@ pub(super) fn database_options(
     Ok(options)
 }
 
-/// Options of a database that is opened only for reading, and of its columns.
+/// Options of a database that is opened only for reading, and of its columns. They suit scans:
+/// a table's index, which may be as large as its keys, is in memory only while it is being read.
 pub(in crate::store) fn for_reading() -> Options {
-    /// The limit is low, because each open table keeps its index in memory. RocksDB reserves ten of
-    /// the 74 for files other than tables.
+    /// RocksDB reserves ten of the 74 for files other than tables.
     const OPEN_FILES: i32 = 74;
+    let mut table = table_for_lookups();
+    table.set_cache_index_and_filter_blocks(true);
+    unpin_partitions(&mut table);
     let mut options = Options::default();
+    options.set_block_based_table_factory(&table);
     // With several shards, a table whose shard is full would be opened again for each value.
     options.set_table_cache_num_shard_bits(0);
     options.set_max_open_files(OPEN_FILES);
@@ -172,17 +186,36 @@ pub(in crate::store) fn for_reading() -> Options {
     options
 }
 
-/// Options of a column.
+/// Table options for a column of a database that is opened only for reading. Each open table keeps
+/// its index, so they do not suit the [`KEY_COLUMNS`].
+pub(in crate::store) fn table_for_lookups() -> BlockBasedOptions {
+    let mut table = BlockBasedOptions::default();
+    // A small cache suffices: rows are read in order, so only the latest blocks are used again.
+    table.set_block_cache(&Cache::new_lru_cache(MIB));
+    table
+}
+
+/// Lets the cache evict all parts of a partitioned index, which only files with long keys have.
+fn unpin_partitions(table: &mut BlockBasedOptions) {
+    table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::None);
+    table.set_partition_pinning_tier(BlockBasedTablePinningTier::None);
+}
+
+/// Options of a column. `overrides` replaces some of them, and has RocksDB's text format.
 pub(super) fn column_options(
     column: Column,
     memory: &Memory,
     removals: &Removals,
+    overrides: &str,
 ) -> Result<Options, rocksdb::Error> {
     const MEMTABLES_MAX: i32 = 3;
     let memtable_bytes = saturating_usize(memory.budget.memtable_bytes_max);
     let mut options = Options::default().get_options_from_string(UNCACHE_DELETED)?;
     if column == Column::Latest {
         options = with_options_of_latest(options, memtable_bytes)?;
+    }
+    if KEY_COLUMNS.contains(&column) {
+        options = options.get_options_from_string(INDEX_COUNTS_AS_FILE)?;
     }
     if is_in_revision_order(column) {
         options = options.get_options_from_string(NEVER_REWRITTEN)?;
@@ -195,6 +228,11 @@ pub(super) fn column_options(
     options.set_write_buffer_size(memtable_bytes);
     options.set_level_zero_file_num_compaction_trigger(level_zero_files(column));
     limit_compactions(&mut options, memory.compactions);
+    if !overrides.is_empty() {
+        options = options.get_options_from_string(overrides)?;
+    }
+    // This must come last. `get_options_from_string` copies the pointer to the filter, but the copy
+    // does not keep the filter alive.
     filter_compactions(&mut options, column, removals.clone());
     Ok(options)
 }
@@ -232,6 +270,7 @@ fn table_options(column: Column, cache: &Cache) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    unpin_partitions(&mut table);
     table.set_format_version(TABLE_FORMAT_VERSION);
     if column == Column::Values {
         // A read that does not fill the cache would not cache the index either, and would read it

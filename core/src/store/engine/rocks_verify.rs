@@ -10,8 +10,8 @@ use std::fs;
 use std::path::Path;
 
 use metastore_messages::data_dir::Name;
+use rocksdb::DB;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{BlockBasedOptions, DB};
 
 use super::rocks_calls::{limit_verification, verify_checksums};
 use super::rocks_options::for_reading;
@@ -54,12 +54,9 @@ fn link_files(db: &DB, links: &Path) -> bool {
             .is_ok()
 }
 
-/// Opens the files for reading and without a cache, and reads all of them.
+/// Opens the files for reading and with an empty cache, and reads all of them.
 pub(super) fn verify_files(path: &Path) -> Result<(), String> {
-    let mut table = BlockBasedOptions::default();
-    table.disable_cache();
     let mut options = for_reading();
-    options.set_block_based_table_factory(&table);
     if log_needs_share() {
         limit_verification(&mut options, SHARING_BYTES_PER_SECOND);
     }

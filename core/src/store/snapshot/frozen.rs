@@ -8,22 +8,19 @@
 use std::path::Path;
 
 use metastore_domain::Fault;
-use rocksdb::{BlockBasedOptions, Cache, DB};
+use rocksdb::DB;
 
 use super::checkpoint::Checkpoint;
 use crate::store::columns::Column;
 use crate::store::engine::rocks::RocksEngine;
 use crate::store::engine::rocks_errors::fault;
-use crate::store::engine::rocks_options::for_reading;
+use crate::store::engine::rocks_options::{for_reading, table_for_lookups};
 use crate::store::engine::{Reads, manifest};
 use crate::store::read::hash::{KvHash, hash_kv};
 use crate::store::read::role::standby;
 use crate::store::read::rows::Rows;
 use crate::store::read::users;
 use crate::store::state::StateRow;
-
-/// A small cache suffices: rows are read sequentially, so only the latest blocks are used again.
-const CACHE_BYTES: usize = 1 << 20;
 
 /// An open checkpoint. Its rows do not change, whatever the store writes or compacts afterwards.
 #[derive(Debug)]
@@ -35,13 +32,16 @@ pub struct Frozen {
 
 fn open_for_reading(path: &Path) -> Result<RocksEngine, Fault> {
     manifest::warn_if_too_large(path);
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     let mut options = for_reading();
-    options.set_block_based_table_factory(&table);
     // The kernel would not read ahead otherwise.
     options.set_advise_random_on_open(false);
-    let columns = Column::ALL.map(|column| (column.name(), options.clone()));
+    let columns = Column::ALL.map(|column| {
+        let mut options = options.clone();
+        if column == Column::Values {
+            options.set_block_based_table_factory(&table_for_lookups());
+        }
+        (column.name(), options)
+    });
     let fail_if_wal_exists = false;
     let db = DB::open_cf_with_opts_for_read_only(&options, path, columns, fail_if_wal_exists);
     Ok(RocksEngine::read_only(db.map_err(|error| fault(path, &error))?))

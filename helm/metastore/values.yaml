@@ -470,6 +470,15 @@ core:
   # -- The most operations in one transaction. (METASTORE_MAX_TXN_OPS; `128`)
   # @schema count
   maxTxnOps: ""
+  # -- The length of the longest key that a client may put. (METASTORE_MAX_KEY_BYTES; `16KiB`)
+  # @schema size 1B..
+  maxKeyBytes: ""
+  # -- The number of leases at which core refuses to grant another. Each lease takes up to 100 bytes of core's memory. (METASTORE_MAX_LEASES; `2000000`)
+  # @schema count 1..9223372036854775807
+  maxLeases: ""
+  # -- The maximum size of all users, roles and permissions, and separately of all simple tokens. (METASTORE_MAX_AUTH_BYTES; `32MiB`)
+  # @schema size 1B..
+  maxAuthBytes: ""
   # -- The most requests and streams that one connection may have open; 0: no limit. (METASTORE_MAX_CONCURRENT_STREAMS; `4294967295`)
   # @schema count 0..4294967295
   maxConcurrentStreams: ""

@@ -12,11 +12,14 @@
 //! * For an export, `export.rs` writes the store in etcd's format, using `store/etcd/write/`.
 //!
 //! * The commands `inspect` and `undo` only read the store (`copy.rs`, `history.rs`).
+//!
+//! `memory.rs` refuses a source whose leases and users would not fit into the memory.
 
 pub mod backup;
 mod copy;
 mod export;
 mod history;
+mod memory;
 mod progress;
 mod renew;
 mod request;
@@ -29,6 +32,7 @@ pub use copy::{Answer, Inspected, Question, inspect};
 pub use copy::{SourceCopy, temporary_for};
 pub use export::export;
 pub use history::{Covered, PastCopy, list_deletions};
+pub(crate) use memory::StateSize;
 pub use progress::{Progress, Stage};
 pub(crate) use renew::{random_id, replace_members};
 pub use request::{BUMP_REVISION, Request, RestoreSource, Restored};

@@ -3,6 +3,7 @@
 
 use metastore_domain::alarm::Alarms;
 use metastore_domain::cluster::member::Member;
+use metastore_domain::lease::Leases;
 use metastore_domain::role::Standby;
 use metastore_domain::{Fault, Machine, Mutation};
 
@@ -16,6 +17,9 @@ use crate::store::{Batch, Column, Store, Thoroughness};
 
 /// 2026-01-01 in Unix milliseconds, the time from which [`first_unused_revision`] counts.
 pub(super) const REVISION_EPOCH_MS: i64 = 1_767_225_600_000;
+
+/// The number of leases that are rewritten in one batch.
+const LEASES_PER_BATCH: usize = 10_000;
 
 /// Returns a revision that no client has seen, either from the source or from an earlier restore of
 /// the same source.
@@ -56,9 +60,7 @@ pub(super) fn renew(
         Mutation::SetLevel(machine.level()),
     ];
     if standby.is_some() {
-        // Resets each lease to its full TTL. A standby does not learn of renewals, so a checkpoint
-        // of the remaining TTL could end a lease too early.
-        mutations.extend(machine.leases.iter().map(|(id, ttl)| Mutation::SetLease { id, ttl }));
+        remove_checkpoints(store, &machine.leases)?;
     }
     // The old cluster may have revoked a token after this data was saved, so all tokens are
     // removed. Clients log in again by themselves.
@@ -90,6 +92,20 @@ pub(super) fn renew(
         store.engine().flush()?;
     }
     Ok(machine)
+}
+
+/// Resets each stored lease to its full TTL. A standby does not learn of renewals, so a checkpoint
+/// of the remaining TTL could end a lease too early.
+fn remove_checkpoints(store: &Store, leases: &Leases) -> Result<(), Fault> {
+    let mut remaining = leases.iter().peekable();
+    while remaining.peek().is_some() {
+        let mut batch = Batch::default();
+        for (id, ttl) in remaining.by_ref().take(LEASES_PER_BATCH) {
+            batch.add(&Mutation::SetLease { id, ttl });
+        }
+        store.engine().write(&batch)?;
+    }
+    Ok(())
 }
 
 /// Adds `bump` to the revision, and marks all history before the new revision as compacted.

@@ -10,6 +10,7 @@ use metastore_domain::role::Standby;
 use metastore_domain::{Fault, Machine};
 
 use super::backup;
+use super::memory::StateSize;
 use super::progress::Progress;
 use super::renew::{REVISION_EPOCH_MS, first_unused_revision, random_id, renew};
 use super::request::{Request, RestoreSource, Restored};
@@ -86,6 +87,8 @@ fn build_store(
 ) -> Result<Restored, Fault> {
     let Loaded { store, origin, mut warnings } =
         sources::load(&request.source, load_purpose(request), scratch)?;
+    // The log of the source may have added to the state that was checked before it was loaded.
+    StateSize::of_store(&store)?.check_fits_here()?;
     let Machine { revision: source_revision, standby: standby_role_of_source, .. } =
         store.recover()?.machine;
 

@@ -114,6 +114,11 @@ pub const NAME_TOO_LONG: StaticStatus = fixed(
     Code::InvalidArgument,
     "metastore: the user name has more than 1,024 bytes; choose a shorter one",
 );
+/// A snapshot in etcd's format cannot contain a longer name.
+pub const ROLE_NAME_TOO_LONG: StaticStatus = fixed(
+    Code::InvalidArgument,
+    "metastore: the role name has more than 32,768 bytes; choose a shorter one",
+);
 pub const PASSWORD_TOO_LONG: StaticStatus =
     fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
 pub const NOT_A_HASH: StaticStatus = fixed(
@@ -141,6 +146,11 @@ pub const PEER_URL_EXISTS: StaticStatus =
 pub const MEMBER_NOT_FOUND: StaticStatus = fixed(Code::NotFound, "etcdserver: member not found");
 pub const BAD_MEMBER_URLS: StaticStatus =
     fixed(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
+/// etcd has no such limit.
+pub const MEMBER_URLS_TOO_LONG: StaticStatus = fixed(
+    Code::InvalidArgument,
+    "metastore: the peer URLs have more than 4,096 bytes in total; give fewer or shorter ones",
+);
 /// etcd's server sends this text with the code Unknown.
 pub const TOO_FEW_STARTED: StaticStatus =
     fixed(Code::Unknown, "etcdserver: re-configuration failed due to not enough started members");

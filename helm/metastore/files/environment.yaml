@@ -73,6 +73,9 @@ variables:
   METASTORE_BALLAST_BYTES: {value: core.ballastBytes, into: start}
   METASTORE_MAX_REQUEST_BYTES: {value: core.maxRequestBytes, into: start}
   METASTORE_MAX_TXN_OPS: {value: core.maxTxnOps, into: start}
+  METASTORE_MAX_KEY_BYTES: {value: core.maxKeyBytes, into: start}
+  METASTORE_MAX_LEASES: {value: core.maxLeases, into: start}
+  METASTORE_MAX_AUTH_BYTES: {value: core.maxAuthBytes, into: start}
   METASTORE_MAX_CONCURRENT_STREAMS: {value: core.maxConcurrentStreams, into: start}
   METASTORE_ENABLE_GRPC_GATEWAY: {value: core.enableGrpcGateway, into: start}
   METASTORE_CORS: {value: core.cors, into: start}

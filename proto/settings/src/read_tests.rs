@@ -66,6 +66,8 @@ fn limits_and_times_of_core_are_those_of_the_table() {
     assert_eq!((store.quota_backend_bytes, store.block_cache_bytes), (0, None));
     assert_eq!(store.ballast_bytes, 128 << 20);
     assert_eq!((limits.max_request_bytes, limits.max_txn_ops), (1_572_864, 128));
+    assert_eq!((limits.max_key_bytes, limits.max_leases), (16 << 10, 2_000_000));
+    assert_eq!(limits.max_auth_bytes, 32 << 20);
     assert_eq!(watch.progress_notify_interval, Duration::from_secs(600));
 }
 

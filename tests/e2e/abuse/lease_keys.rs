@@ -12,6 +12,7 @@ use tonic::Code;
 /// 40 MB. One client gets at most 28 MiB of the budget for responses.
 const KEYS: usize = 2000;
 const KEY_BYTES: usize = 20_000;
+const LONG_KEYS: (&str, &str) = ("METASTORE_MAX_KEY_BYTES", "1MiB");
 
 /// Keys with the same number are neighbours.
 fn long_key(number: usize, letter: &str) -> Bytes {
@@ -40,7 +41,7 @@ async fn ask_for_keys(raw: &Raw, id: i64) -> Responses {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_of_a_lease_that_are_not_read_take_little_memory() {
     const COST_MAX: u64 = 200 << 20;
-    let mut core = Core::start().await;
+    let mut core = Core::start_with(&[LONG_KEYS]).await;
     let lease = large_lease(&core.client()).await;
     // Without the memory that the writes have taken.
     core.stop().await;
@@ -60,7 +61,7 @@ async fn keys_of_a_lease_that_are_not_read_take_little_memory() {
 
 #[tokio::test]
 async fn keys_that_fit_in_memory_come_in_their_order() {
-    let core = Core::start().await;
+    let core = Core::start_with(&[LONG_KEYS]).await;
     let client = core.client();
     let id = client.granted(3600).await;
     let keys: Vec<_> = (0..40).map(|number| long_key(number, "a")).collect();
@@ -75,7 +76,7 @@ async fn keys_that_fit_in_memory_come_in_their_order() {
 async fn a_response_has_the_keys_of_one_moment_or_fails() {
     const CHANGED: &str =
         "metastore: the keys of the lease have changed while they were sent; ask again";
-    let core = Core::start().await;
+    let core = Core::start_with(&[LONG_KEYS]).await;
     let client = core.client();
     let lease = large_lease(&client).await;
     for (number, is_replaced) in [(KEYS - 2, true), (KEYS - 3, false)] {

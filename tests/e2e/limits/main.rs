@@ -1,5 +1,5 @@
-//! Limits of rates, fairness with and without them, and what is recorded of calls. Each client has
-//! an address of its own in 127.0.0.0/8.
+//! Limits of rates, fairness with and without them, what is recorded of calls, and the limits on
+//! the state in memory. Each client has an address of its own in 127.0.0.0/8.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -13,7 +13,9 @@ mod costs;
 mod crowd;
 mod distance;
 mod fairness;
+mod memory;
 mod overload;
 mod rates;
 mod records;
 mod settings;
+mod state;

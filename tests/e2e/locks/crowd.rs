@@ -64,7 +64,7 @@ async fn ten_thousand_waiters_take_bounded_memory_and_an_unlock_serves_one() {
 #[tokio::test]
 async fn a_client_whose_waiters_take_too_much_memory_is_refused() {
     // One client may then hold 56 MiB.
-    let mut core = Core::launch_with_memory(320, &[]);
+    let mut core = Core::launch_with_memory(320, &[("METASTORE_MAX_KEY_BYTES", "1MiB")]);
     core.ready().await;
     let client = &core.client();
     let name = "n".repeat(400_000);

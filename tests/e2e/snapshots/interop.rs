@@ -7,13 +7,13 @@ use metastore_messages::etcdserverpb as pb;
 use metastore_tests::client::Client;
 use metastore_tests::etcd::observed::{self, Data, Users};
 use metastore_tests::etcd::programs::{Programs, run};
-use metastore_tests::etcd::workload::Workload;
+use metastore_tests::etcd::workload::{LONG_KEYS, Workload};
 use metastore_tests::member::{Core, core_binary};
 use metastore_tests::operator::{ROOT, enable_auth};
 use metastore_tests::seed::seeded;
 use rand::rngs::StdRng;
 
-const CORE: &[(&str, &str)] = &[("METASTORE_BCRYPT_COST", "4")];
+const CORE: &[(&str, &str)] = &[("METASTORE_BCRYPT_COST", "4"), LONG_KEYS];
 
 /// What clients see of a store whose auth is on.
 struct Expected {

@@ -2,7 +2,7 @@
 
 use metastore_tests::etcd::observed::Data;
 use metastore_tests::etcd::site::{Ended, MOVE, text};
-use metastore_tests::etcd::workload::Workload;
+use metastore_tests::etcd::workload::{LONG_KEYS, Workload};
 use metastore_tests::member::{Core, Process, core_binary};
 use metastore_tests::seed::seeded;
 
@@ -20,7 +20,7 @@ async fn a_snapshot_and_an_export_restore_to_the_same_data() {
         core.ready().await;
         Data::of(&core.client()).await
     };
-    let mut core = Core::start().await;
+    let mut core = Core::start_with(&[LONG_KEYS]).await;
     Workload::new(&core.client(), &mut seeded()).change_keys(100).await;
     let expected = Data::of(&core.client()).await;
     restored(&core.url(), "of the snapshot").await.assert_is(&expected);

@@ -8,7 +8,7 @@ use metastore_tests::client::requests::{everything, put};
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::etcd::programs::Programs;
 use metastore_tests::etcd::site::{MOVE, Site, text};
-use metastore_tests::etcd::workload::Workload;
+use metastore_tests::etcd::workload::{LONG_KEYS, Workload};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::operator::logged;
@@ -72,7 +72,7 @@ async fn follow_and_promote(site: &Site, url: &str, lose_source: impl FnOnce()) 
 #[tokio::test]
 async fn a_standby_of_metastore_is_promoted() {
     let Some(site) = Site::new() else { return };
-    let mut source = Core::start().await;
+    let mut source = Core::start_with(&[LONG_KEYS]).await;
     follow_and_promote(&site, &source.url(), || source.kill()).await;
 }
 

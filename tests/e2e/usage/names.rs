@@ -54,7 +54,7 @@ async fn open_ports_show_two_levels_and_none_once_users_are_required() {
 
 #[tokio::test]
 async fn hostile_keys_stay_text_and_series_stay_few() {
-    let mut core = Core::start_with(&[(DEPTH, "6")]).await;
+    let mut core = Core::start_with(&[(DEPTH, "6"), ("METASTORE_MAX_KEY_BYTES", "1MiB")]).await;
     let client = core.client();
     let sidecar = Sidecar::start(&core, &[]).await;
     for number in 0..300_u16 {

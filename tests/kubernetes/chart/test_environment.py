@@ -17,7 +17,14 @@ VALUES = {value.name: value for value in read()}
 ROWS = {name: row for name, row in CHARTS["variables"].items() if "value" in row}
 
 # Core takes these over while it runs, and would refuse requests if it started without them.
-NEEDED_AT_START = {"METASTORE_DISK_CAPACITY_BYTES", "METASTORE_MAX_REQUEST_BYTES", "METASTORE_MAX_TXN_OPS"}
+NEEDED_AT_START = {
+    "METASTORE_DISK_CAPACITY_BYTES",
+    "METASTORE_MAX_REQUEST_BYTES",
+    "METASTORE_MAX_TXN_OPS",
+    "METASTORE_MAX_KEY_BYTES",
+    "METASTORE_MAX_LEASES",
+    "METASTORE_MAX_AUTH_BYTES",
+}
 
 
 def page_rows() -> dict[str, tuple[str, bool, str]]:

@@ -16,6 +16,14 @@ pub(super) struct Interval {
 }
 
 impl Interval {
+    pub(super) fn of(range: &KeyRange) -> Self {
+        let end = match range.as_single() {
+            Some(key) => Some(successor(key)),
+            None => range.end().cloned(),
+        };
+        Self { start: range.start().clone(), end }
+    }
+
     /// Whether this interval ends at `end` or later.
     fn reaches(&self, end: &[u8]) -> bool {
         self.end.as_ref().is_none_or(|own| end <= own.as_ref())
@@ -23,16 +31,8 @@ impl Interval {
 }
 
 impl Intervals {
-    /// The union of `ranges`. Ranges that overlap or touch become one interval.
-    pub(super) fn merge<'r>(ranges: impl Iterator<Item = &'r KeyRange>) -> Self {
-        let interval = |range: &KeyRange| Interval {
-            start: range.start().clone(),
-            end: match range.as_single() {
-                Some(key) => Some(successor(key)),
-                None => range.end().cloned(),
-            },
-        };
-        let mut all: Vec<_> = ranges.map(interval).collect();
+    /// The union of `all`. Intervals that overlap or touch become one.
+    pub(super) fn merge(mut all: Vec<Interval>) -> Self {
         all.sort_by(|a, b| a.start.cmp(&b.start));
         // If `next` overlaps or touches the interval before it, extend that interval and drop
         // `next`.
@@ -102,7 +102,8 @@ mod tests {
         ) {
             let is_granted = |key: &Bytes| granted.iter().any(|range| range.contains(key));
             let expected = keys(3).iter().filter(|key| asked.contains(key)).all(is_granted);
-            prop_assert_eq!(Intervals::merge(granted.iter()).covers(&asked), expected);
+            let merged = Intervals::merge(granted.iter().map(Interval::of).collect());
+            prop_assert_eq!(merged.covers(&asked), expected);
         }
     }
 }

@@ -56,12 +56,18 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    pub(super) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&(K, V)>
+    where
+        K: Borrow<Q>,
+    {
         let Location { chunk_index, entry_index, is_present } = self.locate(key);
         if !is_present {
             return None;
         }
-        let (_, value) = self.chunks.get(chunk_index)?.get(entry_index)?;
-        Some(value)
+        self.chunks.get(chunk_index)?.get(entry_index)
     }
 
     pub(super) fn insert(&mut self, key: K, value: V) {

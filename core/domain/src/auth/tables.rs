@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::intervals::Intervals;
+use super::intervals::{Interval, Intervals};
 use super::row::{Role, Row, Switch, User};
 use super::shared_map::SharedMap;
-use crate::command::{Access, Permission};
+use super::size::{ENTRY_BYTES, RestoredSize, own_role_bytes, own_user_bytes, permission_bytes};
+use crate::command::{Access, AuthChange, Permission};
 use crate::rejection::AuthError;
 use crate::role::AuthVersion;
 
@@ -18,10 +19,9 @@ use crate::role::AuthVersion;
 pub const ROOT: &str = "root";
 /// A change is refused if it grows users, roles and merged permissions beyond this size. The size
 /// allows about 500,000 permissions, each counted once for its role and once for every user with
-/// that role.
+/// that role. This is a rule of applying an entry, so it never changes. Members refuse a change
+/// before its proposal at a lower, configurable size.
 pub(super) const BYTES_MAX: usize = 64 << 20;
-/// The memory of a user, a role, a permission or an interval, excluding its names and keys.
-const ENTRY_BYTES: usize = 128;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tables {
@@ -31,15 +31,16 @@ pub struct Tables {
     roles: SharedMap<Arc<str>, Arc<Role>>,
     /// A set of (role, user) pairs, to find the users that hold a role.
     holders: SharedMap<(Arc<str>, Arc<str>), ()>,
-    /// An upper bound on the memory of these tables. It is known before permissions are merged, so
-    /// an oversized change is refused early.
+    /// The size of these tables, as `size.rs` counts it. It is known before permissions are merged,
+    /// so an oversized change is refused early.
     bytes: usize,
 }
 
 /// A user, with the permissions of all its roles.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Account {
-    pub user: User,
+    /// A change of a role creates new accounts for all its holders, which share this with the old.
+    pub user: Arc<User>,
     pub is_root: bool,
     /// Users with the same roles share these, if they were merged by the same change.
     rights: Arc<Rights>,
@@ -60,7 +61,7 @@ impl Account {
         sets.into_iter().filter_map(|(is_needed, set)| is_needed.then_some(set))
     }
 
-    fn new(user: User, rights: Arc<Rights>) -> Arc<Self> {
+    fn new(user: Arc<User>, rights: Arc<Rights>) -> Arc<Self> {
         Arc::new(Self { is_root: user.roles.contains(ROOT), user, rights })
     }
 }
@@ -92,7 +93,7 @@ impl Tables {
     }
 
     pub fn user(&self, name: &str) -> Option<&User> {
-        self.account(name).map(|account| &account.user)
+        self.account(name).map(|account| &*account.user)
     }
 
     pub fn role(&self, name: &str) -> Option<&Role> {
@@ -101,12 +102,62 @@ impl Tables {
 
     /// Ordered by name.
     pub fn users(&self) -> impl Iterator<Item = (&Arc<str>, &User)> {
-        self.accounts.iter().map(|(name, account)| (name, &account.user))
+        self.accounts.iter().map(|(name, account)| (name, &*account.user))
     }
 
     /// Ordered by name.
     pub fn roles(&self) -> impl Iterator<Item = (&Arc<str>, &Role)> {
         self.roles.iter().map(|(name, role)| (name, role.as_ref()))
+    }
+
+    /// The size that the limits on users and roles refer to.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The size that these tables have after a restart. This visits every user and role.
+    pub fn restored_size(&self) -> RestoredSize {
+        let mut size = RestoredSize::default();
+        self.roles().for_each(|(name, role)| size.add_role(name, role));
+        self.users().for_each(|(name, user)| size.add_user(name, user));
+        size
+    }
+
+    /// The bytes by which `change` would grow these tables. It is 0 for a change that only removes
+    /// or replaces something, and for the changes that give an administrator access.
+    pub fn growth(&self, change: &AuthChange) -> usize {
+        match change {
+            AuthChange::AddUser { name, password } if self.user(name).is_none() => {
+                own_user_bytes(name, password.as_ref())
+            }
+            AuthChange::AddRole { name } if self.role(name).is_none() => {
+                // Users can hold the role root before it is added.
+                ENTRY_BYTES + name.len() * (1 + self.holders(name).count())
+            }
+            AuthChange::GrantRole { user, role } => {
+                let is_held = self.user(user).is_some_and(|it| it.roles.contains(role));
+                if is_held { 0 } else { self.role_bytes(role) }
+            }
+            AuthChange::Grant { role, permission } => {
+                let mut granted = self.role(role).into_iter().flat_map(|it| &it.permissions);
+                if granted.any(|it| it.range == permission.range) {
+                    0
+                } else {
+                    permission_bytes(permission) * (1 + self.holders(role).count())
+                }
+            }
+            AuthChange::AddUser { .. }
+            | AuthChange::AddRole { .. }
+            | AuthChange::Enable
+            | AuthChange::Disable
+            | AuthChange::AddRoot { .. }
+            | AuthChange::ResetRoot { .. }
+            | AuthChange::SetPassword { .. }
+            | AuthChange::DeleteUser { .. }
+            | AuthChange::DeleteRole { .. }
+            | AuthChange::RevokeRole { .. }
+            | AuthChange::Revoke { .. } => 0,
+        }
     }
 
     /// The names of the users that hold `role`, in ascending order.
@@ -171,27 +222,35 @@ impl Tables {
     /// Adds, replaces or removes a user. The user has no rights until [`Self::merge_permissions`]
     /// has run.
     fn put_user(&mut self, name: &Arc<str>, user: Option<&User>) {
-        let holding = |role: &String| (role.as_str().into(), Arc::clone(name));
         if let Some(old) = self.accounts.remove(name) {
             self.bytes -= self.user_bytes(name, &old.user);
             for role in &old.user.roles {
-                self.holders.remove(&holding(role));
+                self.holders.remove(&self.holding(role, name));
             }
         }
         if let Some(user) = user {
             self.bytes += self.user_bytes(name, user);
             for role in &user.roles {
-                self.holders.insert(holding(role), ());
+                self.holders.insert(self.holding(role, name), ());
             }
-            self.accounts.insert(Arc::clone(name), Account::new(user.clone(), Arc::default()));
+            let account = Account::new(Arc::new(user.clone()), Arc::default());
+            self.accounts.insert(Arc::clone(name), account);
         }
+    }
+
+    /// The key in `holders` for a user that holds a role. It shares the name of an existing role.
+    fn holding(&self, role: &str, user: &Arc<str>) -> (Arc<str>, Arc<str>) {
+        let stored_name = self.roles.get_key_value(role).map(|(name, _)| Arc::clone(name));
+        (stored_name.unwrap_or_else(|| role.into()), Arc::clone(user))
     }
 
     fn put_role(&mut self, name: &Arc<str>, role: Option<&Role>) {
         let holder_count = self.holders(name).count();
         self.bytes -= self.bytes_of_all_copies(name, holder_count);
         if let Some(role) = role {
-            self.roles.insert(Arc::clone(name), Arc::new(role.clone()));
+            // The stored name is kept, because `holders` shares it.
+            let stored_name = self.roles.get_key_value(name).map_or(name, |(stored, _)| stored);
+            self.roles.insert(Arc::clone(stored_name), Arc::new(role.clone()));
         } else {
             self.roles.remove(name);
         }
@@ -206,23 +265,35 @@ impl Tables {
 
     /// Recomputes the readable and writable keys of `users` from their roles.
     fn merge_permissions(&mut self, users: BTreeSet<Arc<str>>) {
+        let with_user = |name: Arc<str>| {
+            let user = Arc::clone(&self.account(&name)?.user);
+            Some((name, user))
+        };
+        let users: Vec<_> = users.into_iter().filter_map(with_user).collect();
         let mut rights_by_roles = BTreeMap::new();
-        for name in users {
-            let Some(user) = self.user(&name).cloned() else { continue };
+        for (name, user) in &users {
             let rights = rights_by_roles
-                .entry(user.roles.clone())
-                .or_insert_with(|| Arc::new(self.merged_rights(&user)));
-            self.accounts.insert(name, Account::new(user, Arc::clone(rights)));
+                .entry(&user.roles)
+                .or_insert_with(|| Arc::new(self.merged_rights(user)));
+            let account = Account::new(Arc::clone(user), Arc::clone(rights));
+            self.accounts.insert(Arc::clone(name), account);
         }
     }
 
     fn merged_rights(&self, user: &User) -> Rights {
-        let reads = self.permissions(user).filter(|it| it.access.reads());
-        let writes = self.permissions(user).filter(|it| it.access.writes());
-        Rights {
-            readable: Intervals::merge(reads.map(|it| &it.range)),
-            writable: Intervals::merge(writes.map(|it| &it.range)),
+        let mut readable = Vec::new();
+        let mut writable = Vec::new();
+        for Permission { access, range } in self.permissions(user) {
+            // Both sets share the bounds of the interval.
+            let interval = Interval::of(range);
+            if access.reads() {
+                readable.push(interval.clone());
+            }
+            if access.writes() {
+                writable.push(interval);
+            }
         }
+        Rights { readable: Intervals::merge(readable), writable: Intervals::merge(writable) }
     }
 
     fn permissions<'t>(&'t self, user: &'t User) -> impl Iterator<Item = &'t Permission> {
@@ -231,19 +302,12 @@ impl Tables {
 
     /// The size that is charged for one copy of a role. The role need not exist, because `root` can
     /// be granted without being added.
-    ///
-    /// This formula must never change: the total decides whether a log entry is refused, and all
-    /// releases must apply an entry in the same way.
     fn role_bytes(&self, name: &str) -> usize {
-        let of_permission = |Permission { range, .. }: &Permission| {
-            ENTRY_BYTES + range.start().len() + range.end().map_or(0, |end| end.len())
-        };
-        let sum = |role: &Role| role.permissions.iter().map(of_permission).sum::<usize>();
-        ENTRY_BYTES + self.role(name).map_or(0, |role| name.len() + sum(role))
+        self.role(name).map_or(ENTRY_BYTES, |role| own_role_bytes(name, role))
     }
 
     fn user_bytes(&self, name: &str, user: &User) -> usize {
-        let own = ENTRY_BYTES + name.len() + user.password.as_ref().map_or(0, |it| it.0.len());
+        let own = own_user_bytes(name, user.password.as_ref());
         own + user.roles.iter().map(|role| self.role_bytes(role)).sum::<usize>()
     }
 }
@@ -254,6 +318,7 @@ mod tests {
 
     use super::*;
     use crate::KeyRange;
+    use crate::auth::Auth;
 
     fn user(name: usize, roles: impl IntoIterator<Item = u8>) -> Row {
         let roles = roles.into_iter().map(|role| role.to_string()).collect();
@@ -282,6 +347,42 @@ mod tests {
         assert_eq!(Arc::strong_count(&tables.account("7").unwrap().rights), 100);
     }
 
+    #[test]
+    fn a_change_of_a_role_copies_neither_its_holders_nor_its_name() {
+        let before = Tables::restore(&[role(1, 1), user(7, [1]), user(8, [1])]);
+        let after = before.with_rows(&[role(1, 2)]).unwrap();
+        assert!(std::ptr::eq(before.user("7").unwrap(), after.user("7").unwrap()));
+        let (name, _) = after.roles().next().unwrap();
+        assert!(after.holders.iter().all(|((held, _), ())| Arc::ptr_eq(held, name)));
+    }
+
+    #[test]
+    fn restored_users_with_the_same_roles_count_their_permissions_once() {
+        let size_with = |users: usize| {
+            let mut size = RestoredSize::default();
+            size.add(&role(1, 200));
+            (0..users).for_each(|name| size.add(&user(name, [1])));
+            size.bytes()
+        };
+        assert_eq!(size_with(1), Tables::restore(&[role(1, 200), user(0, [1])]).bytes());
+        assert!(size_with(100) < 2 * size_with(1));
+    }
+
+    fn change() -> impl Strategy<Value = AuthChange> {
+        let name = || prop::sample::select(vec!["a", "bc", ROOT]).prop_map(str::to_owned);
+        let range = || (1..4usize).prop_map(|len| KeyRange::single(vec![1; len].into()));
+        prop_oneof![
+            name().prop_map(|name| AuthChange::AddUser { name, password: None }),
+            name().prop_map(|name| AuthChange::AddRole { name }),
+            name().prop_map(|name| AuthChange::DeleteRole { name }),
+            (name(), name()).prop_map(|(user, role)| AuthChange::GrantRole { user, role }),
+            (name(), range()).prop_map(|(role, range)| AuthChange::Revoke { role, range }),
+            (name(), range()).prop_map(|(role, range)| {
+                AuthChange::Grant { role, permission: Permission { access: Access::Read, range } }
+            }),
+        ]
+    }
+
     fn row() -> impl Strategy<Value = Row> {
         prop_oneof![
             (0..4usize, prop::collection::vec(0..4u8, 0..3))
@@ -293,6 +394,18 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_growth_of_a_change_is_known_before_it(changes in prop::collection::vec(change(), 0..60)) {
+            let mut auth = Auth::default();
+            for change in changes {
+                let before = auth.tables.bytes();
+                let growth = auth.tables.growth(&change);
+                if auth.change(change).is_ok() {
+                    prop_assert_eq!(auth.tables.bytes().saturating_sub(before), growth);
+                }
+            }
+        }
+
         #[test]
         fn changed_tables_are_those_that_a_restart_finds(rows in prop::collection::vec(row(), 0..30)) {
             let tables = rows.chunks(2).fold(Tables::default(), |it, rows| it.with_rows(rows).unwrap());

@@ -11,7 +11,8 @@
 //! The number of tokens has soft and hard limits. Above a soft limit, `eviction.rs` chooses tokens
 //! to *evict*, and the member that serves the login proposes to end them. At a hard limit, the
 //! login itself removes a token. That affects the result of a log entry, so the hard limits must
-//! never change.
+//! never change. Every user may keep a few tokens at any of these limits, so a member also refuses
+//! a login before its proposal if [`Tokens::bytes`] has reached a configurable size.
 //!
 //! Methods that return rows do not change the tokens. The caller passes the rows to `apply_rows`.
 
@@ -20,6 +21,7 @@ use std::sync::Arc;
 
 use super::eviction::{Candidates, Evictions, TokenCounts};
 use super::row::{RENEWALS_MAX, Row, Token};
+use super::size::ENTRY_BYTES;
 use crate::command::{ENDED_USER, TokenHash};
 
 /// If a user already has this many tokens, a login removes one of them.
@@ -47,11 +49,13 @@ pub struct Tokens {
     now_ms: i64,
     by_hash: BTreeMap<TokenHash, Token>,
     ranks_by_user: BTreeMap<Arc<str>, BTreeSet<Rank>>,
+    /// The size of the valid tokens.
+    bytes: usize,
     /// Chooses the tokens to evict. It is not replicated, so it must never affect a row.
     eviction_candidates: Candidates,
 }
 
-/// Compares only the replicated state. `ranks_by_user` is derived from `by_hash`.
+/// Compares only the replicated state. `ranks_by_user` and `bytes` are derived from `by_hash`.
 impl PartialEq for Tokens {
     fn eq(&self, other: &Self) -> bool {
         self.now_ms == other.now_ms && self.by_hash == other.by_hash
@@ -82,6 +86,16 @@ impl Tokens {
     /// The number of valid tokens, which excludes the ended ones.
     pub fn count(&self) -> usize {
         self.by_hash.len() - self.ranks_by_user.get(ENDED_USER).map_or(0, BTreeSet::len)
+    }
+
+    /// The size of the valid tokens.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The size that is counted for one token of `user`.
+    pub fn bytes_of_one(user: &str) -> usize {
+        if user == ENDED_USER { 0 } else { ENTRY_BYTES + user.len() }
     }
 
     /// Chooses the tokens to evict after the login that wrote `rows`, and remembers the choice.
@@ -130,12 +144,14 @@ impl Tokens {
         if let Some(old) = self.by_hash.remove(&hash)
             && let Some(ranks) = self.ranks_by_user.get_mut(&old.user)
         {
+            self.bytes -= Self::bytes_of_one(&old.user);
             ranks.remove(&rank(hash, &old));
             if ranks.is_empty() {
                 self.ranks_by_user.remove(&old.user);
             }
         }
         if let Some(token) = token {
+            self.bytes += Self::bytes_of_one(&token.user);
             self.ranks_by_user
                 .entry(Arc::clone(&token.user))
                 .or_default()

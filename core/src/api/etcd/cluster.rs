@@ -19,6 +19,10 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 
+/// The total length of one member's peer URLs. Every member keeps them in memory, and compares each
+/// with all others when it applies a change.
+const PEER_URLS_BYTES_MAX: usize = 4096;
+
 pub async fn member_list(
     call: Call,
     request: pb::MemberListRequest,
@@ -147,6 +151,9 @@ async fn poll_until(call: &Call, is_applied: impl Fn() -> bool) {
 fn validate_peer_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
     if urls.is_empty() || !urls.iter().all(|url| is_peer_url(url)) {
         return Err(status::BAD_MEMBER_URLS.into());
+    }
+    if urls.iter().map(String::len).sum::<usize>() > PEER_URLS_BYTES_MAX {
+        return Err(status::MEMBER_URLS_TOO_LONG.into());
     }
     Ok(urls.iter().map(|url| without_user(url)).collect())
 }

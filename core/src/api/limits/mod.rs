@@ -7,6 +7,7 @@
 mod admission;
 mod busiest;
 mod capacity;
+mod claims;
 mod clients;
 mod eviction;
 mod lanes;
@@ -22,6 +23,7 @@ mod wait_list;
 
 pub use admission::{Admission, Reservation, TooMany};
 pub use busiest::{Busiest, ClientUse};
+pub use claims::{Claim, Claimed, Claims};
 pub use clients::{Client, Clients, Connection};
 pub use lanes::Lane;
 pub use memory::{

@@ -20,7 +20,9 @@ use super::readiness::Readiness;
 use super::reclaim::Reclaim;
 use crate::api::auth::Authenticator;
 use crate::api::auth::audit::Refusals;
-use crate::api::limits::{Budget, Busiest, MemoryKind, Permits, Rates, UnauthenticatedBudget};
+use crate::api::limits::{
+    Budget, Busiest, Claims, MemoryKind, Permits, Rates, UnauthenticatedBudget,
+};
 use crate::api::standby::Following;
 use crate::api::take_over_calls::TakeOverCalls;
 use crate::api::telemetry::abuse::Abuse;
@@ -101,6 +103,7 @@ pub struct AdmissionControl {
     pub rates: Rates,
     pub permits: Arc<Permits>,
     pub busiest: Busiest,
+    pub claims: Claims,
 }
 
 /// Where calls are counted, logged and traced.
@@ -173,6 +176,7 @@ impl Context {
             rates: Rates::new(&settings.rates),
             permits: Arc::default(),
             busiest: Busiest::default(),
+            claims: Claims::default(),
         };
         let telemetry = Telemetry {
             metrics,

@@ -27,6 +27,7 @@ pub(super) mod request_timeout;
 mod settings;
 mod single_flight;
 pub mod state;
+mod state_limits;
 mod token_renewal;
 mod waiting;
 pub(super) mod watchers;

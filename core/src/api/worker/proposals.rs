@@ -1,8 +1,9 @@
 //! Takes a command from a request to the consensus thread, and waits for its outcome.
 //!
-//! On the way, the command reserves space in the quotas of key prefixes (`quotas.rs`) and on the
-//! disk (`disk_space.rs`), and gets a slot in the proposal queue (`proposal_permits.rs`). A
-//! proposal is identified by its *counter*, under which its request waits (`waiting.rs`).
+//! On the way, the command reserves space within the limits on the state (`state_limits.rs`), in
+//! the quotas of key prefixes (`quotas.rs`) and on the disk (`disk_space.rs`), and gets a slot in
+//! the proposal queue (`proposal_permits.rs`). A proposal is identified by its *counter*, under
+//! which its request waits (`waiting.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,6 +19,7 @@ use super::request_timeout;
 use super::state::Worker;
 use super::waiting::HeldUntilOutcome;
 use crate::api::error::RequestError;
+use crate::api::limits::Claim;
 use crate::api::status;
 use crate::api::telemetry::durations::Request;
 use crate::api::telemetry::record::{CallRecord, Stage};
@@ -37,7 +39,8 @@ pub struct Executed {
 pub struct ProposeOptions<'c> {
     /// The command is executed only if this caller has the required rights when it is applied.
     pub caller: Caller,
-    /// The client's call, if there is one. A command without a call needs no permit.
+    /// The client's call, if there is one. A command without a call needs no permit, and is exempt
+    /// from the limits on the state.
     pub call: Option<&'c CallRecord>,
     /// The command does not enter the log after this time.
     pub deadline: Option<Instant>,
@@ -90,6 +93,7 @@ impl Worker {
         if member_status.has_alarms() && command.grows() {
             Alarms::new(member_status.alarms()).check_growth_allowed()?;
         }
+        let claim = if options.call.is_some() { self.claim_growth(&command).await? } else { None };
         // Prefixes come before the store, because a full prefix must not raise the alarm.
         if options.prefix_reservation.is_none() {
             // The first attempt needs no read, but fails if a quota is nearly full. Rare waits
@@ -99,7 +103,10 @@ impl Worker {
                 None => Box::pin(self.reserve_in_prefixes(options.call, &command)).await?,
             });
         }
-        if let Err(cause) = quota.reserve_growth(&command) {
+        let kept_keys = command.keys_of_kept_values();
+        let kept_bytes =
+            if kept_keys.is_empty() { 0 } else { Box::pin(self.kept_bytes(kept_keys)).await? };
+        if let Err(cause) = quota.reserve_growth(&command, kept_bytes) {
             // An alarm stops the writes at all members. So a spare member, which the cluster can do
             // without, only refuses its own clients when its disk is full.
             if cause == AlarmCause::Disk && member_status.state().is_spare {
@@ -109,16 +116,17 @@ impl Worker {
             return Err(Rejection::NoSpace.into());
         }
         let delete_bytes = self.bytes_for_deletes(&command).await?;
-        self.replicate(command, options, delete_bytes).await
+        self.replicate(command, options, delete_bytes, claim).await
     }
 
-    /// Proposes a command and waits for its outcome. Until then, `delete_bytes` of disk space and
-    /// the command's space in the quotas of prefixes stay reserved.
+    /// Proposes a command and waits for its outcome. Until then, `delete_bytes` of disk space,
+    /// the `claim`, and the command's space in the quotas of prefixes stay reserved.
     pub(super) async fn replicate(
         &self,
         command: Command,
         ProposeOptions { caller, call, deadline, prefix_reservation }: ProposeOptions<'_>,
         delete_bytes: u64,
+        claim: Option<Claim>,
     ) -> Result<Executed, RequestError> {
         let context = &self.context;
         let replica = &context.replica;
@@ -130,6 +138,7 @@ impl Worker {
         let held = HeldUntilOutcome {
             _permit: permit,
             _prefix_reservation: prefix_reservation.unwrap_or_default(),
+            _claim: claim,
         };
         let mut ticket = self.proposals.issue(held);
         self.register_proposal(ticket.counter, call, delete_bytes)?;

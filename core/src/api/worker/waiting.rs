@@ -6,18 +6,19 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::api::limits::Permit;
+use crate::api::limits::{Claim, Permit};
 use crate::replica::Outcome;
 use crate::replica::prefix_quota::Reservation;
 use crate::replica::write::proposer;
 
 /// What a request has reserved for its proposal. It is kept until the outcome arrives, even if the
-/// client has given up, because the replica still works on the proposal. Dropping it releases both
+/// client has given up, because the replica still works on the proposal. Dropping it releases all
 /// reservations.
 #[derive(Debug)]
 pub(super) struct HeldUntilOutcome {
     pub(super) _permit: Option<Permit>,
     pub(super) _prefix_reservation: Reservation,
+    pub(super) _claim: Option<Claim>,
 }
 
 /// The waiting requests, indexed by *counter*: the number that identifies a proposal and its

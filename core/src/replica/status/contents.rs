@@ -96,12 +96,18 @@ impl MemberStatus {
         self.contents.simple_tokens.load(Ordering::Relaxed)
     }
 
+    /// The size of those tokens, as their limit counts it.
+    pub fn token_bytes(&self) -> usize {
+        self.contents.simple_token_bytes.load(Ordering::Relaxed)
+    }
+
     pub(in crate::replica) fn set_auth(&self, auth: &Auth) {
         if !Arc::ptr_eq(&self.auth(), &auth.tables) {
             self.contents.auth.store(Arc::clone(&auth.tables));
             self.notify();
         }
         self.contents.simple_tokens.store(auth.tokens.count(), Ordering::Relaxed);
+        self.contents.simple_token_bytes.store(auth.tokens.bytes(), Ordering::Relaxed);
     }
 
     /// Publishes the totals, feature level, role, alarms, members and time marks of the state

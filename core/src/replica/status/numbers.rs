@@ -139,6 +139,7 @@ pub(super) struct Contents {
     pub(super) auth: ArcSwap<Tables>,
     /// The number of simple auth tokens, which are stored, unlike JWTs.
     pub(super) simple_tokens: AtomicUsize,
+    pub(super) simple_token_bytes: AtomicUsize,
 }
 
 /// Lists that change rarely.

@@ -13,6 +13,7 @@ use super::log_replay::{LogEnd, LogReplay};
 use crate::disk::directories::remove_if_exists;
 use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
+use crate::restore::memory::StateSize;
 use crate::restore::progress::{Progress, Stage};
 use crate::store::columns::FORMAT;
 use crate::store::directory::sync;
@@ -156,6 +157,7 @@ impl<'f, 'o> NewStore<'f, 'o> {
         let engine = RocksEngine::open_with_budget(self.state, OpenMode::Existing, budget)?;
         let store = Store::new(Arc::new(engine));
         verify_against_manifest(&store, manifest)?;
+        StateSize::of_store(&store)?.check_fits_here()?;
         self.log = Some(LogReplay::open(store, self.state)?);
         Ok(())
     }

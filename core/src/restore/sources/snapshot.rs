@@ -15,6 +15,7 @@ use zip::ZipArchive;
 use super::loaded::{Loaded, Origin, OriginKind, Purpose};
 use crate::disk::faults::io_fault;
 use crate::disk::volume::check_space;
+use crate::restore::memory::StateSize;
 use crate::restore::progress::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
@@ -71,6 +72,7 @@ pub(super) fn load(
 pub(super) fn check(bolt: &Bolt<'_>, scratch: Scratch<'_>) -> Result<Contents, Fault> {
     let total = bolt.bytes();
     scratch.report(Stage::Checking, 0, total);
+    StateSize::of_etcd(bolt)?.check_fits_here()?;
     Contents::read(bolt, &|done| scratch.report(Stage::Checking, done.min(total), total))
 }
 

@@ -17,6 +17,7 @@ use crate::disk::volume::check_space;
 use crate::raft::log::files::FileLog;
 use crate::raft::{Committed, LogEntry, LogStart, LogStore, members};
 use crate::replica::Replay;
+use crate::restore::memory::StateSize;
 use crate::restore::progress::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
 use crate::store::Store;
@@ -54,6 +55,7 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     origin::remove(&scratch.state());
     let store = scratch.open_store()?;
     store.engine().verify()?;
+    StateSize::of_store(&store)?.check_fits_here()?;
     // A log requires a ballast, which reserves disk space. This temporary log reserves none.
     let empty_ballast = Arc::new(Ballast::new(scratch.path, 0));
     let mut log = FileLog::open(&log_copy, empty_ballast)?;

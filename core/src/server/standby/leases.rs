@@ -13,6 +13,7 @@ use metastore_domain::lease;
 use tokio::time::Instant;
 
 use super::session::{Failure, Session};
+use crate::restore::StateSize;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between rounds is at least this many times as long as listing the leases took.
@@ -95,6 +96,9 @@ impl Leases {
         let listing_time = began.elapsed();
         let ended: Vec<_> = standby_ids.into_iter().filter(|id| !listed.contains(id)).collect();
         propose(session, &[], &ended).await?;
+        if listed.len() > keeper.count() {
+            check_memory(session, listed.len())?;
+        }
 
         let due = self.choose_lookups(&listed, |id| keeper.granted_ttl(id).is_some());
         let lookups =
@@ -124,16 +128,22 @@ impl Leases {
         standby_has: impl Fn(i64) -> bool,
     ) -> Vec<i64> {
         self.looked_up.retain(|id| listed.contains(id) && standby_has(*id));
-        let (unconfirmed, missing): (Vec<_>, Vec<_>) =
-            listed.difference(&self.looked_up).partition(|id| standby_has(**id));
-        let mut due = missing;
-        due.extend(unconfirmed);
-        due.truncate(LOOKUPS_MAX);
+        let not_looked_up = listed.difference(&self.looked_up).copied();
+        let missing = not_looked_up.clone().filter(|id| !standby_has(*id));
+        let unconfirmed = not_looked_up.filter(|id| standby_has(*id));
+        let mut due: Vec<_> = missing.chain(unconfirmed).take(LOOKUPS_MAX).collect();
         let mut repeated = self.looked_up.range(self.repeat_from.unwrap_or(i64::MIN)..);
         due.extend(repeated.by_ref().take(REPEATED_LOOKUPS));
         self.repeat_from = repeated.next().copied();
         due
     }
+}
+
+/// Fails if this member has too little memory for this number of leases beside its users.
+fn check_memory(session: &Session<'_>, leases: usize) -> Result<(), Failure> {
+    let status = &session.context.replica.status;
+    let auth_bytes = status.auth().restored_size().bytes();
+    Ok(StateSize { leases, auth_bytes }.check_fits(status.state().memory_limit)?)
 }
 
 /// Proposes the changes in entries of limited size. `granted` contains the id and the TTL of each

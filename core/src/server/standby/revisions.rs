@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::session::{Failure, Session};
 use super::watches::Watches;
 use crate::api::standby::Task;
+use crate::restore::StateSize;
 
 /// The most proposals that may wait to be applied. This is below the limit of the replica's inbox.
 const ENTRIES_MAX: usize = 2000;
@@ -137,6 +138,12 @@ impl<'s> Intake<'s> {
         };
         let permit = self.window.acquire_many(bytes as u32).await.ok();
         let new_leases = self.claim_lookups(&changes);
+        if !new_leases.is_empty() {
+            // The users are left out, because measuring them takes long. `leases.rs` counts both.
+            let replica = &self.session.context.replica;
+            let leases = replica.leases.count() + new_leases.len();
+            StateSize { leases, auth_bytes: 0 }.check_fits(replica.status.state().memory_limit)?;
+        }
         let revision = SourceRevision { number, changes, leases: Vec::new() };
         Ok(Admitted { revision, new_leases, _permit: permit })
     }

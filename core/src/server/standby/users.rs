@@ -18,6 +18,7 @@ use super::session::{Failure, Session};
 use crate::disk::faults::io_fault;
 use crate::disk::unnamed;
 use crate::replica::Scratch;
+use crate::restore::StateSize;
 use crate::store::directory::Name;
 use crate::store::etcd::read::{self, Bolt};
 
@@ -88,11 +89,13 @@ pub(super) async fn download(session: &Session<'_>) -> Result<(Tables, Leases), 
     let file =
         unnamed::create(&directory).map_err(|error| io_fault(&directory, "write", &error))?;
     let len = download.save(&file, &directory, &|_done| {}).await?;
+    let memory_limit = replica.status.state().memory_limit;
     let reading = tokio::task::spawn_blocking(move || {
         // Keep the disk space reserved until the file has been read.
         let _space = space;
         read::check_hash(&file, len, &source_url)?;
         let bolt = Bolt::open(&file, len, &source_url)?;
+        StateSize::of_etcd(&bolt)?.check_fits(memory_limit)?;
         Ok::<_, Fault>((read::users(&bolt)?, read::leases(&bolt)?))
     });
     Ok(reading.await.map_err(|error| Fault::system(error.to_string()))??)

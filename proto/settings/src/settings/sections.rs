@@ -187,13 +187,16 @@ pub struct StoreSettings {
     pub ballast_bytes: u64,
 }
 
-/// The largest request.
+/// The largest request, and the limits on the state that every member keeps in memory.
 #[derive(Clone, Debug)]
 pub struct LimitSettings {
     /// From 1 byte to 1 GiB.
     pub max_request_bytes: usize,
     /// With 0, as in etcd, every transaction with an operation is refused.
     pub max_txn_ops: usize,
+    pub max_key_bytes: usize,
+    pub max_leases: usize,
+    pub max_auth_bytes: usize,
 }
 
 /// Rate limits.
@@ -515,11 +518,17 @@ impl LimitSettings {
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
         let request_bytes = fields.max_request_bytes.take(errors, parse::positive_bytes);
         let txn_ops = fields.max_txn_ops.take(errors, parse::count(0..=usize::MAX));
+        let key_bytes = fields.max_key_bytes.take(errors, parse::positive_bytes);
+        let max_leases = fields.max_leases.take(errors, parse::count(1..=usize::MAX));
+        let auth_bytes = fields.max_auth_bytes.take(errors, parse::positive_bytes);
         Self {
             max_request_bytes: usize::try_from(request_bytes)
                 .unwrap_or(usize::MAX)
                 .min(REQUEST_BYTES_MAX),
             max_txn_ops: txn_ops.min(TXN_OPS_MAX),
+            max_key_bytes: usize::try_from(key_bytes).unwrap_or(usize::MAX),
+            max_leases,
+            max_auth_bytes: usize::try_from(auth_bytes).unwrap_or(usize::MAX),
         }
     }
 }

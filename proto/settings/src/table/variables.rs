@@ -31,6 +31,9 @@ pub(super) const RELOADABLE: &[&str] = &[
     "METASTORE_QUOTA_BACKEND_BYTES",
     "METASTORE_MAX_REQUEST_BYTES",
     "METASTORE_MAX_TXN_OPS",
+    "METASTORE_MAX_KEY_BYTES",
+    "METASTORE_MAX_LEASES",
+    "METASTORE_MAX_AUTH_BYTES",
     "METASTORE_PREFIX_QUOTAS",
     "METASTORE_PREFIX_QUOTAS_TRIAL",
     "METASTORE_RATE_LIMITS",
@@ -392,6 +395,17 @@ variables! {
 
     max_txn_ops "METASTORE_MAX_TXN_OPS" Core Count("operations") = "128"
     "The maximum number of operations in a transaction. Values above 1000000 are treated as 1000000."
+
+    max_key_bytes "METASTORE_MAX_KEY_BYTES" Core Bytes = "16KiB"
+    "The maximum length of a key that a client puts. Longer keys that exist can still be read and deleted."
+
+    max_leases "METASTORE_MAX_LEASES" Core Count("leases") = "2000000"
+    "The number of leases at which core refuses to grant another. Each lease takes up to 100 bytes of every member's \
+    memory."
+
+    max_auth_bytes "METASTORE_MAX_AUTH_BYTES" Core Bytes = "32MiB"
+    "The maximum size of all users, roles and permissions, and separately of all simple tokens. Users, roles and \
+    permissions cannot exceed 64MiB, even with a higher value."
 
     max_concurrent_streams "METASTORE_MAX_CONCURRENT_STREAMS" Core Count("streams") = "4294967295"
     "The maximum number of open requests and streams on one connection. 0 means no limit."

@@ -20,6 +20,9 @@ use crate::api::wire::response::EncodedResponse;
 use crate::api::worker::call::Call;
 use crate::api::worker::header;
 
+/// The longest name of a new role, which is the longest key of a row in etcd's files.
+const ROLE_NAME_BYTES_MAX: usize = 32_768;
+
 type Answer = Result<EncodedResponse, Status>;
 
 /// Proposes the change, and writes its audit line.
@@ -131,6 +134,9 @@ pub async fn revoke_role(call: Call, request: pb::AuthUserRevokeRoleRequest) -> 
 }
 
 pub async fn add_role(call: Call, request: pb::AuthRoleAddRequest) -> Answer {
+    if request.name.len() > ROLE_NAME_BYTES_MAX {
+        return Err(status::ROLE_NAME_TOO_LONG.into());
+    }
     serve_change(&call, AuthChange::AddRole { name: request.name }).await
 }
 

@@ -111,6 +111,15 @@ fn parse_major_minor(version: &[u8]) -> Option<(u64, u64)> {
     Some((major, minor))
 }
 
+pub fn lease_count(bolt: &Bolt<'_>) -> Result<usize, Fault> {
+    let mut count = 0;
+    bolt.rows(BUCKET_LEASE, &mut |_row| {
+        count += 1;
+        Ok(())
+    })?;
+    Ok(count)
+}
+
 pub fn leases(bolt: &Bolt<'_>) -> Result<Leases, Fault> {
     let mut leases = Leases::default();
     bolt.rows(BUCKET_LEASE, &mut |row| {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use metastore_domain::auth::{ROOT, Role, Row, Switch, Tables, User};
+use metastore_domain::auth::{ROOT, RestoredSize, Role, Row, Switch, Tables, User};
 use metastore_domain::command::{Access, PasswordHash, Permission};
 use metastore_domain::{Fault, KeyRange};
 use metastore_messages::authpb;
@@ -15,10 +15,6 @@ use super::bolt::{self, Bolt};
 use crate::store::etcd::layout::{
     AUTH_ENABLED, AUTH_REVISION, BUCKET_AUTH, BUCKET_ROLES, BUCKET_USERS,
 };
-
-/// A database is refused if its users and roles exceed this size. They are kept in memory, where
-/// they take several times the bytes of their rows.
-const BYTES_MAX: usize = 16 << 20;
 
 /// The users and roles, with the auth revision even if there are none.
 pub fn tables(bolt: &Bolt<'_>) -> Result<Tables, Fault> {
@@ -33,34 +29,7 @@ pub fn tables(bolt: &Bolt<'_>) -> Result<Tables, Fault> {
 pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
     let switch = read_switch(bolt)?;
     let mut rows = Vec::new();
-    let mut role_names = BTreeSet::new();
-    let mut bytes = 0;
-    // Roles are read first, so that a user's references to missing roles can be dropped.
-    for bucket in [BUCKET_ROLES, BUCKET_USERS] {
-        bolt.rows(bucket, &mut |bolt::Row { page, key, value, .. }| {
-            bytes += key.len() + value.len();
-            if bytes > BYTES_MAX {
-                return Err(Fault::corrupt(format!(
-                    "{}: its users and roles have more than {BYTES_MAX} bytes; delete some in etcd",
-                    bolt.name()
-                )));
-            }
-            let damaged = || bolt.damaged_at(page, "a user or a role does not decode");
-            let name: Arc<str> = str::from_utf8(&key).map_err(|_utf8| damaged())?.into();
-            // The value is decoded from a slice, so that the result does not keep the page in
-            // memory.
-            if bucket == BUCKET_ROLES {
-                role_names.insert(Arc::clone(&name));
-                let role = decode_role(&key, &value).ok_or_else(damaged)?;
-                rows.push(Row::Role(name, Some(role)));
-            } else {
-                let user =
-                    decode_user(&key, &value, &role_names, switch.revision).ok_or_else(damaged)?;
-                rows.push(Row::User(name, Some(user)));
-            }
-            Ok(())
-        })?;
-    }
+    visit_rows(bolt, switch.revision, &mut |row| rows.push(row))?;
     if !rows.is_empty() || switch.is_enabled {
         rows.push(Row::Switch(switch));
     }
@@ -69,6 +38,38 @@ pub(super) fn read(bolt: &Bolt<'_>) -> Result<Vec<Row>, Fault> {
         return Err(bolt.damaged("auth is on, and there is no user root with the role root"));
     }
     Ok(rows)
+}
+
+/// The size that the users and roles have once they are read. Merging their permissions can take
+/// far more memory than their rows, so check this first.
+pub fn users_size(bolt: &Bolt<'_>) -> Result<RestoredSize, Fault> {
+    let mut size = RestoredSize::default();
+    visit_rows(bolt, read_switch(bolt)?.revision, &mut |row| size.add(&row))?;
+    Ok(size)
+}
+
+/// Visits the roles, and then the users. In this order, a user's references to missing roles can be
+/// dropped.
+fn visit_rows(bolt: &Bolt<'_>, revision: u64, visit: &mut dyn FnMut(Row)) -> Result<(), Fault> {
+    let mut role_names = BTreeSet::new();
+    for bucket in [BUCKET_ROLES, BUCKET_USERS] {
+        bolt.rows(bucket, &mut |bolt::Row { page, key, value, .. }| {
+            let damaged = || bolt.damaged_at(page, "a user or a role does not decode");
+            let name: Arc<str> = str::from_utf8(&key).map_err(|_utf8| damaged())?.into();
+            // The value is decoded from a slice, so that the result does not keep the page in
+            // memory.
+            if bucket == BUCKET_ROLES {
+                role_names.insert(Arc::clone(&name));
+                let role = decode_role(&key, &value).ok_or_else(damaged)?;
+                visit(Row::Role(name, Some(role)));
+            } else {
+                let user = decode_user(&key, &value, &role_names, revision).ok_or_else(damaged)?;
+                visit(Row::User(name, Some(user)));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 fn read_switch(bolt: &Bolt<'_>) -> Result<Switch, Fault> {

@@ -15,6 +15,8 @@ use rand::{Rng, RngExt};
 
 /// A user has one of these, or none.
 pub const PASSWORDS: [&str; 3] = [ROOT[1], "first", "second"];
+/// The setting with which core accepts the longest keys of a workload.
+pub const LONG_KEYS: (&str, &str) = ("METASTORE_MAX_KEY_BYTES", "64KiB");
 const USERS: [&str; 5] = ["ann", "bob", "bob/2", "zoë", "Z"];
 const ROLES: [&str; 4] = ["reader", "writer", "rôle", "empty"];
 const KEYS: u32 = 300;

@@ -22,7 +22,7 @@ use crate::replica::status::{MemberStatus, Operation};
 use crate::replica::write::backlog::BacklogEntry;
 use crate::replica::write::groups::{Decisions, decide, plan_prefetch};
 use crate::replica::write::prefetch::NextGroup;
-use crate::replica::write::store_writer::StoreWriter;
+use crate::replica::write::store_writer::{LeaseObserver, StoreWriter};
 use crate::store::{Applied, Store};
 
 /// The state machine, and everything that is needed to write its changes to the store.
@@ -52,7 +52,7 @@ impl Applier {
         let checksums = Checksums::new(config.compared_entries, applied.index);
         let mut writer =
             StoreWriter::new(store.clone(), Arc::clone(&status), config.sizes, checksums);
-        writer.leases = Some(Arc::clone(&leases));
+        writer.leases = Some(Arc::clone(&leases) as _);
         writer.resume_log_backup(applied.index)?;
         status.set_auth(&machine.auth);
         // Nothing is written here, but `publish` requires that the revision has been announced.
@@ -87,6 +87,12 @@ impl Applier {
         self.status.make_visible(self.machine.revision, self.machine.compacted);
         self.status.set_machine(&self.machine);
         self.status.set_applied_term(self.applied.term);
+    }
+}
+
+impl LeaseObserver for LeaseKeeper {
+    fn observe(&self, mutation: &Mutation) {
+        self.apply_mutation(mutation);
     }
 }
 

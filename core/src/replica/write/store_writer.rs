@@ -18,7 +18,6 @@ use metastore_messages::failpoints::Failpoint;
 
 use crate::raft::members::{self, Members};
 use crate::replica::cluster::checksums::Checksums;
-use crate::replica::lease::keeper::LeaseKeeper;
 use crate::replica::status::quotas::Changes;
 use crate::replica::status::{MemberStatus, Operation};
 use crate::store::codec::encode_position;
@@ -42,6 +41,11 @@ impl WriteSizes {
     pub const USUAL: Self = Self { part_keys: 1000, part_bytes: 4 << 20, apart_bytes: APART_BYTES };
 }
 
+/// Gets the mutations of leases that a change spills, and that are therefore not among its effects.
+pub(crate) trait LeaseObserver: std::fmt::Debug + Send + Sync {
+    fn observe(&self, mutation: &Mutation);
+}
+
 /// Collects the rows of the next write.
 ///
 /// It publishes the current disk call in `status`, so that a call that hangs can be detected. The
@@ -62,8 +66,7 @@ pub(crate) struct StoreWriter {
     held_bytes: usize,
     /// Whether the current change has written live rows, which readers must not see yet.
     is_hiding: bool,
-    /// Gets the changes of leases that are spilled. The job passes on all others.
-    pub(crate) leases: Option<Arc<LeaseKeeper>>,
+    pub(crate) leases: Option<Arc<dyn LeaseObserver>>,
     pub(crate) checksums: Checksums,
     /// What the next write changes in the prefixes with a quota; `None` without quotas.
     pub(crate) quota_changes: Option<Changes>,
@@ -210,7 +213,7 @@ impl StoreWriter {
                 Mutation::SetLease { .. } | Mutation::SetLeaseLeft { .. } => {
                     unmarked.add(mutation);
                     if let Some(leases) = &self.leases {
-                        leases.apply_mutation(mutation);
+                        leases.observe(mutation);
                     }
                 }
                 _ => self.add_to_spill(mutation)?,

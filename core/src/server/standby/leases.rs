@@ -3,8 +3,9 @@
 //! Grants and revocations produce no watch event, so the standby's leader polls. In each *round* it
 //! lists the source's lease ids, removes the leases that have ended, and looks up the TTL of new
 //! leases with one call each.
+//!
+//! Sets of lease ids are sorted vectors here, because there may be millions of leases.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -31,7 +32,7 @@ const LEASES_PER_ENTRY: usize = 2000;
 pub(super) struct Leases {
     /// The leases whose TTL this leader has looked up. The standby also gets a lease when it copies
     /// a key with that lease (`revisions.rs`), and the TTL of such a lease is not yet confirmed.
-    looked_up: BTreeSet<i64>,
+    looked_up: Vec<i64>,
     /// The id at which the next round's repeated lookups begin. `None` means the lowest id.
     repeat_from: Option<i64>,
     /// The raft term in which this state was collected. The state is reset in a new term, because
@@ -41,7 +42,7 @@ pub(super) struct Leases {
 
 /// What a round has found.
 struct Round {
-    listed: BTreeSet<i64>,
+    listed: Vec<i64>,
     /// How long the list took.
     listing_time: Duration,
     /// The time to live of every listed lease is known.
@@ -58,11 +59,8 @@ impl Leases {
         Ok(INTERVAL.max(PAUSE_FACTOR * round.listing_time))
     }
 
-    /// Copies every lease that the source lists, and returns their ids.
-    pub(super) async fn copy_all(
-        &mut self,
-        session: &Session<'_>,
-    ) -> Result<BTreeSet<i64>, Failure> {
+    /// Copies every lease that the source lists, and returns their ids in ascending order.
+    pub(super) async fn copy_all(&mut self, session: &Session<'_>) -> Result<Vec<i64>, Failure> {
         loop {
             let Round { listed, is_complete, .. } = self.run_round(session).await?;
             if is_complete {
@@ -74,7 +72,7 @@ impl Leases {
     /// Replaces the standby's leases with `all`, the complete table of the source.
     pub(super) async fn replace(session: &Session<'_>, all: &lease::Leases) -> Result<(), Failure> {
         let keeper = &session.context.replica.leases;
-        let mut ended = keeper.by_deadline();
+        let mut ended = keeper.ids();
         // Of all the standby's leases, those that the source lacks have ended.
         ended.retain(|id| !all.contains(*id));
         let granted = all.iter().filter(|(id, ttl)| keeper.granted_ttl(*id) != Some(*ttl));
@@ -90,17 +88,18 @@ impl Leases {
         }
         // Read the standby's leases before the source's. A lease that is missing from the source's
         // list has then really ended, and was not merely granted after the list was made.
-        let standby_ids = keeper.by_deadline();
+        let mut standby_ids = keeper.ids();
         let began = Instant::now();
-        let listed = BTreeSet::from_iter(source.leases().await?);
+        let listed = list_sorted(session).await?;
         let listing_time = began.elapsed();
-        let ended: Vec<_> = standby_ids.into_iter().filter(|id| !listed.contains(id)).collect();
+        let due = self.choose_lookups(&listed, &standby_ids);
+        standby_ids.retain(|id| !contains(&listed, *id));
+        let ended = standby_ids;
         propose(session, &[], &ended).await?;
         if listed.len() > keeper.count() {
             check_memory(session, listed.len())?;
         }
 
-        let due = self.choose_lookups(&listed, |id| keeper.granted_ttl(id).is_some());
         let lookups =
             stream::iter(&due).map(async |id| source.granted_ttl(*id).await.map(|ttl| (*id, ttl)));
         let found: Vec<_> = lookups.buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
@@ -113,7 +112,11 @@ impl Leases {
             }
         }
         propose(session, &granted, &[]).await?;
+        self.looked_up.reserve_exact(due.len());
         self.looked_up.extend(due);
+        // This sort is stable, and therefore fast if most ids are in order already.
+        self.looked_up.sort();
+        self.looked_up.dedup();
         // `choose_lookups` has left only listed leases in `looked_up`, so the sizes can be
         // compared.
         Ok(Round { is_complete: self.looked_up.len() == listed.len(), listed, listing_time })
@@ -122,21 +125,30 @@ impl Leases {
     /// Chooses the leases to look up in this round, in this order: leases that the standby lacks,
     /// leases whose TTL is not confirmed, and a few repeated lookups. Also forgets the ended
     /// leases, and advances `repeat_from`.
-    fn choose_lookups(
-        &mut self,
-        listed: &BTreeSet<i64>,
-        standby_has: impl Fn(i64) -> bool,
-    ) -> Vec<i64> {
-        self.looked_up.retain(|id| listed.contains(id) && standby_has(*id));
-        let not_looked_up = listed.difference(&self.looked_up).copied();
-        let missing = not_looked_up.clone().filter(|id| !standby_has(*id));
-        let unconfirmed = not_looked_up.filter(|id| standby_has(*id));
+    fn choose_lookups(&mut self, listed: &[i64], standby_ids: &[i64]) -> Vec<i64> {
+        self.looked_up.retain(|id| contains(listed, *id) && contains(standby_ids, *id));
+        let unknown = listed.iter().copied().filter(|id| !contains(&self.looked_up, *id));
+        let missing = unknown.clone().filter(|id| !contains(standby_ids, *id));
+        let unconfirmed = unknown.filter(|id| contains(standby_ids, *id));
         let mut due: Vec<_> = missing.chain(unconfirmed).take(LOOKUPS_MAX).collect();
-        let mut repeated = self.looked_up.range(self.repeat_from.unwrap_or(i64::MIN)..);
+        let repeat_from = self.repeat_from.unwrap_or(i64::MIN);
+        let mut repeated = self.looked_up.iter().skip_while(|id| **id < repeat_from);
         due.extend(repeated.by_ref().take(REPEATED_LOOKUPS));
         self.repeat_from = repeated.next().copied();
         due
     }
+}
+
+/// The ids of the source's leases, in ascending order.
+pub(super) async fn list_sorted(session: &Session<'_>) -> Result<Vec<i64>, Failure> {
+    let mut ids = session.source.leases().await?;
+    ids.sort_unstable();
+    ids.dedup();
+    Ok(ids)
+}
+
+fn contains(sorted: &[i64], id: i64) -> bool {
+    sorted.binary_search(&id).is_ok()
 }
 
 /// Fails if this member has too little memory for this number of leases beside its users.

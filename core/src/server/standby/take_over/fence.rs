@@ -6,7 +6,6 @@
 //! starts. etcd is now *fenced*: it has lost its quorum for good, so this cluster may accept
 //! writes. Until then, the attempt can be undone.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use metastore_domain::command::Follow;
@@ -18,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::members::{Members, Survey, member_label};
 use super::notes::AttemptHandle;
 use super::settle;
-use crate::server::standby::leases::Leases;
+use crate::server::standby::leases::{Leases, list_sorted};
 use crate::server::standby::revisions;
 use crate::server::standby::session::{Failure, Session};
 use crate::source::FailedChange;
@@ -41,7 +40,7 @@ struct Fence<'a, 'w> {
     handle: AttemptHandle<'w>,
     leases: &'a mut Leases,
     /// The source's leases when they were copied.
-    copied_leases: BTreeSet<i64>,
+    copied_leases: Vec<i64>,
 }
 
 /// A step that has failed or has to wait, with the message for the operator.
@@ -72,7 +71,7 @@ pub(super) async fn run<'w>(
     mut progress: FenceProgress,
 ) {
     let status = &members.worker.context.replica.status;
-    let mut fence = Fence { members, handle, leases, copied_leases: BTreeSet::new() };
+    let mut fence = Fence { members, handle, leases, copied_leases: Vec::new() };
     let mut leader_seen_since = Instant::now();
     while handle.is_in(Phase::Fencing) {
         let survey = fence.members.survey().await;
@@ -167,7 +166,7 @@ impl Fence<'_, '_> {
 
     /// Verifies that the source still has exactly the leases that were copied.
     async fn verify_leases(&self, session: &Session<'_>) -> Result<(), Failure> {
-        let are_same = BTreeSet::from_iter(session.source.leases().await?) == self.copied_leases;
+        let are_same = list_sorted(session).await? == self.copied_leases;
         let changed = "the source's leases have changed, so its alarm was cleared meanwhile";
         if are_same { Ok(()) } else { Err(Failure::Local(changed.to_owned())) }
     }

@@ -129,7 +129,7 @@ async fn a_successor_honours_the_renewals_of_a_leader_that_is_paused_again_and_a
     let World { members, relays } = World::start(3).await;
     make_leader(&members, 0).await;
     assert_renewals_are_honoured(&members, async {
-        for pause in 0.. {
+        for pause in 0..u32::MAX {
             if pause == 6 {
                 relays.set(0, Network::CUT);
             }

@@ -165,7 +165,7 @@ impl TxnResponse {
             }
             OperationResponse::Range(_) => StoredRows::Many,
             OperationResponse::Put { previous } => StoredRows::of_put(previous.as_ref()),
-            OperationResponse::SpilledPut { .. } => StoredRows::Few,
+            OperationResponse::PutWithLoggedPrevious { .. } => StoredRows::Few,
             OperationResponse::DeleteRange(deleted) => deleted.stored_rows(),
             OperationResponse::Txn(nested) => nested.stored_rows(),
         });
@@ -181,7 +181,7 @@ impl TxnResponse {
                 }
                 OperationResponse::Txn(nested) => nested.detach_keys(),
                 OperationResponse::Put { previous: None }
-                | OperationResponse::SpilledPut { .. }
+                | OperationResponse::PutWithLoggedPrevious { .. }
                 | OperationResponse::DeleteRange(_) => {}
             }
         }
@@ -203,9 +203,9 @@ pub enum OperationResponse {
     Put {
         previous: Option<KeyValue>,
     },
-    /// A put of a spilled change that returns its previous version. Like a deleted version, that
-    /// is read from the event log when the response is built.
-    SpilledPut {
+    /// A put whose previous version is not kept in memory. Like a deleted version, it is read from
+    /// the event log when the response is built.
+    PutWithLoggedPrevious {
         previous: Deleted,
     },
     DeleteRange(Deleted),

@@ -16,9 +16,11 @@ async fn the_values_that_a_transaction_keeps_count_towards_the_quota() {
     let keep = |number| pb::PutRequest { ignore_value: true, ..put(numbered("k", number), "") };
     let keep_first = |count| txn((0..count).map(|number| keep(number).op()));
 
-    client.txn(keep_first(2)).await.unwrap();
+    // Only one branch counts.
+    let either = pb::TxnRequest { failure: keep_first(4).success, ..keep_first(4) };
+    client.txn(either).await.unwrap();
     let revision = client.revision().await;
     let refused = client.txn(keep_first(10)).await;
     assert_refused(refused, Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-    assert_eq!(client.revision().await, revision);
+    assert_eq!(client.set("without an alarm", "1").await, revision + 1);
 }

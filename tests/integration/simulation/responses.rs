@@ -34,7 +34,7 @@ fn transaction(txn: &TxnResponse, reader: &Reader) -> Result<ClientResponse, Fau
             Ok(ClientResponse::Range(found(listing).map_err(as_fault)?.0))
         }
         OperationResponse::Put { previous } => put(previous, reader),
-        OperationResponse::SpilledPut { previous } => {
+        OperationResponse::PutWithLoggedPrevious { previous } => {
             let mut replaced = reader.removed(*previous, &reader.keep());
             Ok(ClientResponse::Put { previous: kvs(&mut replaced).map_err(as_fault)?.pop() })
         }

@@ -3,8 +3,6 @@
 //! Only a command that is applied alone can be *spilled* (`mvcc/writer.rs`). Every other command
 //! must therefore fit into memory, whatever the store contains.
 
-use bytes::Bytes;
-
 use super::follow::{Follow, KeyChange};
 use super::kinds::{Command, Operation};
 
@@ -16,10 +14,11 @@ const SHARING_KEYS_MAX: usize = 256;
 const SHARING_KEPT_VALUES_MAX: usize = 1;
 
 /// One write of a command, as far as its cost is concerned.
-enum KeyWrite<'c> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyWrite {
     OneKey,
-    /// A put that copies the value that this key has.
-    KeptValue(&'c Bytes),
+    /// A put that copies the value that its key has.
+    KeptValue,
     ManyKeys,
 }
 
@@ -49,15 +48,11 @@ impl Command {
         }
     }
 
-    /// The keys whose values the command may copy, because a put keeps the value.
-    pub fn keys_of_kept_values(&self) -> Vec<Bytes> {
-        let mut keys = Vec::new();
-        self.visit_writes(&mut |write| {
-            if let KeyWrite::KeptValue(key) = write {
-                keys.push(key.clone());
-            }
-        });
-        keys
+    /// Whether a put of the command keeps the value of its key, and therefore copies it.
+    pub fn keeps_values(&self) -> bool {
+        let mut keeps_values = false;
+        self.visit_writes(&mut |write| keeps_values |= write == KeyWrite::KeptValue);
+        keeps_values
     }
 
     fn may_be_large(&self) -> bool {
@@ -66,36 +61,40 @@ impl Command {
         let mut has_range = false;
         self.visit_writes(&mut |write| {
             keys += 1;
-            kept_values += usize::from(matches!(write, KeyWrite::KeptValue(_)));
-            has_range |= matches!(write, KeyWrite::ManyKeys);
+            kept_values += usize::from(write == KeyWrite::KeptValue);
+            has_range |= write == KeyWrite::ManyKeys;
         });
         has_range || keys > SHARING_KEYS_MAX || kept_values > SHARING_KEPT_VALUES_MAX
     }
 
     /// Visits the puts and deletes that the command names, in all branches of a transaction.
-    fn visit_writes(&self, visit: &mut impl FnMut(KeyWrite<'_>)) {
+    fn visit_writes(&self, visit: &mut impl FnMut(KeyWrite)) {
         if let Self::Put(put) = self {
-            visit(KeyWrite::of_put(&put.key, put.ignore_value));
+            visit(KeyWrite::of_put(put.ignore_value));
         } else if let Self::DeleteRange(delete) = self {
             visit(KeyWrite::of_delete(delete.range.as_single().is_none()));
         } else if let Self::Txn(txn) = self {
             visit_operations(&txn.success, visit);
             visit_operations(&txn.failure, visit);
         } else if let Self::Follow(follow) = self {
-            for change in follow.changes() {
-                visit(match change {
-                    KeyChange::Put(put) => KeyWrite::of_put(&put.key, put.value.is_none()),
-                    _ => KeyWrite::of_delete(change.may_delete_many()),
-                });
-            }
+            follow.changes().iter().map(KeyWrite::of_change).for_each(visit);
         }
     }
 }
 
-fn visit_operations(operations: &[Operation], visit: &mut impl FnMut(KeyWrite<'_>)) {
+impl KeyChange {
+    /// Whether a revision with these changes may [keep values](Command::keeps_values) or
+    /// [need its own write](Command::needs_own_write). Its cost then depends on the stored rows.
+    pub fn may_cost_more_than_their_size(changes: &[Self]) -> bool {
+        changes.len() > SHARING_KEYS_MAX
+            || changes.iter().any(|change| KeyWrite::of_change(change) != KeyWrite::OneKey)
+    }
+}
+
+fn visit_operations(operations: &[Operation], visit: &mut impl FnMut(KeyWrite)) {
     for operation in operations {
         match operation {
-            Operation::Put(put) => visit(KeyWrite::of_put(&put.key, put.ignore_value)),
+            Operation::Put(put) => visit(KeyWrite::of_put(put.ignore_value)),
             Operation::DeleteRange(delete) => {
                 visit(KeyWrite::of_delete(delete.range.as_single().is_none()));
             }
@@ -108,9 +107,16 @@ fn visit_operations(operations: &[Operation], visit: &mut impl FnMut(KeyWrite<'_
     }
 }
 
-impl<'c> KeyWrite<'c> {
-    fn of_put(key: &'c Bytes, keeps_value: bool) -> Self {
-        if keeps_value { Self::KeptValue(key) } else { Self::OneKey }
+impl KeyWrite {
+    fn of_put(keeps_value: bool) -> Self {
+        if keeps_value { Self::KeptValue } else { Self::OneKey }
+    }
+
+    fn of_change(change: &KeyChange) -> Self {
+        match change.as_put() {
+            Some(put) => Self::of_put(put.value.is_none()),
+            None => Self::of_delete(change.may_delete_many()),
+        }
     }
 
     fn of_delete(may_delete_many: bool) -> Self {

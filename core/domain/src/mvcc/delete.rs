@@ -19,6 +19,10 @@ use super::Writer;
 /// A part of a range ends once its rows have reached this size.
 const PART_BYTES: usize = 4 << 20;
 
+/// Fewer adjacent keys are removed one by one. A range delete stays in memory with its first and
+/// its last key, which is too much if a few long keys fill a part.
+const SPAN_KEYS_MIN: usize = 128;
+
 /// The first rows of a range.
 struct Part {
     rows: Vec<KeyValue>,
@@ -55,21 +59,28 @@ pub fn range<V: View>(
 /// Deletes the keys of a range, and returns their number.
 fn delete_keys_of<V: View>(writer: &mut Writer<'_, '_, V>, range: &KeyRange) -> Result<i64, Fault> {
     let keys_max = writer.keys_per_part();
-    let first_part = read_part(writer.view(), range, keys_max)?;
-    match first_part.rows.first() {
-        Some(first_row) if first_part.rest.is_some() => {
+    let mut count = 0;
+    let mut part = read_part(writer.view(), range, keys_max)?;
+    loop {
+        if let Some(first_row) = part.rows.first()
+            && part.rest.is_some()
+            && may_begin_span(writer, part.rows.len())
+        {
             let first_key = first_row.key.clone();
-            delete_range_in_parts(writer, first_key, first_part, keys_max)
+            return Ok(count + delete_range_in_parts(writer, first_key, part, keys_max)?);
         }
-        _ => {
-            // All keys fit in one part, so each is removed by a mutation of its own.
-            let count = first_part.rows.len() as i64;
-            for kv in first_part.rows {
-                writer.remove(kv.key, kv.version);
-            }
-            Ok(count)
+        count += part.rows.len() as i64;
+        for kv in part.rows {
+            writer.remove(kv.key, kv.version);
         }
+        let Some(rest) = part.rest else { return Ok(count) };
+        writer.spill()?;
+        part = read_part(writer.view(), &rest, keys_max)?;
     }
+}
+
+fn may_begin_span<V: View>(writer: &Writer<'_, '_, V>, keys: usize) -> bool {
+    keys >= SPAN_KEYS_MIN.min(writer.keys_per_part())
 }
 
 /// Deletes a range that has several parts and begins with the key `first`. Each part only adds its
@@ -169,7 +180,9 @@ fn delete_leased_part<V: View>(
         // The span cannot be extended to these keys, so it is complete.
         writer.remove_range(span.first, span.last);
     }
-    if let Some(rows) = read_if_adjacent(writer.view(), first.clone(), &keys)? {
+    if may_begin_span(writer, keys.len())
+        && let Some(rows) = read_if_adjacent(writer.view(), first.clone(), &keys)?
+    {
         add_deletes_to_history(writer, rows);
         return Ok(Some(Span { first, last }));
     }

@@ -213,10 +213,6 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         if is_full { self.spill() } else { Ok(()) }
     }
 
-    pub(crate) fn has_spilled(&self) -> bool {
-        self.change.is_spilled
-    }
-
     pub fn tally(&mut self) -> &mut Tally {
         &mut self.change.tally
     }

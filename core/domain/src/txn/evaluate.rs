@@ -8,6 +8,10 @@ use crate::{Fault, Rejection, Revision, View};
 
 use super::compare;
 
+/// The results of a transaction contain previous versions up to the size of this many of the
+/// largest rows. Results are not charged to any budget while they wait for their response.
+const HELD_ROWS_MAX: usize = 4;
+
 /// The state, other than the rows, against which a transaction is checked.
 #[derive(Debug)]
 pub struct Context<'c> {
@@ -42,7 +46,7 @@ pub fn run<V: View>(
     let verdict = check(writer.view(), context, &chosen, &mut reads)?;
     writer.tally().checks += reads;
     match verdict {
-        Ok(()) => execute(writer, chosen).map(Ok),
+        Ok(()) => execute(writer, chosen, &mut 0).map(Ok),
         Err(rejection) => Ok(Err(rejection)),
     }
 }
@@ -107,7 +111,12 @@ fn check_readable(context: &Context<'_>, range: &Range) -> Result<(), Rejection>
     compact::readable(asked, compacted, context.now).map(|_at| ())
 }
 
-fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<TxnResponse, Fault> {
+/// Adds the size of the previous versions that the puts return to `previous_bytes`.
+fn execute<V: View>(
+    writer: &mut Writer<'_, '_, V>,
+    chosen: Chosen,
+    previous_bytes: &mut usize,
+) -> Result<TxnResponse, Fault> {
     let mut results = Vec::with_capacity(chosen.steps.len());
     for step in chosen.steps {
         let response = match step {
@@ -115,9 +124,11 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
                 writer.tally().ranges += 1;
                 OperationResponse::Range(position_of(writer, query))
             }
-            TxnStep::Put(it) => execute_put(writer, it)?,
+            TxnStep::Put(it) => execute_put(writer, it, previous_bytes)?,
             TxnStep::DeleteRange(it) => OperationResponse::DeleteRange(delete::range(writer, &it)?),
-            TxnStep::Txn(nested) => OperationResponse::Txn(execute(writer, nested)?),
+            TxnStep::Txn(nested) => {
+                OperationResponse::Txn(execute(writer, nested, previous_bytes)?)
+            }
         };
         results.push(OperationResult { revision: writer.revision(), response });
     }
@@ -127,12 +138,17 @@ fn execute<V: View>(writer: &mut Writer<'_, '_, V>, chosen: Chosen) -> Result<Tx
 fn execute_put<V: View>(
     writer: &mut Writer<'_, '_, V>,
     put: Put,
+    previous_bytes: &mut usize,
 ) -> Result<OperationResponse, Fault> {
     let at = writer.next_position();
     let previous = put::write(writer, put)?;
     writer.spill_if_full()?;
-    Ok(if previous.is_some() && writer.has_spilled() {
-        OperationResponse::SpilledPut { previous: Deleted { count: 1, previous: Some(at) } }
+    *previous_bytes += previous.as_ref().map_or(0, |kv| kv.key.len() + kv.version.fields.len());
+    let is_over = *previous_bytes > HELD_ROWS_MAX * writer.view().apart_bytes();
+    Ok(if previous.is_some() && is_over {
+        OperationResponse::PutWithLoggedPrevious {
+            previous: Deleted { count: 1, previous: Some(at) },
+        }
     } else {
         OperationResponse::Put { previous }
     })

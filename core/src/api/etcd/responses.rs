@@ -111,10 +111,12 @@ fn operation(
         OperationResponse::Put { previous } => {
             builder.append_message(PUT_TAG, |builder| put(builder, reader, kept, previous, header))
         }
-        OperationResponse::SpilledPut { previous } => builder.append_message(PUT_TAG, |builder| {
-            builder.append_fields(&pb::PutResponse { header: Some(header), prev_kv: None });
-            builder.append_all_rows(REPLACED_KV_TAG, &mut reader.removed(previous, kept))
-        }),
+        OperationResponse::PutWithLoggedPrevious { previous } => {
+            builder.append_message(PUT_TAG, |builder| {
+                builder.append_fields(&pb::PutResponse { header: Some(header), prev_kv: None });
+                builder.append_all_rows(REPLACED_KV_TAG, &mut reader.removed(previous, kept))
+            })
+        }
         OperationResponse::DeleteRange(outcome) => builder.append_message(DELETE_TAG, |builder| {
             delete_range(builder, reader, kept, outcome, header)
         }),

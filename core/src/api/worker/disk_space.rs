@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use metastore_domain::alarm::{AlarmCause, AlarmKind};
 use metastore_domain::{Command, Rejection};
 use tokio::time::Instant;
@@ -36,12 +35,13 @@ impl Worker {
         }
     }
 
-    /// The size of the values that a command copies because it keeps the values of `keys`.
-    pub(super) async fn kept_bytes(&self, keys: Vec<Bytes>) -> Result<u64, RequestError> {
+    /// Refuses a command if there is no space to copy the values that its puts keep.
+    pub(super) async fn reserve_kept_values(&self, command: Command) -> Result<(), RequestError> {
         let quota = Arc::clone(&self.context.replica.quota);
-        let counting = tokio::task::spawn_blocking(move || quota.kept_bytes(&keys));
-        let counted = counting.await.map_err(|_stopping| Unavailable::Stopping)?;
-        Ok(counted.map_err(|fault| status::fault(&fault))?)
+        let reserving = tokio::task::spawn_blocking(move || quota.reserve_kept_values(&command));
+        let reserved = reserving.await.map_err(|_stopping| Unavailable::Stopping)?;
+        let fits = reserved.map_err(|fault| status::fault(&fault))?;
+        if fits { Ok(()) } else { Err(Rejection::NoSpace.into()) }
     }
 
     /// Bytes of disk space that a command with deletes needs: for its entry in the raft log, and

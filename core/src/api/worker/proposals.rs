@@ -103,10 +103,7 @@ impl Worker {
                 None => Box::pin(self.reserve_in_prefixes(options.call, &command)).await?,
             });
         }
-        let kept_keys = command.keys_of_kept_values();
-        let kept_bytes =
-            if kept_keys.is_empty() { 0 } else { Box::pin(self.kept_bytes(kept_keys)).await? };
-        if let Err(cause) = quota.reserve_growth(&command, kept_bytes) {
+        if let Err(cause) = quota.reserve_growth(&command) {
             // An alarm stops the writes at all members. So a spare member, which the cluster can do
             // without, only refuses its own clients when its disk is full.
             if cause == AlarmCause::Disk && member_status.state().is_spare {
@@ -114,6 +111,9 @@ impl Worker {
             }
             Box::pin(self.raise_no_space(cause)).await;
             return Err(Rejection::NoSpace.into());
+        }
+        if command.keeps_values() {
+            Box::pin(self.reserve_kept_values(command.clone())).await?;
         }
         let delete_bytes = self.bytes_for_deletes(&command).await?;
         self.replicate(command, options, delete_bytes, claim).await

@@ -4,6 +4,7 @@
 pub(super) mod alarms;
 pub(super) mod delete_cost;
 pub(super) mod disk_share;
+mod kept_values;
 mod measurement;
 pub mod prefix_quota;
 pub(super) mod quota;

@@ -31,13 +31,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use metastore_domain::alarm::{Alarm, AlarmCause, AlarmKind};
-use metastore_domain::{Command, Fault, View};
+use metastore_domain::{Command, Fault};
 
-use super::delete_cost;
 use super::disk_share::DiskShare;
 use super::thresholds::DiskLimits;
+use super::{delete_cost, kept_values};
 use crate::disk::ballast::Ballast;
 use crate::replica::status::MemberStatus;
 use crate::replica::status::reservations::SMALL_BYTES;
@@ -127,36 +126,43 @@ impl Quota {
     }
 
     /// Reserves the space that the puts of a command need. If the disk or the quota has too little,
-    /// this returns the cause of the alarm to raise. `kept_bytes` is from [`Self::kept_bytes`].
-    pub fn reserve_growth(&self, command: &Command, kept_bytes: u64) -> Result<(), AlarmCause> {
+    /// this returns the cause of the alarm to raise.
+    pub fn reserve_growth(&self, command: &Command) -> Result<(), AlarmCause> {
         if !command.grows() {
             return Ok(());
         }
-        let space = &self.status.space;
-        let disk_bytes = command.disk_bytes() + kept_bytes;
-        let mut is_reserved = space.reserve_growth(disk_bytes);
-        if !is_reserved {
-            // The last measurement may be a second old, and the reserved bytes are an upper bound.
-            self.refresh_free_space();
-            is_reserved = space.reserve_growth(disk_bytes);
-        }
-        if !is_reserved {
-            space.note_full();
+        if !self.reserve_on_disk(command.disk_bytes()) {
+            self.status.space.note_full();
             return Err(AlarmCause::Disk);
         }
         // If the quota refuses the command, the bytes reserved above need not be released. Each
         // measurement of the disk, about once a second, discards all reservations for growth.
-        let bytes = i64::try_from(command.charged_bytes() + kept_bytes).unwrap_or(i64::MAX);
-        let used = self.status.logical_bytes().saturating_add(bytes);
-        let quota = self.limits.load().quota_bytes;
-        if quota < 0 || used <= quota { Ok(()) } else { Err(AlarmCause::Quota) }
+        if self.fits_quota(command.charged_bytes()) { Ok(()) } else { Err(AlarmCause::Quota) }
     }
 
-    /// The size of the values of `keys`. A put that keeps the value of its key stores it again,
-    /// although the request does not contain it. Reads the row of each key.
-    pub fn kept_bytes(&self, keys: &[Bytes]) -> Result<u64, Fault> {
-        let rows = self.store.newest();
-        keys.iter().map(|key| Ok(rows.live(key)?.map_or(0, |it| it.whole_len() as u64))).sum()
+    /// Reserves the space for the values that the puts of a command keep, and returns whether there
+    /// was enough. Reads the row of each such key.
+    ///
+    /// A refusal is no reason for the alarm. A small request can keep gigabytes, so the store may
+    /// have ample space for all other writes.
+    pub fn reserve_kept_values(&self, command: &Command) -> Result<bool, Fault> {
+        let bytes = kept_values::bytes_of(&self.store.newest(), command)?;
+        Ok(self.fits_quota(command.charged_bytes() + bytes) && self.reserve_on_disk(bytes))
+    }
+
+    fn fits_quota(&self, bytes: u64) -> bool {
+        let used = self.status.logical_bytes().saturating_add_unsigned(bytes);
+        let quota = self.limits.load().quota_bytes;
+        quota < 0 || used <= quota
+    }
+
+    fn reserve_on_disk(&self, bytes: u64) -> bool {
+        if self.status.space.reserve_growth(bytes) {
+            return true;
+        }
+        // The last measurement may be a second old, and the reserved bytes are an upper bound.
+        self.refresh_free_space();
+        self.status.space.reserve_growth(bytes)
     }
 
     /// Reserves bytes for a scratch file, if the disk has ample space afterwards. The error is the

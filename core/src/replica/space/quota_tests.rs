@@ -66,13 +66,9 @@ fn a_refused_write_has_the_cause_of_its_alarm() {
             disk.quota_backend_bytes = limit;
         });
         quota.check_disk();
-        assert_eq!(
-            quota.reserve_growth(&put(1000), 0),
-            expected,
-            "{capacity} bytes, quota {limit}"
-        );
+        assert_eq!(quota.reserve_growth(&put(1000)), expected, "{capacity} bytes, quota {limit}");
         let delete = DeleteRange { range: KeyRange::all(), prev_kv: false };
-        assert_eq!(quota.reserve_growth(&Command::DeleteRange(delete), 0), Ok(()), "no growth");
+        assert_eq!(quota.reserve_growth(&Command::DeleteRange(delete)), Ok(()), "no growth");
     }
 }
 
@@ -163,5 +159,5 @@ fn a_larger_quota_ends_its_alarm() {
     assert_eq!(quota.alarm_to_clear(), None);
     quota.change(5000, 0);
     assert_eq!(quota.alarm_to_clear(), Some(Command::ClearAlarm { member, kind, cause }));
-    assert_eq!(quota.reserve_growth(&put(1000), 0), Ok(()));
+    assert_eq!(quota.reserve_growth(&put(1000)), Ok(()));
 }

@@ -129,9 +129,9 @@ impl<'s> Intake<'s> {
         let part = self.watches.next().await?;
         let number = part.revision;
         let changes = if part.is_last { part.changes } else { self.condense(part).await? };
-        // The proposal of a large delete may have to wait before it enters the replica's inbox. It
-        // takes the whole window, so that no later revision can overtake it meanwhile.
-        let bytes = if changes.iter().any(KeyChange::may_delete_many) {
+        // Such a proposal may wait for a count of its disk space before it enters the replica's
+        // inbox. It takes the whole window, so that no later revision can overtake it meanwhile.
+        let bytes = if KeyChange::may_cost_more_than_their_size(&changes) {
             WINDOW_BYTES
         } else {
             changes.iter().map(KeyChange::bytes).sum::<usize>().min(WINDOW_BYTES)

@@ -9,6 +9,7 @@ use metastore_tests::client::requests::watch_prefix;
 use metastore_tests::client::watching::Watching;
 use metastore_tests::cluster::{Members, launch_by, list};
 use metastore_tests::eventually::eventually;
+use metastore_tests::member::Sidecar;
 use pb::maintenance_client::MaintenanceClient;
 use tokio::time::{Instant, timeout};
 
@@ -81,7 +82,7 @@ impl Cluster {
 
     async fn back_up(&self, revision: i64) {
         let bucket = Bucket::new();
-        let mut sidecars = Vec::new();
+        let mut sidecars: Vec<Sidecar> = Vec::new();
         for core in &self.members.cores {
             sidecars.push(bucket.sidecar(core, &[]).await);
         }

@@ -474,7 +474,7 @@ core:
   # @schema size 1B..
   maxKeyBytes: ""
   # -- The number of leases at which core refuses to grant another. Each lease takes up to 100 bytes of core's memory. (METASTORE_MAX_LEASES; `2000000`)
-  # @schema count 1..9223372036854775807
+  # @schema count 1..
   maxLeases: ""
   # -- The maximum size of all users, roles and permissions, and separately of all simple tokens. (METASTORE_MAX_AUTH_BYTES; `32MiB`)
   # @schema size 1B..

@@ -10,6 +10,7 @@ use metastore_messages::words;
 
 use crate::cgroup;
 use crate::store::etcd::read::{self, Bolt};
+use crate::store::read::users;
 use crate::store::{Column, Store};
 
 const LEASE_BYTES: u64 = 100;
@@ -44,7 +45,7 @@ impl StateSize {
             leases += 1;
             cursor.advance()?;
         }
-        Ok(Self { leases, auth_bytes: store.users_size()?.bytes() })
+        Ok(Self { leases, auth_bytes: users::restored_size(store.engine().newest())?.bytes() })
     }
 
     /// Fails if this state cannot fit into the memory of this process.

@@ -180,10 +180,7 @@ fn membership(reads: &dyn Reads) -> Result<Membership, Fault> {
 fn leases(reads: &dyn Reads) -> Result<Leases, Fault> {
     let mut leases = Leases::default();
     visit_all(reads, Column::Lease, codec::decode_lease, |(id, ttl, left)| {
-        leases.set(id, ttl);
-        if left > 0 {
-            leases.checkpoint(id, left);
-        }
+        leases.restore_one(id, ttl, left);
     })?;
     Ok(leases)
 }

@@ -1,20 +1,18 @@
 //! [`Store`], the handle through which other modules read and write one member's data.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use bytes::Bytes;
 use metastore_domain::Fault;
-use metastore_domain::auth::RestoredSize;
 
+use super::codec;
 use super::columns::Column;
 use super::engine::Engine;
 use super::kept::Readers;
 use super::read::counts::Counts;
 use super::read::prefetch::Prefetched;
 use super::read::rows::Rows;
-use super::{auth, codec};
 
 /// A handle on the rows in RocksDB. All clones share the same rows.
 #[derive(Clone)]
@@ -56,20 +54,6 @@ impl Store {
     /// unless the caller is the thread that writes.
     pub fn newest(&self) -> Rows<'_> {
         Rows::new(self.engine.newest())
-    }
-
-    /// The size that the users and roles have once they are loaded. This reads one row at a time.
-    pub fn users_size(&self) -> Result<RestoredSize, Fault> {
-        let mut size = RestoredSize::default();
-        let Range { start, end } = auth::TABLES_RANGE;
-        // The roles sort before the users.
-        let mut cursor = self.engine().newest().cursor(Column::Meta, start, Some(end))?;
-        while let Some((key, value)) = cursor.row() {
-            let row = auth::decode(key, value);
-            size.add(&row.ok_or_else(|| codec::damaged_row(Column::Meta, start))?);
-            cursor.advance()?;
-        }
-        Ok(size)
     }
 
     /// Whether the newest version of `key`, with its value, can be read without reading a file.

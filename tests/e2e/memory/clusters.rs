@@ -13,7 +13,7 @@ use metastore_tests::member::Sidecar;
 use pb::maintenance_client::MaintenanceClient;
 use tokio::time::{Instant, timeout};
 
-use crate::container::{Container, PATIENCE, assert_modest, hash, ready};
+use crate::container::{Container, STEP_TIMEOUT, assert_modest, hash, ready};
 use crate::inputs::{Input, newest_revision};
 
 struct Cluster {
@@ -95,10 +95,10 @@ impl Cluster {
         let peer_ur_ls = vec![self.members.urls().remove(3)];
         let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
         let add = async || client.member_add(request.clone()).await.ok()?.member;
-        let id = eventually("a member is added", PATIENCE, add).await.id;
+        let id = eventually("a member is added", STEP_TIMEOUT, add).await.id;
         self.launch_next();
         let new = &mut self.members.cores[3];
-        eventually("the new member has caught up", PATIENCE, async || {
+        eventually("the new member has caught up", STEP_TIMEOUT, async || {
             assert_eq!(new.process().has_ended(), None, "the new member has ended");
             client.member_promote(pb::MemberPromoteRequest { id }).await.ok()
         })
@@ -116,7 +116,7 @@ async fn receive_all(mut watcher: Watching, input: Input, first_revision: i64, h
     let mut revision = first_revision;
     while events < input.changes() {
         // The first event of the leases comes after all their grants.
-        let response = timeout(3 * PATIENCE, watcher.wait()).await.expect("further events");
+        let response = timeout(3 * STEP_TIMEOUT, watcher.wait()).await.expect("further events");
         let response = response.expect("the stream works").expect("the stream is open");
         assert!(!response.canceled, "{}", response.cancel_reason);
         for event in response.events {

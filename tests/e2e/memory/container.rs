@@ -16,7 +16,7 @@ use tempfile::TempDir;
 const LIMIT_MIB: u64 = 512;
 const PEAK_MIB_MAX: u64 = 450;
 /// The longest wait for one step, which may move gigabytes.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The data and the limit of one member. Core always sizes itself by the limit. The kernel enforces
 /// it only for root with cgroup v1. A container must be dropped after its core.
@@ -65,7 +65,7 @@ impl Container {
 
 /// As [`Core::ready`], for a start that may have a long entry to apply.
 pub(crate) async fn ready(core: &mut Core) {
-    eventually("core serves", PATIENCE, async || {
+    eventually("core serves", STEP_TIMEOUT, async || {
         assert_eq!(core.process().has_ended(), None, "core has ended instead of serving");
         (http::get(&core.address(), "/readyz").await.ok()?.status == 200).then_some(())
     })

@@ -15,7 +15,7 @@ use pb::response_op::Response;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-use crate::container::{Container, Hash, PATIENCE, assert_modest, hash, ready};
+use crate::container::{Container, Hash, STEP_TIMEOUT, assert_modest, hash, ready};
 use crate::inputs::{Input, scale};
 
 const POINT: Failpoint = Failpoint::BetweenDeleteParts;
@@ -165,7 +165,7 @@ impl Prepared {
 }
 
 async fn crashed(core: &mut Core, failpoints: &Path) {
-    eventually("core crashes", PATIENCE, async || core.process().has_ended()).await;
+    eventually("core crashes", STEP_TIMEOUT, async || core.process().has_ended()).await;
     assert!(POINT.take_reached(failpoints), "core has ended for another reason");
 }
 

@@ -11,7 +11,7 @@ use metastore_tests::data::Values;
 use metastore_tests::eventually::eventually;
 use tonic::Code;
 
-use crate::container::PATIENCE;
+use crate::container::STEP_TIMEOUT;
 
 /// The default limit of operations in a transaction.
 const TXN_OPERATIONS: usize = 128;
@@ -170,7 +170,7 @@ impl Input {
                     assert!(is_transient(&error), "{error:?}");
                 }
                 let is_applied = async || (newest_revision(client).await > before).then_some(());
-                eventually("the entry is applied", PATIENCE, is_applied).await;
+                eventually("the entry is applied", STEP_TIMEOUT, is_applied).await;
             }
         }
     }
@@ -219,7 +219,7 @@ fn is_transient(error: &tonic::Status) -> bool {
 /// Repeats a call while the members are busy. It must be safe to apply twice.
 async fn repeated<T>(call: impl AsyncFn() -> CallResult<T>) -> CallResult<T> {
     let attempt = async || Some(call().await).filter(|it| !it.as_ref().is_err_and(is_transient));
-    eventually("a call is served", PATIENCE, attempt).await
+    eventually("a call is served", STEP_TIMEOUT, attempt).await
 }
 
 /// The revision after all entries that are committed.

@@ -8,11 +8,12 @@ use metastore_tests::member::{Core, released_binary};
 use metastore_tests::skip::skip;
 use rustix::process::Signal;
 
-use crate::container::{Container, PATIENCE, assert_modest, hash, ready};
+use crate::container::{Container, STEP_TIMEOUT, assert_modest, hash, ready};
 use crate::inputs::Input;
 
 async fn is_killed(core: &mut Core) {
-    let status = eventually("core is killed", PATIENCE, async || core.process().has_ended()).await;
+    let status =
+        eventually("core is killed", STEP_TIMEOUT, async || core.process().has_ended()).await;
     assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "{status}");
 }
 

@@ -124,7 +124,7 @@ impl Follow {
         if let Self::Revision(revision) = self { &revision.changes } else { &[] }
     }
 
-    pub(super) fn puts(&self) -> impl Iterator<Item = &SourcePut> {
+    pub fn puts(&self) -> impl Iterator<Item = &SourcePut> {
         self.changes().iter().filter_map(KeyChange::as_put)
     }
 

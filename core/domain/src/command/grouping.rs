@@ -74,8 +74,13 @@ impl Command {
         } else if let Self::DeleteRange(delete) = self {
             visit(KeyWrite::of_delete(delete.range.as_single().is_none()));
         } else if let Self::Txn(txn) = self {
-            visit_operations(&txn.success, visit);
-            visit_operations(&txn.failure, visit);
+            txn.visit_operations(&mut |operation| match operation {
+                Operation::Put(put) => visit(KeyWrite::of_put(put.ignore_value)),
+                Operation::DeleteRange(delete) => {
+                    visit(KeyWrite::of_delete(delete.range.as_single().is_none()));
+                }
+                Operation::Range(_) | Operation::Txn(_) => {}
+            });
         } else if let Self::Follow(follow) = self {
             follow.changes().iter().map(KeyWrite::of_change).for_each(visit);
         }
@@ -88,22 +93,6 @@ impl KeyChange {
     pub fn may_cost_more_than_their_size(changes: &[Self]) -> bool {
         changes.len() > SHARING_KEYS_MAX
             || changes.iter().any(|change| KeyWrite::of_change(change) != KeyWrite::OneKey)
-    }
-}
-
-fn visit_operations(operations: &[Operation], visit: &mut impl FnMut(KeyWrite)) {
-    for operation in operations {
-        match operation {
-            Operation::Put(put) => visit(KeyWrite::of_put(put.ignore_value)),
-            Operation::DeleteRange(delete) => {
-                visit(KeyWrite::of_delete(delete.range.as_single().is_none()));
-            }
-            Operation::Txn(nested) => {
-                visit_operations(&nested.success, visit);
-                visit_operations(&nested.failure, visit);
-            }
-            Operation::Range(_) => {}
-        }
     }
 }
 

@@ -318,15 +318,29 @@ impl Txn {
     /// Visits all compares, nested ones included.
     pub fn visit_compares(&self, visit: &mut dyn FnMut(&Compare)) {
         self.compare.iter().for_each(&mut *visit);
-        for operation in self.success.iter().chain(&self.failure) {
+        self.visit_operations(&mut |operation| {
             if let Operation::Txn(nested) = operation {
-                nested.visit_compares(visit);
+                nested.compare.iter().for_each(&mut *visit);
             }
-        }
+        });
     }
 
     fn visit_puts(&self, visit: &mut impl FnMut(&Put)) {
-        self.success.iter().chain(&self.failure).for_each(|it| it.visit_puts(visit));
+        self.visit_operations(&mut |operation| {
+            if let Operation::Put(put) = operation {
+                visit(put);
+            }
+        });
+    }
+
+    /// Visits the operations of both branches. Those of a nested transaction follow it.
+    pub(super) fn visit_operations(&self, visit: &mut impl FnMut(&Operation)) {
+        for operation in self.success.iter().chain(&self.failure) {
+            visit(operation);
+            if let Operation::Txn(nested) = operation {
+                nested.visit_operations(visit);
+            }
+        }
     }
 
     /// Whether `test` holds for an operation of either branch, nested ones included.

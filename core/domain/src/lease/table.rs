@@ -48,10 +48,15 @@ impl Leases {
     pub fn restore(stored: impl IntoIterator<Item = (i64, i64, i64)>) -> Self {
         let mut leases = Self::default();
         for (id, ttl, left) in stored {
-            let left = if ttl == TTL_ENDING { 0 } else { left.max(0) };
-            leases.0.set(Lease { id, ttl, left });
+            leases.restore_one(id, ttl, left);
         }
         leases
+    }
+
+    /// Adds one lease, as [`Self::restore`] does.
+    pub fn restore_one(&mut self, id: i64, ttl: i64, left: i64) {
+        let left = if ttl == TTL_ENDING { 0 } else { left.max(0) };
+        self.0.set(Lease { id, ttl, left });
     }
 
     pub fn contains(&self, id: i64) -> bool {

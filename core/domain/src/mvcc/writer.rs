@@ -1,9 +1,8 @@
 //! Turns the writes of one transaction into row mutations and events, and updates the totals.
 //!
 //! Each write has a position, which is etcd's pair of main and sub revision. A very large change is
-//! *spilled*: parts of it are written to the store early, so that it need not fit into memory. A
-//! command calls [`Writer::spill_if_full`] after each of its operations, and [`Writer::spill`]
-//! between the parts of an operation that has many keys.
+//! *spilled*: parts of it are written to the store early, so that it need not fit into memory. That
+//! can happen after each put, and wherever `delete.rs` has finished a range or a part of its keys.
 
 use std::collections::BTreeMap;
 
@@ -143,7 +142,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
         }
         self.record(Mutation::SetLive { key: key.clone(), version: stored });
         self.add_event(at, key, Some(version), old);
-        Ok(())
+        self.spill_if_full()
     }
 
     /// Deletes `key`, whose live version is `old`.
@@ -207,7 +206,7 @@ impl<'o, 'v, V: View> Writer<'o, 'v, V> {
     }
 
     /// Spills the mutations so far if they fill a part.
-    pub(crate) fn spill_if_full(&mut self) -> Result<(), Fault> {
+    pub(super) fn spill_if_full(&mut self) -> Result<(), Fault> {
         let is_full =
             self.overlay.spill().is_some_and(|spill| self.change_bytes > spill.bytes_per_part());
         if is_full { self.spill() } else { Ok(()) }

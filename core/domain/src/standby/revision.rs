@@ -122,8 +122,7 @@ pub(crate) fn write<V: View>(
             let ignore_value = value.is_none();
             let value = value.unwrap_or_default();
             let put = Put { key, value, lease, prev_kv: false, ignore_value, ignore_lease: false };
-            mvcc::put::write(writer, put)?;
-            writer.spill_if_full()
+            mvcc::put::write(writer, put).map(drop)
         }
         KeyChange::Delete { key } => delete(writer, KeyRange::single(key)),
         KeyChange::DeleteRange { first, last } => delete(writer, KeyRange::spanning(first, &last)),

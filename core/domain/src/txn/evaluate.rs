@@ -142,7 +142,6 @@ fn execute_put<V: View>(
 ) -> Result<OperationResponse, Fault> {
     let at = writer.next_position();
     let previous = put::write(writer, put)?;
-    writer.spill_if_full()?;
     *previous_bytes += previous.as_ref().map_or(0, |kv| kv.key.len() + kv.version.fields.len());
     let is_over = *previous_bytes > HELD_ROWS_MAX * writer.view().apart_bytes();
     Ok(if previous.is_some() && is_over {

@@ -1,7 +1,7 @@
 //! Computes the space for the values that a command keeps. A put with `ignore_value` stores the
 //! value of its key again, although the request does not contain it.
 
-use metastore_domain::command::{Command, KeyChange, Operation, Put, Txn};
+use metastore_domain::command::{Command, Operation, Put, Txn};
 use metastore_domain::{Fault, View};
 
 /// For a transaction, the branch that keeps more counts. Reads the row of each key.
@@ -10,8 +10,7 @@ pub(super) fn bytes_of(view: &impl View, command: &Command) -> Result<u64, Fault
         Command::Put(put) => of_put(view, put),
         Command::Txn(txn) => of_txn(view, txn),
         Command::Follow(follow) => {
-            let puts = follow.changes().iter().filter_map(KeyChange::as_put);
-            puts.filter(|put| put.value.is_none()).map(|put| of_key(view, &put.key)).sum()
+            follow.puts().filter(|put| put.value.is_none()).map(|put| of_key(view, &put.key)).sum()
         }
         _ => Ok(0),
     }

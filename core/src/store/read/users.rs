@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use metastore_domain::Fault;
-use metastore_domain::auth::{Auth, Row, Tables, Token, Tokens};
+use metastore_domain::auth::{Auth, RestoredSize, Row, Tables, Token, Tokens};
 use metastore_domain::command::TokenHash;
 use metastore_domain::machine::level::LEVEL_AUTH;
 
@@ -72,13 +72,30 @@ pub fn digest(reads: &dyn Reads) -> Result<Digest, Fault> {
     Ok(Digest { changes, sum })
 }
 
+/// The size that the users and roles have once they are loaded. This reads one row at a time.
+pub fn restored_size(reads: &dyn Reads) -> Result<RestoredSize, Fault> {
+    let mut size = RestoredSize::default();
+    // The roles sort before the users.
+    visit_all(reads, TABLES_RANGE, |row| size.add(&row))?;
+    Ok(size)
+}
+
 fn read_all(reads: &dyn Reads, keys: Range<&[u8]>) -> Result<Vec<Row>, Fault> {
     let mut rows = Vec::new();
+    visit_all(reads, keys, |row| rows.push(row))?;
+    Ok(rows)
+}
+
+fn visit_all(
+    reads: &dyn Reads,
+    keys: Range<&[u8]>,
+    mut visit: impl FnMut(Row),
+) -> Result<(), Fault> {
     let mut cursor = reads.cursor(Column::Meta, keys.start, Some(keys.end))?;
     while let Some((key, value)) = cursor.row() {
         // The error names the range and not the row's key, which may contain text from a client.
-        rows.push(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, keys.start))?);
+        visit(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, keys.start))?);
         cursor.advance()?;
     }
-    Ok(rows)
+    Ok(())
 }

@@ -6,12 +6,12 @@
 //! the versions that it has ended. The entry is then applied again.
 
 use bytes::Bytes;
-use metastore_domain::{Fault, Mutation, Order, Revision, View};
+use metastore_domain::{Fault, Mutation, View};
 
+use super::unfinished::early_events_newest_first;
 use crate::store::batch::Batch;
-use crate::store::codec::{self, EventRow, encode_position};
+use crate::store::codec::{self, EventRow};
 use crate::store::columns::{Column, FORMAT, META_FORMAT};
-use crate::store::state::StateRow;
 use crate::store::store::Store;
 
 /// Replaces [`FORMAT`] in the row `meta/format` from the first hidden batch until the last batch.
@@ -45,9 +45,8 @@ impl Store {
             return Ok(());
         }
         tracing::info!("a large change was interrupted, and its keys are being restored");
-        let from = encode_position(Revision::start_of(StateRow::read(reads)?.revision + 1));
         // The newest event comes first, so that the first event of each key has the last word.
-        let mut cursor = reads.cursor_in(Order::Descending, Column::Events, &from, None)?;
+        let mut cursor = early_events_newest_first(reads)?;
         let mut batch = Batch::default();
         while let Some((position, row)) = cursor.row() {
             let event = codec::decode_event(position, row);

@@ -13,7 +13,7 @@ use metastore_domain::{Fault, Mutation, Order, Revision, View};
 use crate::store::batch::Batch;
 use crate::store::codec::{self, EventRow, encode_position};
 use crate::store::columns::Column;
-use crate::store::engine::Reads;
+use crate::store::engine::{Cursor, Reads};
 use crate::store::state::StateRow;
 use crate::store::store::Store;
 
@@ -26,6 +26,11 @@ pub fn has_unfinished_change(reads: &dyn Reads) -> Result<bool, Fault> {
     Ok(reads.cursor(Column::Events, &next, None)?.row().is_some())
 }
 
+pub(super) fn early_events_newest_first(reads: &dyn Reads) -> Result<Box<dyn Cursor + '_>, Fault> {
+    let from = encode_position(Revision::start_of(StateRow::read(reads)?.revision + 1));
+    reads.cursor_in(Order::Descending, Column::Events, &from, None)
+}
+
 /// Undoes the early part of a large change in a store that no replica has open. Returns the number
 /// of events that were removed. The result is durable after a flush.
 ///
@@ -34,8 +39,7 @@ pub fn has_unfinished_change(reads: &dyn Reads) -> Result<bool, Fault> {
 pub fn undo_unfinished_change(store: &Store) -> Result<u64, Fault> {
     let reads = store.engine().newest();
     let revision = StateRow::read(reads)?.revision;
-    let from = encode_position(Revision::start_of(revision + 1));
-    let mut cursor = reads.cursor_in(Order::Descending, Column::Events, &from, None)?;
+    let mut cursor = early_events_newest_first(reads)?;
     let mut count = 0;
     while cursor.row().is_some() {
         let mut batch = Batch::default();

@@ -34,7 +34,7 @@ pub(super) fn encode(row: &Row) -> ([&[u8]; 2], Option<Vec<u8>>) {
             let switch = pb::Switch { is_enabled, revision, disabled_at, changes };
             ([SWITCH, b""], Some(switch.encode_to_vec()))
         }
-        Row::User(name, user) => ([USER_PREFIX, name.as_bytes()], user.as_ref().map(encode_user)),
+        Row::User(name, user) => ([USER_PREFIX, name.as_bytes()], user.as_deref().map(encode_user)),
         Row::Role(name, role) => ([ROLE_PREFIX, name.as_bytes()], role.as_ref().map(encode_role)),
         Row::Token(hash, token) => ([TOKEN_PREFIX, hash], token.as_ref().map(encode_token)),
         Row::Clock(now_ms) => ([CLOCK, b""], Some(encode_number(*now_ms).to_vec())),
@@ -49,7 +49,7 @@ pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Row> {
     } else if key == CLOCK {
         decode_number(value).map(Row::Clock)
     } else if let Some(name) = key.strip_prefix(USER_PREFIX) {
-        Some(Row::User(decode_name(name)?, Some(decode_user(value)?)))
+        Some(Row::User(decode_name(name)?, Some(decode_user(value)?.into())))
     } else if let Some(name) = key.strip_prefix(ROLE_PREFIX) {
         Some(Row::Role(decode_name(name)?, Some(decode_role(value)?)))
     } else {

@@ -73,7 +73,8 @@ fn check_users(store: &Store, tables: &Tables, keys: &[Bytes]) {
     let digest = || users::digest(store.engine().newest()).expect("the rows were read before");
     let before = digest();
     let mut batch = Batch::default();
-    let of_users = tables.users().map(|(name, it)| Row::User(Arc::clone(name), Some(it.clone())));
+    let of_users =
+        tables.users().map(|(name, it)| Row::User(Arc::clone(name), Some(it.clone().into())));
     let of_roles = tables.roles().map(|(name, it)| Row::Role(Arc::clone(name), Some(it.clone())));
     for row in of_users.chain(of_roles).chain([Row::Switch(tables.switch())]) {
         batch.add(&Mutation::Auth(Box::new(row)));

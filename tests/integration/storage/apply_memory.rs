@@ -8,8 +8,9 @@ use metastore_core::raft::{Committed, payload};
 use metastore_core::replica::{Proposer, Replay, WriteSizes, bootstrap};
 use metastore_core::store::Store;
 use metastore_core::store::engine::rocks::{OpenMode, RocksEngine};
+use metastore_domain::auth::{Auth, Role, Row, Tables, User};
 use metastore_domain::cluster::member::Member;
-use metastore_domain::command::{DeleteRange, Operation, Put, Txn};
+use metastore_domain::command::{AuthChange, DeleteRange, Operation, Put, Txn};
 use metastore_domain::{Command, KeyRange};
 use metastore_tests::seed::seeded;
 use rand::RngExt;
@@ -225,4 +226,28 @@ fn with_the_real_thresholds_no_command_takes_memory_for_the_data_that_it_touches
         large_value_bytes: 1_500_000,
         operations_max: 15_000,
     });
+}
+
+#[test]
+fn deleting_a_role_that_all_users_hold_takes_at_most_twice_their_size() {
+    const USERS: usize = 20_000;
+    // Besides the deleted role, the users hold none, the same one, or one each.
+    for other_roles in [0, 1, USERS] {
+        let names = (0..other_roles).map(|it| it.to_string()).chain(["all".to_owned()]);
+        let roles = names.map(|name| Row::Role(name.into(), Some(Role::default())));
+        let users = (0..USERS).map(|number| {
+            let other = number.checked_rem(other_roles).map(|it| it.to_string());
+            let roles = other.into_iter().chain(["all".to_owned()]).collect();
+            let user = User { password: None, roles, since: 1 };
+            Row::User(number.to_string().into(), Some(user.into()))
+        });
+        let tables = Arc::new(Tables::restore(&roles.chain(users).collect::<Vec<_>>()));
+        let mut auth = Auth { tables: Arc::clone(&tables), ..Auth::default() };
+        let delete = AuthChange::DeleteRole { name: "all".into() };
+        let taken = allocation_counter::measure(|| drop(auth.change(delete).unwrap())).bytes_max;
+        assert!(auth.tables.users().all(|(_, user)| !user.roles.contains("all")));
+        let case = format!("{other_roles} other roles: {taken} bytes for {}", tables.bytes());
+        eprintln!("{case}");
+        assert!(taken as usize <= 2 * tables.bytes(), "{case}");
+    }
 }

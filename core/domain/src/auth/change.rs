@@ -68,7 +68,7 @@ struct Rules<'t> {
 }
 
 fn rows_for_user(name: &str, user: User) -> Vec<Row> {
-    vec![Row::User(name.into(), Some(user))]
+    vec![Row::User(name.into(), Some(user.into()))]
 }
 
 fn rows_for_role(name: &str, role: Role) -> Vec<Row> {
@@ -163,9 +163,11 @@ impl Rules<'_> {
         self.existing_role(role)?;
         let mut rows = vec![Row::Role(role.into(), None)];
         for name in self.tables.holders(role) {
-            let mut user = self.existing_user(name)?;
-            user.roles.remove(role);
-            rows.push(Row::User(Arc::clone(name), Some(user)));
+            let old = self.tables.user(name).ok_or(AuthError::UserNotFound)?;
+            // A set from which the last role is removed would keep its memory.
+            let roles = old.roles.iter().filter(|it| *it != role).cloned().collect();
+            let user = User { password: old.password.clone(), roles, since: old.since };
+            rows.push(Row::User(Arc::clone(name), Some(user.into())));
         }
         Ok(rows)
     }

@@ -81,7 +81,7 @@ impl Auth {
             Row::Role(name.into(), permissions.map(|permissions| Role { permissions }))
         });
         let user_rows = users.into_iter().map(|(name, copied)| {
-            let user = copied.map(|it| self.tables.user_to_store(&name, it, revision));
+            let user = copied.map(|it| self.tables.user_to_store(&name, it, revision).into());
             Row::User(name.into(), user)
         });
         let disabled_at =

@@ -13,7 +13,8 @@ pub(super) const RENEWALS_MAX: u8 = 2;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Row {
     Switch(Switch),
-    User(Arc<str>, Option<User>),
+    /// The tables share the user with the row, because one change can rewrite all users.
+    User(Arc<str>, Option<Arc<User>>),
     Role(Arc<str>, Option<Role>),
     Token(TokenHash, Option<Token>),
     /// The clock by which tokens expire, in milliseconds.
@@ -91,7 +92,7 @@ impl Row {
             }
             Self::User(name, user) => {
                 feed_field(name.as_bytes());
-                let Some(User { password, roles, since }) = user else { return };
+                let Some(User { password, roles, since }) = user.as_deref() else { return };
                 feed_field(&since.to_be_bytes());
                 if let Some(hash) = password {
                     feed_field(&hash.0);

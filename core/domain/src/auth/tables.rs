@@ -221,7 +221,7 @@ impl Tables {
 
     /// Adds, replaces or removes a user. The user has no rights until [`Self::merge_permissions`]
     /// has run.
-    fn put_user(&mut self, name: &Arc<str>, user: Option<&User>) {
+    fn put_user(&mut self, name: &Arc<str>, user: Option<&Arc<User>>) {
         if let Some(old) = self.accounts.remove(name) {
             self.bytes -= self.user_bytes(name, &old.user);
             for role in &old.user.roles {
@@ -233,7 +233,7 @@ impl Tables {
             for role in &user.roles {
                 self.holders.insert(self.holding(role, name), ());
             }
-            let account = Account::new(Arc::new(user.clone()), Arc::default());
+            let account = Account::new(Arc::clone(user), Arc::default());
             self.accounts.insert(Arc::clone(name), account);
         }
     }
@@ -322,7 +322,7 @@ mod tests {
 
     fn user(name: usize, roles: impl IntoIterator<Item = u8>) -> Row {
         let roles = roles.into_iter().map(|role| role.to_string()).collect();
-        Row::User(name.to_string().into(), Some(User { password: None, roles, since: 1 }))
+        Row::User(name.to_string().into(), Some(User { password: None, roles, since: 1 }.into()))
     }
 
     fn role(name: u8, keys: u8) -> Row {
@@ -410,7 +410,7 @@ mod tests {
         fn changed_tables_are_those_that_a_restart_finds(rows in prop::collection::vec(row(), 0..30)) {
             let tables = rows.chunks(2).fold(Tables::default(), |it, rows| it.with_rows(rows).unwrap());
             let roles = tables.roles().map(|(name, it)| Row::Role(name.clone(), Some(it.clone())));
-            let users = tables.users().map(|(name, it)| Row::User(name.clone(), Some(it.clone())));
+            let users = tables.users().map(|(name, it)| Row::User(name.clone(), Some(it.clone().into())));
             prop_assert_eq!(&Tables::restore(&roles.chain(users).collect::<Vec<_>>()), &tables);
             let roles = tables.roles().map(|(name, _)| tables.role_bytes(name));
             let users = tables.users().map(|(name, user)| tables.user_bytes(name, user));

@@ -64,7 +64,7 @@ fn visit_rows(bolt: &Bolt<'_>, revision: u64, visit: &mut dyn FnMut(Row)) -> Res
                 visit(Row::Role(name, Some(role)));
             } else {
                 let user = decode_user(&key, &value, &role_names, revision).ok_or_else(damaged)?;
-                visit(Row::User(name, Some(user)));
+                visit(Row::User(name, Some(user.into())));
             }
             Ok(())
         })?;

@@ -5,6 +5,8 @@
 //! etcd 3.5 treats it as a file of its own version, and later versions upgrade it. Members, alarms
 //! and tokens are left out, because a restore creates a new cluster.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use metastore_domain::auth::{Role, Row, Switch, User};
 use metastore_domain::command::Permission;
@@ -59,7 +61,8 @@ pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<
 
 pub(super) fn users(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
     visit_auth(reads, &mut |row| {
-        let Row::User(name, Some(User { password, roles, since: _ })) = row else { return Ok(()) };
+        let Row::User(name, Some(user)) = row else { return Ok(()) };
+        let User { password, roles, since: _ } = Arc::unwrap_or_clone(user);
         let user = authpb::User {
             name: Bytes::copy_from_slice(name.as_bytes()),
             options: Some(authpb::UserAddOptions { no_password: password.is_none() }),

@@ -103,6 +103,7 @@ impl Peers for Silent {
             volume: 7,
             cluster_id: 7,
             frames_taken,
+            has_facts: true,
             ..Default::default()
         }))
     }

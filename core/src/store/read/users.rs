@@ -63,12 +63,13 @@ pub struct Digest {
 pub fn digest(reads: &dyn Reads) -> Result<Digest, Fault> {
     let mut changes = 0;
     let mut sum = 0;
-    for row in read_all(reads, TABLES_RANGE)? {
+    visit_rows(reads, TABLES_RANGE, |row| -> Result<(), Fault> {
         row.feed(&mut |field| sum = crc32c::crc32c_append(sum, field));
         if let Row::Switch(switch) = row {
             changes = switch.changes;
         }
-    }
+        Ok(())
+    })?;
     Ok(Digest { changes, sum })
 }
 
@@ -76,25 +77,32 @@ pub fn digest(reads: &dyn Reads) -> Result<Digest, Fault> {
 pub fn restored_size(reads: &dyn Reads) -> Result<RestoredSize, Fault> {
     let mut size = RestoredSize::default();
     // The roles sort before the users.
-    visit_all(reads, TABLES_RANGE, |row| size.add(&row))?;
+    visit_rows(reads, TABLES_RANGE, |row| -> Result<(), Fault> {
+        size.add(&row);
+        Ok(())
+    })?;
     Ok(size)
 }
 
 fn read_all(reads: &dyn Reads, keys: Range<&[u8]>) -> Result<Vec<Row>, Fault> {
     let mut rows = Vec::new();
-    visit_all(reads, keys, |row| rows.push(row))?;
+    visit_rows(reads, keys, |row| -> Result<(), Fault> {
+        rows.push(row);
+        Ok(())
+    })?;
     Ok(rows)
 }
 
-fn visit_all(
+/// Visits the rows in the order of their keys, and holds one at a time.
+pub(in crate::store) fn visit_rows<E: From<Fault>>(
     reads: &dyn Reads,
     keys: Range<&[u8]>,
-    mut visit: impl FnMut(Row),
-) -> Result<(), Fault> {
+    mut visit: impl FnMut(Row) -> Result<(), E>,
+) -> Result<(), E> {
     let mut cursor = reads.cursor(Column::Meta, keys.start, Some(keys.end))?;
     while let Some((key, value)) = cursor.row() {
         // The error names the range and not the row's key, which may contain text from a client.
-        visit(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, keys.start))?);
+        visit(decode(key, value).ok_or_else(|| damaged_row(Column::Meta, keys.start))?)?;
         cursor.advance()?;
     }
     Ok(())

@@ -16,11 +16,12 @@ use prost::Message;
 
 use super::supervisor::WriteError;
 use super::tree::Tree;
-use crate::store::auth;
+use crate::store::auth::TABLES_RANGE;
 use crate::store::codec::{damaged_row, decode_lease};
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 use crate::store::etcd::layout::{self, revision_key};
+use crate::store::read::users::visit_rows;
 use crate::store::state::StateRow;
 
 pub(super) fn meta(state: &StateRow, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
@@ -49,7 +50,7 @@ pub(super) fn leases(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), W
 /// Adds whether auth is on, and the auth revision.
 pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
     let mut switch = Switch::default();
-    visit_auth(reads, &mut |row| {
+    visit_rows(reads, TABLES_RANGE, |row| -> Result<(), Fault> {
         if let Row::Switch(found) = row {
             switch = found;
         }
@@ -60,7 +61,7 @@ pub(super) fn auth_switch(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<
 }
 
 pub(super) fn users(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
-    visit_auth(reads, &mut |row| {
+    visit_rows(reads, TABLES_RANGE, |row| {
         let Row::User(name, Some(user)) = row else { return Ok(()) };
         let User { password, roles, since: _ } = Arc::unwrap_or_clone(user);
         let user = authpb::User {
@@ -79,7 +80,7 @@ pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), Wr
         key: range.start().clone(),
         range_end: range.wire_end(),
     };
-    visit_auth(reads, &mut |row| {
+    visit_rows(reads, TABLES_RANGE, |row| {
         let Row::Role(name, Some(Role { permissions })) = row else { return Ok(()) };
         let role = authpb::Role {
             name: Bytes::copy_from_slice(name.as_bytes()),
@@ -87,20 +88,4 @@ pub(super) fn roles(reads: &dyn Reads, tree: &mut Tree<'_, '_>) -> Result<(), Wr
         };
         tree.add(&role.name, &role.encode_to_vec())
     })
-}
-
-/// Visits the store's auth rows, one at a time. Users are visited in the order of their names, and
-/// so are roles.
-fn visit_auth(
-    reads: &dyn Reads,
-    visit: &mut dyn FnMut(Row) -> Result<(), WriteError>,
-) -> Result<(), WriteError> {
-    let keys = auth::TABLES_RANGE;
-    let damaged = || -> Fault { damaged_row(Column::Meta, keys.start) };
-    let mut cursor = reads.cursor(Column::Meta, keys.start, Some(keys.end))?;
-    while let Some((key, value)) = cursor.row() {
-        visit(auth::decode(key, value).ok_or_else(damaged)?)?;
-        cursor.advance()?;
-    }
-    Ok(())
 }

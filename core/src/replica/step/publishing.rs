@@ -30,16 +30,16 @@ impl Replica {
     }
 
     /// Drops the leader's state if this member does not lead. Otherwise records whether the leader
-    /// has caught up in its term.
+    /// has caught up in its term, and publishes the progress of its followers.
     fn update_leadership(&mut self, raft_status: &RaftStatus, has_applied_all: bool) {
         if raft_status.role != Role::Leader {
             self.leadership = None;
         } else if !raft_status.leads_with_commit {
             self.leadership.get_or_insert_default().caught_up_in = None;
-        } else if has_applied_all && self.leads_in() != Some(raft_status.term) {
+        } else if has_applied_all || self.leads_in() == Some(raft_status.term) {
             self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
-            // A membership change or a leadership transfer may need the followers before the next
-            // tick.
+            // A membership change or a leadership transfer must not wait for the next tick to see
+            // a member that has just returned.
             self.publish_followers(&self.driver.followers());
         }
     }

@@ -68,6 +68,18 @@ async fn ten_orderly_stops_never_choose_the_distant_member() {
     }
 }
 
+/// No member is distant, so the leader chooses within a heartbeat interval of the voter's return.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_has_just_returned_ranks_by_its_priority() {
+    let mut site = with_priorities(3, "m0=2,m1=2,m2=1").await;
+    for stop in 0..10 {
+        let leader = stop % 2;
+        assert_eq!(site.stop_leader(leader).await, 1 - leader, "stop {stop}");
+        site.members.cores[leader].restart().await;
+        site.members.client(leader).set("restarted", "").await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_has_just_begun_to_stop_ranks_last() {
     let mut site = with_priorities(5, "m0=1,m1=1,m2=1,m3=2,m4=3").await;

@@ -20,7 +20,7 @@ const WRITERS: usize = 4;
 const GRANTS_AT_ONCE: usize = 512;
 /// Core must not refuse a grant below this number of leases.
 const LEASES_ALLOWED: usize = 1_000_000;
-const DAY_SECONDS: i64 = 24 * 3600;
+pub(crate) const DAY_SECONDS: i64 = 24 * 3600;
 const OLD_LEASE: i64 = 1;
 const NEW_LEASE: i64 = 2;
 
@@ -29,7 +29,7 @@ pub(crate) fn scale() -> f64 {
     std::env::var("METASTORE_TESTS_SCALE").map_or(1.0, |given| given.parse().unwrap())
 }
 
-fn scaled(usual: usize) -> usize {
+pub(crate) fn scaled(usual: usize) -> usize {
     ((usual as f64 * scale()) as usize).max(2)
 }
 

@@ -2,14 +2,16 @@
 
 use std::os::unix::process::ExitStatusExt;
 
+use metastore_messages::etcdserverpb as pb;
 use metastore_tests::data::count;
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, released_binary};
 use metastore_tests::skip::skip;
 use rustix::process::Signal;
+use tonic::Code;
 
 use crate::container::{Container, STEP_TIMEOUT, assert_modest, hash, ready};
-use crate::inputs::Input;
+use crate::inputs::{DAY_SECONDS, Input, scaled};
 
 async fn is_killed(core: &mut Core) {
     let status =
@@ -75,4 +77,31 @@ async fn the_last_release_opens_the_data_of_each_input_after_a_clean_stop() {
         assert_eq!(is_found, !input.deletes(), "{input:?}");
         assert_eq!(client.set("k/new", "1").await, expected.revision + 1);
     }
+}
+
+/// At the scale 10 the limit is the default one, and the last release cannot start in 512 MiB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "it needs the last release, which `make test-upgrade` builds"]
+async fn more_leases_than_the_limit_open_after_an_upgrade() {
+    let container = Container::new();
+    let input = Input::many_leases();
+    let mut released = container.launch_program(&released_binary(), &[]);
+    ready(&mut released).await;
+    input.prepare(&released.client()).await;
+    input.perform(&released.client()).await;
+    let expected = hash(&released).await;
+    let Input::ManyLeases { leases } = input else { unreachable!() };
+    // The first two ids belong to the preparation.
+    let last = leases as i64 + 2;
+    released.kill();
+
+    let mut core = container.launch(&[("METASTORE_MAX_LEASES", &scaled(200_000).to_string())]);
+    ready(&mut core).await;
+    assert_eq!(hash(&core).await, expected);
+    let client = core.client();
+    let refusal = client.grant(pb::LeaseGrantRequest { id: 0, ttl: 60 }).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal:?}");
+    assert_eq!(client.keep_alive(&[last]).await.unwrap()[0].ttl, DAY_SECONDS);
+    client.revoke(pb::LeaseRevokeRequest { id: last }).await.unwrap();
+    assert_modest(&mut core, "the upgrade");
 }

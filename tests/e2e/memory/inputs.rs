@@ -203,11 +203,11 @@ impl Input {
 }
 
 /// A key of `bytes` bytes with this beginning and this end.
-fn padded(beginning: &[u8], bytes: usize, end: &[u8]) -> Bytes {
+pub(crate) fn padded(beginning: &[u8], bytes: usize, end: &[u8]) -> Bytes {
     [beginning, &vec![b'x'; bytes - beginning.len() - end.len()], end].concat().into()
 }
 
-fn leased(key: Bytes, value: Bytes, lease: i64) -> pb::PutRequest {
+pub(crate) fn leased(key: Bytes, value: Bytes, lease: i64) -> pb::PutRequest {
     pb::PutRequest { key, value, lease, ..put("", "") }
 }
 
@@ -217,7 +217,7 @@ fn is_transient(error: &tonic::Status) -> bool {
 }
 
 /// Repeats a call while the members are busy. It must be safe to apply twice.
-async fn repeated<T>(call: impl AsyncFn() -> CallResult<T>) -> CallResult<T> {
+pub(crate) async fn repeated<T>(call: impl AsyncFn() -> CallResult<T>) -> CallResult<T> {
     let attempt = async || Some(call().await).filter(|it| !it.as_ref().is_err_and(is_transient));
     eventually("a call is served", STEP_TIMEOUT, attempt).await
 }
@@ -228,7 +228,7 @@ pub(crate) async fn newest_revision(client: &Client) -> i64 {
 }
 
 /// Puts each key exactly once.
-async fn create(client: &Client, puts: impl Iterator<Item = pb::PutRequest>) {
+pub(crate) async fn create(client: &Client, puts: impl Iterator<Item = pb::PutRequest>) {
     let mut puts = puts.peekable();
     let requests = std::iter::from_fn(|| {
         let mut request = pb::TxnRequest { compare: vec![missing(&puts.peek()?.key)], ..txn([]) };

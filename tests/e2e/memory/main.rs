@@ -21,4 +21,5 @@ mod crashes;
 mod freed;
 mod inputs;
 mod limit;
+mod mixed_keys;
 mod upgrade;

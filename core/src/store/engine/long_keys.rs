@@ -2,11 +2,11 @@
 //!
 //! A table's index contains a key for each block, without the part that follows the first
 //! difference to the next block. If neighbouring keys of 16 KiB differ only at their end, the index
-//! is therefore as large as the data. RocksDB builds it in memory, and reads it whole.
+//! is therefore as large as the data. RocksDB builds it in memory.
 //!
-//! The layout for long keys has larger blocks, smaller files, and an index that is read in
-//! partitions. It makes lookups slower, so it is chosen only if the indexes show that it is needed.
-//! Each file states its own layout, so every release reads both.
+//! The layout for long keys has larger blocks and smaller files. It makes lookups slower, so it is
+//! chosen only if the indexes show that it is needed. Each file states its own layout, so every
+//! release reads both.
 
 use std::fs;
 use std::path::Path;
@@ -34,11 +34,9 @@ const WRITTEN_BYTES_PER_CHECK: usize = 4 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A larger block would shrink the index further, but each lookup of a batch holds one block.
 const LONG_BLOCK_BYTES: usize = 128 << 10;
-const PARTITION_BYTES: usize = 512 << 10;
 /// The target size of a file, including its uncompressed index. A compaction holds that index in
 /// memory twice. Smaller files would cost more memory for their first and last keys.
 const LONG_FILE_BYTES: u64 = 16 << 20;
-const PARTITIONED: &str = "index_type=kTwoLevelIndexSearch";
 const LEVELS: usize = 7;
 
 /// The layouts of the columns of one database.
@@ -83,7 +81,7 @@ impl LongKeys {
         let options = newest_options_file(path);
         let delay = if options.is_some() { CHECK_INTERVAL } else { Duration::ZERO };
         let options = options.unwrap_or_default();
-        let long_columns = KEY_COLUMNS.into_iter().filter(|it| is_partitioned(&options, *it));
+        let long_columns = KEY_COLUMNS.into_iter().filter(|it| has_long_blocks(&options, *it));
         let state = State {
             long_columns: long_columns.collect(),
             next_check: Some(Instant::now() + delay),
@@ -162,14 +160,8 @@ impl LongKeys {
 
     /// The names and values of RocksDB's options for a layout.
     fn layout(&self, is_long: bool) -> [(&'static str, String); 2] {
-        let table = if is_long {
-            format!(
-                "{{{PARTITIONED};block_size={LONG_BLOCK_BYTES};\
-                 metadata_block_size={PARTITION_BYTES}}}"
-            )
-        } else {
-            format!("{{index_type=kBinarySearch;block_size={BLOCK_BYTES}}}")
-        };
+        let block_bytes = if is_long { LONG_BLOCK_BYTES } else { BLOCK_BYTES };
+        let table = format!("{{block_size={block_bytes}}}");
         let file_bytes_max = if is_long { LONG_FILE_BYTES } else { u64::MAX };
         let file_bytes = self.usual_file_bytes.min(file_bytes_max);
         [("block_based_table_factory", table), ("target_file_size_base", file_bytes.to_string())]
@@ -210,11 +202,12 @@ fn newest_options_file(path: &Path) -> Option<String> {
     fs::read_to_string(newest).ok()
 }
 
-/// Whether the text of an `OPTIONS` file gives `column` a partitioned index.
-fn is_partitioned(options: &str, column: Column) -> bool {
+/// Whether the text of an `OPTIONS` file gives `column` the blocks for long keys.
+fn has_long_blocks(options: &str, column: Column) -> bool {
+    let setting = format!("block_size={LONG_BLOCK_BYTES}");
     let heading = format!("[TableOptions/BlockBasedTable \"{}\"]", column.name());
     let section = options.lines().map(str::trim).skip_while(|line| *line != heading).skip(1);
-    section.take_while(|line| !line.starts_with('[')).any(|line| line == PARTITIONED)
+    section.take_while(|line| !line.starts_with('[')).any(|line| line == setting)
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use metastore_messages::sequential::PIECE_BYTES;
 use parking_lot::RwLock;
 use rocksdb::compaction_filter::Decision;
 use rocksdb::{
-    BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, LogLevel, Options,
-    WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType,
+    LogLevel, Options, WriteBufferManager,
 };
 
 use super::budget::{Budget, Compactions, DataBytes};
@@ -36,6 +36,9 @@ pub(super) const BLOCK_BYTES: usize = 16 << 10;
 /// A block of `values` contains one or two values. A block is read and decompressed whole, but its
 /// values are seldom needed together. Smaller blocks would enlarge the index, which is in memory.
 const VALUE_BLOCK_BYTES: usize = 8 << 10;
+/// The index of a file of the [`KEY_COLUMNS`] is read in parts of this size, because long keys can
+/// make it as large as the file. With ordinary keys, most files have only one part.
+const INDEX_PARTITION_BYTES: usize = 512 << 10;
 /// One key in 16 is stored whole in an index of `values`, and the others as differences.
 const INDEX_RESTART_INTERVAL: i32 = 16;
 /// The size of a memtable's Bloom filter, which saves the search for a key that is absent.
@@ -195,7 +198,7 @@ pub(in crate::store) fn table_for_lookups() -> BlockBasedOptions {
     table
 }
 
-/// Lets the cache evict all parts of a partitioned index, which only files with long keys have.
+/// Lets the cache evict all parts of a partitioned index, whose size has no useful bound.
 fn unpin_partitions(table: &mut BlockBasedOptions) {
     table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::None);
     table.set_partition_pinning_tier(BlockBasedTablePinningTier::None);
@@ -281,6 +284,10 @@ fn table_options(column: Column, cache: &Cache) -> BlockBasedOptions {
     } else {
         table.set_cache_index_and_filter_blocks(true);
         table.set_block_size(BLOCK_BYTES);
+    }
+    if KEY_COLUMNS.contains(&column) {
+        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table.set_metadata_block_size(INDEX_PARTITION_BYTES);
     }
     if column == Column::Latest {
         table.set_bloom_filter(BLOOM_BITS_PER_KEY, ONE_FILTER_PER_BLOCK);

@@ -22,7 +22,7 @@ const GRANTS_AT_ONCE: usize = 512;
 const LEASES_ALLOWED: usize = 1_000_000;
 pub(crate) const DAY_SECONDS: i64 = 24 * 3600;
 const OLD_LEASE: i64 = 1;
-const NEW_LEASE: i64 = 2;
+pub(crate) const NEW_LEASE: i64 = 2;
 
 /// `METASTORE_TESTS_SCALE`.
 pub(crate) fn scale() -> f64 {

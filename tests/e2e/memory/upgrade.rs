@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use tonic::Code;
 
 use crate::container::{Container, STEP_TIMEOUT, assert_modest, hash, ready};
-use crate::inputs::{DAY_SECONDS, Input, scaled};
+use crate::inputs::{DAY_SECONDS, Input, NEW_LEASE, scaled};
 
 async fn is_killed(core: &mut Core) {
     let status =
@@ -91,8 +91,7 @@ async fn more_leases_than_the_limit_open_after_an_upgrade() {
     input.perform(&released.client()).await;
     let expected = hash(&released).await;
     let Input::ManyLeases { leases } = input else { unreachable!() };
-    // The first two ids belong to the preparation.
-    let last = leases as i64 + 2;
+    let last = NEW_LEASE + leases as i64;
     released.kill();
 
     let mut core = container.launch(&[("METASTORE_MAX_LEASES", &scaled(200_000).to_string())]);

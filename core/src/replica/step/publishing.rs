@@ -40,7 +40,7 @@ impl Replica {
             self.leadership.get_or_insert_default().caught_up_in = Some(raft_status.term);
             // A membership change or a leadership transfer must not wait for the next tick to see
             // a member that has just returned.
-            self.publish_followers(&self.driver.followers());
+            self.publish_followers(self.driver.followers());
         }
     }
 
@@ -81,13 +81,13 @@ impl Replica {
     }
 
     /// On the leader: publishes the progress of the other members, also for the ranking of voters.
-    pub(super) fn publish_followers(&self, followers: &[Follower]) {
+    pub(super) fn publish_followers(&self, followers: Vec<Follower>) {
         let replication = |voter: &Follower| {
             self.successors.replication(voter, self.spares.lacks_space(voter.id) == Some(true))
         };
         let voters = followers.iter().filter(|follower| follower.votes);
         self.status.candidates.set_voters(voters.map(replication).collect());
-        self.status.set_followers(followers.to_vec());
+        self.status.set_followers(followers);
     }
 
     /// The best successor among the `eligible` voters, according to the progress that was last

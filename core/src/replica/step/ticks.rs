@@ -76,7 +76,7 @@ impl Replica {
 
     fn publish_replication(&mut self, tick: &Tick<'_>, outputs: &mut Outputs) {
         if tick.raft_status.role == Role::Leader {
-            self.publish_followers(tick.followers);
+            self.publish_followers(tick.followers.to_vec());
         }
         self.publish_awaited_members(tick.raft_status, tick.followers, outputs);
     }

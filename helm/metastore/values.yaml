@@ -348,7 +348,7 @@ pdb:
   # -- How many pods may be unavailable, as a number or a percentage; less than half. Empty: 1.
   # @schema pods
   maxUnavailable: ""
-  # -- Whether a running pod that is not ready may always be evicted (`AlwaysAllow`), or only while the budget is met (`IfHealthyBudget`). Empty: `AlwaysAllow`, unless persistence is disabled or `persistence.sharedFilesystem` is set. Use `IfHealthyBudget` for volumes that are lost with their node.
+  # -- Whether a running pod that is not ready may always be evicted (`AlwaysAllow`), or only while the budget is met (`IfHealthyBudget`). Set `AlwaysAllow` only if the volumes outlive their nodes. Empty: `IfHealthyBudget`.
   # @schema {"enum": ["", "AlwaysAllow", "IfHealthyBudget"]}
   unhealthyPodEvictionPolicy: ""
 

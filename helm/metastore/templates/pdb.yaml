@@ -10,9 +10,8 @@ spec:
   {{- else }}
   maxUnavailable: {{ include "metastore.text" .Values.pdb.maxUnavailable | default 1 }}
   {{- end }}
-  {{- /* Without a quorum no pod is ready. An eviction is then harmless only if the data outlives the pod and its node. */}}
-  {{- $outlives := and .Values.persistence.enabled (not .Values.persistence.sharedFilesystem) }}
-  unhealthyPodEvictionPolicy: {{ .Values.pdb.unhealthyPodEvictionPolicy | default (ternary "AlwaysAllow" "IfHealthyBudget" $outlives) }}
+  {{- /* Without a quorum no pod is ready, and the chart cannot know whether the last survivor's volume outlives its node. */}}
+  unhealthyPodEvictionPolicy: {{ .Values.pdb.unhealthyPodEvictionPolicy | default "IfHealthyBudget" }}
   selector:
     matchLabels:
       {{- include "metastore.selector" . | nindent 6 }}

@@ -92,7 +92,7 @@ OF_NAME = {
     "service.clientPortNameOverride": "seven",
     "service.ipFamilies": ["IPv6"],
     "global.compatibility.openshift.adaptSecurityContext": "force",
-    "pdb.unhealthyPodEvictionPolicy": "IfHealthyBudget",
+    "pdb.unhealthyPodEvictionPolicy": "AlwaysAllow",
     "dnsConfig": {"searches": ["seven.example"]},
     "clusterDomain": "seven.example",
 }

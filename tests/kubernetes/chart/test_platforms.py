@@ -105,14 +105,14 @@ def test_another_image_does_not_get_the_tag_of_busybox() -> None:
 @pytest.mark.parametrize(
     ("values", "policy"),
     [
-        ({}, "AlwaysAllow"),
+        ({}, "IfHealthyBudget"),
         ({"persistence": {"enabled": False}}, "IfHealthyBudget"),
         ({"persistence": {"sharedFilesystem": True}}, "IfHealthyBudget"),
         ({"pdb": {"unhealthyPodEvictionPolicy": "IfHealthyBudget"}}, "IfHealthyBudget"),
         ({"pdb": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}, "persistence": {"enabled": False}}, "AlwaysAllow"),
     ],
 )
-def test_by_default_an_unready_pod_is_evicted_only_if_its_data_survives(values: Tree, policy: str) -> None:
+def test_by_default_no_pod_is_evicted_from_a_cluster_without_a_quorum(values: Tree, policy: str) -> None:
     assert release(THREE | values).one("PodDisruptionBudget")["spec"]["unhealthyPodEvictionPolicy"] == policy
 
 

@@ -83,7 +83,7 @@ def test_what_would_cost_the_quorum_is_refused(helm, values, sentence):
 )
 def test_the_budget_keeps_a_quorum(count, given, expected):
     chart = release({"replicaCount": count, "pdb": given})
-    rest = {"selector": selector(chart), "unhealthyPodEvictionPolicy": "AlwaysAllow"}
+    rest = {"selector": selector(chart), "unhealthyPodEvictionPolicy": "IfHealthyBudget"}
     assert chart.one("PodDisruptionBudget")["spec"] == expected | rest
 
 

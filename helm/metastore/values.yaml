@@ -54,15 +54,16 @@ autoRejoin: ""
 recoverFrom: ""
 
 auth:
-  # -- Turns on TLS for clients and mutual TLS between members, and creates the user root with a generated password. To turn it on for a running release, follow the steps in docs/operations/chart-security.md.
-  enabled: false
+  # -- Empty: clients need root's generated password, and members use mutual TLS. If true, clients use TLS too. If false, all three are off. The other values under `auth` override this one. The chart refuses a default that would lock out the clients or members of an existing release; see docs/operations/chart-security.md.
+  # @schema switch
+  enabled: ""
   # -- Whether the chart generates keys and passwords even if Helm cannot read the cluster, as in `helm template`. Each render then generates new ones, so never set this for Argo CD.
   generateWithoutCluster: false
   rbac:
-    # -- Whether core creates the user root, if it does not exist, and then requires every client to authenticate. Setting this to false later does not turn authentication off; run `etcdctl auth disable` for that. Empty: true if `auth.enabled`, `rootPassword` or `existingSecret` is set.
+    # -- Whether core creates the user root, if it does not exist, and then requires every client to authenticate. Setting this to false later does not turn authentication off; run `etcdctl auth disable` for that. Empty: true, unless `auth.enabled` is false and neither `rootPassword` nor `existingSecret` is set.
     # @schema switch
     create: ""
-    # -- Whether the release may run without authentication. If false, the chart refuses to install unless the other values turn authentication on.
+    # -- Whether the release may run without authentication. If false, the chart refuses values that turn authentication off. If true, it does not turn authentication off by itself.
     allowNoneAuthentication: true
     # -- The initial password of the user root, at most 72 bytes. Changing it later updates the Secret, but not the user's password. Empty: the chart generates one at the first install.
     # @schema password
@@ -97,7 +98,7 @@ auth:
     # @schema go-duration
     ttl: 10m
   client:
-    # -- Whether the client port uses TLS. The first of these values that is set selects the certificate: `useAutoTLS`, `existingSecret`, `auth.certManager.enabled`. If none is set, the chart generates a certificate. Empty: the value of `auth.enabled`.
+    # -- Whether the client port uses TLS. The first of these values that is set selects the certificate: `useAutoTLS`, `existingSecret`, `auth.certManager.enabled`. If none is set, the chart generates a certificate. Empty: true only if `auth.enabled` is true.
     # @schema switch
     secureTransport: ""
     # -- Whether the client port also accepts connections without TLS. Use it while you move clients to TLS.
@@ -130,7 +131,7 @@ auth:
     # @schema object
     issuerRef: {}
   peer:
-    # -- Whether the peer port uses TLS. The first of these values that is set selects the certificate: `useAutoTLS`, `existingSecret`, `auth.certManager.enabled`. If none is set, the chart generates a certificate. Empty: the value of `auth.enabled`.
+    # -- Whether the peer port uses TLS. The first of these values that is set selects the certificate: `useAutoTLS`, `existingSecret`, `auth.certManager.enabled`. If none is set, the chart generates a certificate. Empty: true, unless `auth.enabled` is false, or an existing release has neither TLS between members nor a credential for clients.
     # @schema switch
     secureTransport: ""
     # -- Moves running members to TLS without an outage. Upgrade with `listen`, then with `advertise`, then with an empty value, and wait for each rollout. Until the last step, the peer port also accepts connections without TLS.
@@ -152,7 +153,7 @@ auth:
     # -- The key in the certificate's Secret that contains a certificate revocation list.
     # @schema key-or-empty
     crlFilename: ""
-    # -- Whether members must present a certificate to each other. If the chart or cert-manager issues the certificates, they always must. Empty: the value of `auth.enabled`.
+    # -- Whether members must present a certificate to each other. If the chart or cert-manager issues the certificates, they always must. Empty: true, unless `auth.enabled` is false.
     # @schema switch
     enableAuthentication: ""
     # -- A member's certificate must have one of these CommonNames. Set this if the CA in `existingSecret` also signs certificates for anything other than members. If the chart or cert-manager issues the certificate, the chart adds its CommonName to the list.
@@ -167,9 +168,9 @@ auth:
     # @schema object
     issuerRef: {}
   certificates:
-    # -- Days for which the chart's certificates are valid. Its CAs are valid for ten years.
-    # @schema {"type": "integer", "minimum": 1, "maximum": 3650}
-    days: 730
+    # -- Days for which the chart's certificates are valid. Its CAs are valid for ten years. Empty: 730, but 3650 for the members' certificate if their TLS is on only by default.
+    # @schema count 1..3650
+    days: ""
     # -- Any text, such as a date. When it changes, the chart renews its certificates with the same CAs. No pod restarts.
     # @schema {"type": ["string", "number"]}
     renewal: ""

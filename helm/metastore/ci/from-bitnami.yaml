@@ -1,5 +1,5 @@
 # Values of a usual release of Bitnami's chart: most mean the same here, the others are off or are so in any case.
-auth: {rbac: {create: false, allowNoneAuthentication: true}}
+auth: {rbac: {create: false, allowNoneAuthentication: true}, peer: {secureTransport: false}}
 metrics: {enabled: true, podMonitor: {enabled: true}}
 pdb: {create: true, minAvailable: 51%}
 podAntiAffinityPreset: soft

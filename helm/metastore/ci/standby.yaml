@@ -9,6 +9,7 @@ follow:
 auth:
   rbac: {existingSecret: old-root}
   client: {secureTransport: true, existingSecret: clients}
+  peer: {secureTransport: true, existingSecret: members, enableAuthentication: true}
 networkPolicy:
   source:
     to: [{ipBlock: {cidr: 10.7.0.0/24}}, {ipBlock: {cidr: "fd00::/64"}}]

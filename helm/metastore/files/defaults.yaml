@@ -16,7 +16,7 @@ replicaCount: 1
 allowEvenReplicaCount: false
 autoRejoin: ""
 recoverFrom: ""
-auth.enabled: false
+auth.enabled: ""
 auth.generateWithoutCluster: false
 auth.rbac.create: ""
 auth.rbac.allowNoneAuthentication: true
@@ -56,7 +56,7 @@ auth.peer.allowedCommonNames: []
 auth.peer.allowedHostnames: []
 auth.peer.skipClientSANVerification: true
 auth.peer.issuerRef: {}
-auth.certificates.days: 730
+auth.certificates.days: ""
 auth.certificates.renewal: ""
 auth.certificates.autoTLSYears: ""
 auth.certManager.enabled: false

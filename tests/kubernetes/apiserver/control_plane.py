@@ -27,6 +27,8 @@ class ControlPlane:
     def __init__(self, directory: Path, programs: Path, store: str, host: str = "127.0.0.1"):
         self.directory, self.programs, self.store = directory, programs, store
         self.certificates = Certificates(directory / "keys")
+        # The API server's flags for TLS to the store.
+        self.store_access: dict[str, Path] = {}
         self.port = free_port()
         self.api = Api(self.port, self.certificates, "admin", host)
         self.running: dict[str, subprocess.Popen] = {}
@@ -44,6 +46,7 @@ class ControlPlane:
         keys = self.certificates
         return {
             "etcd-servers": self.store,
+            **self.store_access,
             "bind-address": self.api.host,
             "advertise-address": "127.0.0.1",
             "secure-port": self.port,

@@ -14,7 +14,9 @@ import time
 import urllib.request
 
 import pytest
+import yaml
 from framework import tools
+from framework.pages import Page
 
 from kubernetes.apiserver import workloads
 from kubernetes.apiserver.api import Refused, names
@@ -42,10 +44,14 @@ pytestmark = [pytest.mark.extended, pytest.mark.node(alone=True, prepare=build_t
 def at() -> Cluster:
     """Its API server is a second one beside the node's own. It ends with the node."""
     store = Release(Namespace("apiserver"), "etcd")
-    store.values = {"persistence": {"size": "4Gi"}}
+    values = Page("operations/chart-security.md").block("Connect a Kubernetes API server", "yaml")
+    store.values = {"persistence": {"size": "4Gi"}} | yaml.safe_load(values)
     store.apply({})
     store.settle()
-    plane = ControlPlane(store.directory, kubernetes_programs(), f"http://{store.pod().address}:2379")
+    host = f"{store.pod_name(0)}.{store.stateful_set}-headless.apiserver.svc.cluster.local"
+    files = {"etcd-cafile": "ca.crt", "etcd-certfile": "tls.crt", "etcd-keyfile": "tls.key"}
+    plane = ControlPlane(store.directory, kubernetes_programs(), f"https://{host}:2379")
+    plane.store_access = {flag: store.secret_file("-root-tls", key) for flag, key in files.items()}
     cluster = Cluster(store, plane, plane.start())
     # The other tests require a cluster that has started, also if `test_boot` is not selected.
     workloads.boot(cluster)

@@ -18,6 +18,7 @@ class TracedPlane(ControlPlane):
 
     def __init__(self, first: ControlPlane, collector: Path, address: str):
         super().__init__(first.directory / "traced", first.programs, first.store)
+        self.store_access = first.store_access
         self.collector, self.endpoint = collector, f"{address}:{free_port()}"
         self.spans = self.directory / "spans"
 

@@ -15,6 +15,8 @@ VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 HELMS = ["helm3", "helm4"]
 KUBES = [f"1.{minor}.0" for minor in range(28, 38)]
 VALUE_SETS = sorted(path.stem for path in (CHART / "ci").glob("*.yaml"))
+# Without a cluster, the chart renders only if the values choose users and the members' TLS, or neither.
+OPEN = ["--values", str(CHART / "ci" / "open.yaml")]
 
 # The fields of a StatefulSet's spec that Kubernetes allows to change.
 MUTABLE = {
@@ -41,6 +43,8 @@ class Release:
     kube: str = "1.36.0"
     helm: str = "helm4"
     chart: Path = CHART
+    # Whether `auth.enabled` is false unless the values set it. test_defaults.py tests the chart's own default.
+    is_open: bool = True
 
     def objects(self) -> list[dict]:
         return list(yaml.load_all(rendered(self), yaml.CSafeLoader))
@@ -89,7 +93,7 @@ def rendered(release: Release) -> str:
         file.write(release.values)
         file.flush()
         command = [release.helm, "template", release.name, str(release.chart), "--namespace", "shop"]
-        command += ["--kube-version", release.kube, "--values", file.name]
+        command += ["--kube-version", release.kube, *OPEN * release.is_open, "--values", file.name]
         done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     if done.returncode:
         raise Refused(done.stderr)
@@ -113,7 +117,8 @@ def notes(release: Release) -> str:
         file.write(release.values)
         file.flush()
         command = [release.helm, "install", release.name, str(release.chart), "--namespace", "shop", "--dry-run=client"]
-        done = subprocess.run(command + ["--values", file.name], capture_output=True, text=True, timeout=60)
+        command += [*OPEN * release.is_open, "--values", file.name]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60)
     if done.returncode:
         raise Refused(done.stderr)
     return done.stdout.split("NOTES:\n", 1)[1]

@@ -59,6 +59,7 @@ OF_NAME = {
     "follow.promote": "7e7",
     "networkPolicy.source.to": [{"ipBlock": {"cidr": "10.0.0.7/32"}}],
     "networkPolicy.objectStore.to": [{"ipBlock": {"cidr": "10.0.0.7/32"}}],
+    "auth.enabled": True,
     "auth.rbac.create": True,
     "auth.client.secureTransport": True,
     "auth.peer.secureTransport": True,

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kubernetes.chart.helm import HELMS, flat, release
+from kubernetes.chart.helm import HELMS, OPEN, flat, release
 from kubernetes.chart.test_environment import ROWS
 from kubernetes.chart.values_yaml import CHART, read
 
@@ -120,7 +120,7 @@ def values_file(typed: Typed, way: str) -> str:
 
 def template(helm: str, values: str, *flags: str) -> subprocess.CompletedProcess:
     command = [helm, "template", "store", str(CHART), "--namespace", "shop", "--kube-version", "1.36.0"]
-    command += ["--values", "-", *flags]
+    command += [*OPEN, "--values", "-", *flags]
     return subprocess.run(command, input=values, capture_output=True, text=True, timeout=300)
 
 

@@ -170,7 +170,9 @@ def test_a_parent_chart_is_told_every_key_at_once_and_then_installs(helm, parent
     manifest = {"apiVersion": "v2", "name": parent, "version": "1.0.0", "dependencies": [dependency]}
     (tmp_path / "Chart.yaml").write_text(json.dumps(manifest))
     (tmp_path / "values.yaml").write_text(json.dumps({"etcd": {"enabled": True, **yaml.safe_load(values)}}))
-    assert {it.split()[0].rstrip(":") for it in reasons(release(helm=helm, chart=tmp_path))} == keys
-    chart = release({"etcd": all_set(keys, "") if keys else {}}, helm=helm, chart=tmp_path)
+    # The parents choose to run without users, but without a cluster the members' TLS must be chosen too.
+    peers = {"etcd": {"auth": {"peer": {"secureTransport": False}}}}
+    assert {it.split()[0].rstrip(":") for it in reasons(release(peers, helm=helm, chart=tmp_path))} == keys
+    chart = release(merged(peers, {"etcd": all_set(keys, "") if keys else {}}), helm=helm, chart=tmp_path)
     assert chart.one("StatefulSet")["spec"]["replicas"] == 3
     assert chart.one("Service", "store-etcd")["spec"]["ports"][0]["port"] == 2379

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from kubernetes.chart.helm import HELMS, release
+from kubernetes.chart.helm import HELMS, OPEN, release
 from kubernetes.chart.values_yaml import CHART
 
 APPS = {"name": "statefulsets", "singularName": "statefulset", "namespaced": True, "kind": "StatefulSet", "verbs": ["get"]}
@@ -69,7 +69,7 @@ def cluster():
 
 def upgrade(helm: str, cluster: str, release: str, *values: str) -> subprocess.CompletedProcess:
     command = [helm, "template", release, str(CHART), "--namespace", "shop", "--dry-run=server"]
-    command += ["--kube-apiserver", cluster, "--disable-openapi-validation"]
+    command += ["--kube-apiserver", cluster, "--disable-openapi-validation", *OPEN]
     for value in values:
         command += ["--set", value]
     return subprocess.run(command, capture_output=True, text=True, timeout=60)

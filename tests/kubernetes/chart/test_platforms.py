@@ -11,7 +11,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from kubernetes.chart.helm import HELMS, Release, reasons, release, rendered
+from kubernetes.chart.helm import HELMS, OPEN, Release, reasons, release, rendered
 from kubernetes.chart.restricted import breaches
 from kubernetes.chart.test_quorum import NAME, THREE
 from kubernetes.chart.values_yaml import CHART
@@ -46,7 +46,7 @@ def openshift(mode: str) -> Tree:
 )
 def test_openshift_assigns_the_ids_of_every_pod(helm: str, mode: str, is_openshift: bool, has_ids: bool) -> None:
     values = EVERY_POD | openshift(mode) | {"containerSecurityContext": {"runAsUser": 1001, "seLinuxOptions": {}}}
-    command = [helm, "template", "store", str(CHART), "--kube-version", "1.36.0", "--values", "-"]
+    command = [helm, "template", "store", str(CHART), "--kube-version", "1.36.0", *OPEN, "--values", "-"]
     command += ["--api-versions", "security.openshift.io/v1"] * is_openshift
     text = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, check=True).stdout
     found = pods(list(yaml.safe_load_all(text)))

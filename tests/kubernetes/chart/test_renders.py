@@ -118,7 +118,7 @@ def test_another_chart_may_include_this_one(helm, tmp_path):
     shutil.copytree(CHART, tmp_path / "charts" / "metastore")
     dependency = {"name": "metastore", "version": "*", "condition": "metastore.enabled"}
     (tmp_path / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}))
-    (tmp_path / "values.yaml").write_text("metastore: {enabled: true, core: , networkPolicy: }")
+    (tmp_path / "values.yaml").write_text("metastore: {enabled: true, auth: {enabled: false}, core: , networkPolicy: }")
     secrets = {"imagePullSecrets": [{"name": "one"}, "two", "one"], "somebodyElses": 1}
     chart = release({"global": secrets, "metastore": {"sidecar": {"compaction": None}}}, helm=helm, chart=tmp_path)
     assert chart.by_id().keys() == release(helm=helm).by_id().keys()

@@ -66,7 +66,7 @@ def test_the_steps_override_kubectl_scale_with_either_helm(value: str, count: in
 @pytest.mark.parametrize("helm", HELMS)
 def test_the_command_for_kubectl_apply_renders_no_pod(helm: str, tmp_path: Path) -> None:
     (block,) = blocks("deploy/kubernetes.md", "helm template")
-    (tmp_path / "yours.yaml").write_text("{}")
+    (tmp_path / "yours.yaml").write_text((CHART / "ci" / "existing-secrets.yaml").read_text())
     (tmp_path / "helm").symlink_to(CHART.parent)
     prelude = f'helm() {{ {helm} "$@" --kube-version=1.36.0; }}; kubectl() {{ cat; }}'
     applied = subprocess.check_output(["bash", "-c", f"{prelude}\n{block}"], cwd=tmp_path, text=True, timeout=60)

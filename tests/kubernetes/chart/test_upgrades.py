@@ -158,6 +158,7 @@ def variables_of(text):
 @pytest.mark.parametrize("helm", HELMS)
 @pytest.mark.parametrize("file", RELEASED, ids=lambda file: f"{file.parents[1].name}-{file.stem}")
 def test_released_values_render_with_the_variables_that_they_had(file, helm):
+    """`release` adds auth.enabled=false, as the upgrade notes require of values that do not choose."""
     chart = release(yaml.safe_load(file.read_text()), helm=helm)
     found = variables_of(chart.one("ConfigMap", "-run")["data"]["run.env"])
     found |= chart.variables()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kubernetes.chart.helm import HELMS, changes, notes, release, rendered
+from kubernetes.chart.helm import HELMS, changes, notes, reasons, release, rendered
 from kubernetes.chart.samples import another
 from kubernetes.chart.test_environment import nested
 from kubernetes.chart.values_yaml import CHART, defaults_text, read, readme, schema_text
@@ -86,12 +86,17 @@ def test_a_value_has_an_effect(value):
 # Groups and values.
 KEYS = sorted({".".join(value.path[:depth]) for value in VISIBLE for depth in range(1, len(value.path) + 1)})
 ALL_EMPTY = {key: None for key in KEYS if "." not in key}
+# An empty `auth` also empties the choice that `release` makes, without which the chart does not render here.
+ALL_EMPTY["auth"] = {key.split(".")[1]: None for key in KEYS if key.startswith("auth.")} | {"enabled": False}
 
 
 @pytest.mark.parametrize("helm", HELMS)
 @pytest.mark.parametrize("key", KEYS)
 def test_a_key_left_empty_has_its_default(helm, key):
     """Helm drops the default: without the chart's own defaults, the NetworkPolicy or the claim would be missing."""
+    if key in ("auth", "auth.enabled"):
+        assert reasons(release(nested(key, None), helm=helm)) == reasons(release(helm=helm, is_open=False)) != []
+        return
     base = {} if key.startswith(("nodeAffinityPreset.", "auth.", "backup.", "restore.", "follow.")) else needs(key)
     assert rendered(release(merged(base, nested(key, None)), helm=helm)) == rendered(release(base, helm=helm))
 

@@ -89,7 +89,8 @@ def replace_and_go_back(at: Release, helm: str) -> None:
     for commands in (check, plain_upgrade):
         (reason,) = [it for it in fails(lambda it=commands: app.run(it)).splitlines() if it.startswith("- ")]
         assert reason.startswith("- the StatefulSet app-etcd exists") and PROCEDURE in reason, reason
-    render = "helm template app ./app --values yours.yaml --skip-tests --set etcd.auth.generateWithoutCluster=true"
+    render = "helm template app ./app --values yours.yaml --skip-tests"
+    render += " --set etcd.auth.generateWithoutCluster=true,etcd.auth.peer.secureTransport=true"
     assert 'StatefulSet "app-etcd" is invalid' in fails(
         lambda: app.run(f"{render} | kubectl apply --dry-run=server -f -")
     )

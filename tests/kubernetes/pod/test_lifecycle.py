@@ -10,7 +10,7 @@ from kubernetes.apiserver.api import names
 from kubernetes.apiserver.workloads import missing
 from kubernetes.pod.harness import installers, manual
 from kubernetes.pod.harness.checks import no_restart, same_members
-from kubernetes.pod.harness.release import Release
+from kubernetes.pod.harness.release import SMALL, Release
 from kubernetes.pod.node.images import CHART
 
 pytestmark = pytest.mark.extended
@@ -29,6 +29,7 @@ def test_two_releases(at: Release) -> None:
 
 
 def test_reinstall(at: Release) -> None:
+    at.values = SMALL
     at.install()
     # The load does not look the Service up again.
     same_address = {"service": {"clusterIP": at.service_address()}}
@@ -44,9 +45,15 @@ def test_reinstall_without_auth(at: Release) -> None:
     with same_members(at), at.step("`helm install` on the kept volumes forgets `auth.enabled`; an upgrade corrects it"):
         at.helm("uninstall", at.name)
         until(lambda: not at.pods(), "the pods have ended")
-        at.apply({**same_address, "auth": {"enabled": False}})
+        forgetting = {**same_address, "auth": {"enabled": False}}
+        assert "have used TLS" in at.refusal(forgetting)
+        # Without these Secrets, the chart cannot know.
+        kept = at.kubectl("get", "secret", at.stateful_set, f"{at.stateful_set}-peer-ca", "--output=json")
+        at.namespace.run("kubectl", "delete", "--filename=-", stdin=kept)
+        at.apply(forgetting)
         until(lambda: all(at.pod(it)["core"].starts for it in range(3)), "the pods run")
         throughout(20, lambda: not any(it.is_ready for it in at.pods().values()), "no pod is ready")
+        at.namespace.run("kubectl", "create", "--filename=-", stdin=kept)
         at.apply({"auth": {"enabled": True}})
 
 
@@ -71,7 +78,8 @@ def test_template_and_apply(at: Release) -> None:
     for values in ({}, {"auth": {"rbac": {"existingSecret": "root"}}}):
         manual.run(at, filled(block, {"yours.yaml": at.values_file(values)}))
         at.rollout_status()
-    at.etcdctl(0, "--user=root:word", "put", "a", "b")
+    assert at.root_password() == "word"
+    at.etcdctl(0, "put", "a", "b")
     assert at.namespace.pods.every() == at.history(), "there is a pod that is no member"
 
 

@@ -12,7 +12,7 @@ from kubernetes.pod.harness import faults
 from kubernetes.pod.harness.checks import no_restart
 from kubernetes.pod.harness.fill import fill, fill_with_leases
 from kubernetes.pod.harness.pods import Container
-from kubernetes.pod.harness.release import Release
+from kubernetes.pod.harness.release import OPEN, Release
 from kubernetes.pod.node.volumes import quantity
 from kubernetes.pod.test_single import kill, serving
 
@@ -133,7 +133,7 @@ def test_memory(at: Release) -> None:
             used, asked = working_set(container), quantity(container.spec["resources"]["requests"]["memory"])
             assert used <= asked, f"{when}, {name} takes {used >> 20} MiB and asks for {asked >> 20}"
 
-    at.values = {}
+    at.values = OPEN
     at.apply({})
     at.settle()
     check("idle")

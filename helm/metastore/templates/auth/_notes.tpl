@@ -5,10 +5,10 @@
 {{- $isOpen := and (not .auth.root) (or $takesPlainText (not .auth.client.ca)) }}
 {{- if and $isOpen (not .Values.networkPolicy.enabled) }}
 
-WARNING: networkPolicy.enabled is false, and clients need no password or certificate: every pod of the cluster can read and write all keys. Set auth.enabled.
+WARNING: networkPolicy.enabled is false, and clients need no password or certificate: every pod of the cluster can read and write all keys. Set auth.rbac.create=true.
 {{- else if and $isOpen (ne .Values.service.type "ClusterIP") }}
 
-WARNING: the Service is of type {{ .Values.service.type }}, and clients need no password or certificate: every client that reaches it can read and write all keys. Set auth.enabled.
+WARNING: the Service is of type {{ .Values.service.type }}, and clients need no password or certificate: every client that reaches it can read and write all keys. Set auth.rbac.create=true.
 {{- end }}
 {{- if and .auth.root $takesPlainText }}
 
@@ -35,8 +35,9 @@ WARNING: auth.rbac.rootPassword has changed, but root still has its old password
 {{- end }}
 {{- end }}
 {{- if has "chart" (list .auth.client.source .auth.peer.source) }}
+{{- $port := ternary "client" "peer" (eq (toString .auth.client.source) "chart") }}
 
-The chart's certificates expire {{ $values.certificates.days }} days after they were made, and no upgrade renews them by itself. To renew them, upgrade with --set auth.certificates.renewal=$(date +%F)
+The chart's certificates expire {{ include "metastore.certificateDays" (list . $port) }} days after they were made, and no upgrade renews them by itself. To renew them, upgrade with --set auth.certificates.renewal=$(date +%F)
 {{- end }}
 {{- if and $values.generateWithoutCluster (not (include "metastore.seesCluster" .)) }}
 

@@ -1,19 +1,34 @@
-{{/* Decides from the values under `auth` what is on, and where each key comes from. The other templates read the result in `.auth`. */}}
+{{/* Decides from the values under `auth` what is on, and where each key comes from. The other templates read the result in `.auth`.
+`.auth.byDefault` contains what no value has chosen, and metastore.missingChoices compares that with `.auth.earlier`. */}}
 {{- define "metastore.planAuth" -}}
 {{- $values := .Values.auth -}}
 {{- $name := include "metastore.fullname" . -}}
-{{- $_ := set . "auth" (dict "client" dict "peer" dict "root" dict "jwt" dict) -}}
-{{- range list "client" "peer" -}}
-{{- if include "metastore.isOn" (list (get $values .).secureTransport $values.enabled) }}{{ include "metastore.planPort" (list $ .) }}{{ end -}}
-{{- end -}}
+{{- $earlier := include "metastore.earlier" . | fromJson }}{{ $default := dict -}}
+{{- $_ := set . "auth" (dict "client" dict "peer" dict "root" dict "jwt" dict "earlier" $earlier "byDefault" $default) -}}
+{{- $all := toString $values.enabled -}}
+{{- if include "metastore.isOn" (list $values.client.secureTransport (eq $all "true")) }}{{ include "metastore.planPort" (list . "client" false) }}{{ end -}}
+{{- $_ := set $default "plainClients" (not (or $all (toString $values.client.secureTransport))) -}}
 
 {{- with $values.rbac -}}
-{{/* In Bitnami's chart `create` is true by default, so values that only name a password expect users. */}}
-{{- if include "metastore.isOn" (list .create (or $values.enabled .rootPassword .existingSecret)) -}}
+{{- $_ := set $default "root" (not (or $all (toString .create) .rootPassword .existingSecret)) -}}
+{{- if include "metastore.isOn" (list .create (or (ne $all "false") .rootPassword .existingSecret)) -}}
 {{- $_ := set $.auth "root" (dict
   "secret" (.existingSecret | default $name)
   "key" (and .existingSecret .existingSecretPasswordKey | default "etcd-root-password")
   "generated" (not (or .existingSecret .rootPassword))) -}}
+{{- end -}}
+{{- end -}}
+
+{{- with $values.peer -}}
+{{/* If the values open the client port to everyone, a release whose peer port is open too has nothing to gain, and stays as it is. */}}
+{{- $staysOpen := and (not $all) $earlier (not (or $earlier.peerCA $.auth.root $.auth.client.ca)) -}}
+{{- $staysPlain := and $staysOpen (eq $earlier.peerStep "plain") (not .migration) -}}
+{{/* Certificates that are not the chart's leave no record. */}}
+{{- if and $earlier.isUnknown (or .useAutoTLS .existingSecret $values.certManager.enabled) }}{{ $staysPlain = false }}{{ end -}}
+{{- if include "metastore.isOn" (list .secureTransport (not (or (eq $all "false") $staysPlain))) -}}
+{{- include "metastore.planPort" (list $ "peer" (not (or (eq $all "false") $staysOpen))) -}}
+{{- $_ := set $default "peer" (not (or $all (toString .secureTransport) .migration)) -}}
+{{- $_ := set $default "peerCA" (and (eq $.auth.peer.source "secret") $.auth.peer.ca (not (or $all (toString .enableAuthentication) .caFilename))) -}}
 {{- end -}}
 {{- end -}}
 
@@ -34,7 +49,7 @@
 {{- if or (eq $switch "true") (and (eq $switch "") (index . 1)) }}true{{ end -}}
 {{- end }}
 
-{{/* Takes (list root port), for a port with TLS. Sets in `.auth.client` or `.auth.peer`:
+{{/* Takes (list root port authenticates-by-default), for a port with TLS. Sets in `.auth.client` or `.auth.peer`:
   source: auto, secret, cert-manager or chart.
   secret, cert, key: the Secret, and its keys.
   ca: its key with the CAs that the other side's certificate must come from. Empty: no certificate is demanded.
@@ -46,7 +61,7 @@
 {{- $values := get $auth $port -}}
 {{- $name := printf "%s-%s" (include "metastore.fullname" $root) $port -}}
 {{- $isPeer := eq $port "peer" -}}
-{{- $authenticates := include "metastore.isOn" (list $values.enableAuthentication (and $isPeer $auth.enabled)) -}}
+{{- $authenticates := include "metastore.isOn" (list $values.enableAuthentication (index . 2)) -}}
 {{- $plan := dict "source" "auto" -}}
 {{- if $values.useAutoTLS -}}
 {{- else if $values.existingSecret -}}
@@ -90,6 +105,14 @@
 {{- end -}}
 {{- end -}}
 {{- toJson $leaves -}}
+{{- end }}
+
+{{/* Takes (list root port): the days for which the chart's certificates are valid. An operator who has not chosen TLS would not renew
+them, so they then last as long as their CA. */}}
+{{- define "metastore.certificateDays" -}}
+{{- $root := index . 0 -}}
+{{- $isUnchosen := and (eq (index . 1) "peer") (not (empty $root.auth.byDefault.peer)) -}}
+{{- include "metastore.text" $root.Values.auth.certificates.days | default (ternary 3650 730 $isUnchosen) -}}
 {{- end }}
 
 {{/* The Secret with the client certificate of the user root, if the chart or cert-manager makes the certificates. */}}

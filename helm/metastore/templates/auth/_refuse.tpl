@@ -87,8 +87,8 @@
 
 {{/* A new pod must be able to talk to every pod that runs, also to those of a rollout that has not ended.
 
-If pods exist and none is ready, their step may not be that of their data, as after a reinstallation that forgot auth.enabled. The
-upgrade that corrects it must pass. A release that is scaled to 0 is treated as a working one. */}}
+If pods exist and none is ready, their step may not be that of their data, as after a reinstallation with other values by a tool
+without `lookup`. The upgrade that corrects it must pass. A release that is scaled to 0 is treated as a working one. */}}
 {{- define "metastore.refusePeerJump" -}}
 {{- $no := list -}}
 {{- $steps := dict "plain" 0 "listen" 1 "advertise" 2 "complete" 3 -}}

@@ -2,6 +2,9 @@
 clients have the CA. */}}
 {{- define "metastore.secret" -}}
 {{- $annotations := merge (dict "helm.sh/resource-policy" "keep") (index . 3) }}
+{{- if has (index . 1) (include "metastore.recordingSecrets" (index . 0) | fromJsonArray) }}
+{{- $_ := set $annotations "metastore/access" (include "metastore.access" (index . 0)) }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Secret

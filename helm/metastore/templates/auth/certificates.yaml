@@ -14,7 +14,7 @@
 
 {{- range $secret, $leaf := include "metastore.leaves" (list $ $port) | fromJson }}
 {{- $installed := include "metastore.installedSecret" (list $ $secret) | fromJson }}
-{{- $days := int $.Values.auth.certificates.days }}
+{{- $days := include "metastore.certificateDays" (list $ $port) | int }}
 {{- /* A certificate stays as long as all this stays. */}}
 {{- $request := list $leaf $days (include "metastore.text" $.Values.auth.certificates.renewal) (get $ca "tls.crt") | toJson | sha256sum }}
 {{- $pair := pick ($installed.data | default dict) "tls.crt" "tls.key" }}

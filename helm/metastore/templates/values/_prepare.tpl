@@ -20,9 +20,11 @@ all templates of a chart the same root, so only the first does the work, and `.n
 {{- include "metastore.addServerDefaults" . -}}
 {{- include "metastore.planAuth" . -}}
 {{- include "metastore.refuse" . -}}
-{{- with .notes.reasons -}}
+{{- with concat .notes.reasons .notes.choices -}}
 {{- fail (printf "\n\n- %s\n" (join "\n- " .)) -}}
-{{/* `helm lint` only logs `fail`, and would pass. */}}
+{{- end -}}
+{{/* `helm lint` only logs `fail`, and would pass. It may pass without the choices, because it never has a cluster. */}}
+{{- if .notes.reasons -}}
 {{- include "(the values are refused: `helm template` prints the reasons)" . -}}
 {{- end -}}
 {{- end -}}

@@ -1,8 +1,14 @@
 {{/* Values that are valid alone, but cannot work together or in this cluster. The programs check their settings again when they start. */}}
 
 {{- define "metastore.refuse" -}}
-{{- range list "Members" "OldMembers" "Pod" "Times" "Sizes" "Limits" "Quotas" "Variables" "Ports" "Users" "NewKeys" "PeerJump"
+{{- $_ := set .notes "choices" (include "metastore.missingChoices" . | fromYamlArray) -}}
+{{/* These would only describe the consequences of a default that is refused. */}}
+{{- $needless := ternary (list "NewKeys" "PeerJump" "KeptPeers") list (not (empty .notes.choices)) -}}
+{{/* The check has removed a wrong auth.enabled, which is a choice once it is corrected. */}}
+{{- if regexMatch `"auth(\.enabled)? is ` (toJson .notes.reasons) }}{{ $_ := set .notes "choices" list }}{{ end -}}
+{{- range list "Members" "OldMembers" "Pod" "Times" "Sizes" "Limits" "Quotas" "Variables" "Ports" "Users" "NewKeys" "PeerJump" "KeptPeers"
   "Backup" "Restore" "Source" "SourceAccess" "Promotion" "StatefulSet" "ClaimTemplate" "EtcdClaims" -}}
+{{- if has . $needless }}{{ continue }}{{ end -}}
 {{- range include (print "metastore.refuse" .) $ | fromYamlArray }}{{ include "metastore.note" (list $ "reasons" .) }}{{ end -}}
 {{- end -}}
 {{- end }}

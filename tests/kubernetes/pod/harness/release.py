@@ -25,6 +25,8 @@ from kubernetes.pod.node.network import with_port
 
 # With the chart's own request, a node with two processors would schedule only seven pods.
 SMALL = {"persistence": {"size": "1Gi"}, "core": {"resources": {"requests": {"cpu": "25m"}}}}
+# Most scenarios also call the store with clients that cannot log in. test_defaults.py uses the chart's own default.
+OPEN = {"auth": {"enabled": False}}
 STRICT = {"rollout": {"order": "strict"}}
 # Three pods that each wait for minReadySeconds, on a busy machine.
 SETTLE_SECONDS = 360
@@ -36,7 +38,7 @@ class Release:
         self.stateful_set = name if "metastore" in name else f"{name}-metastore"
         self.directory = namespace.directory / name
         self.directory.mkdir()
-        self.values = self.earlier_values = SMALL
+        self.values = self.earlier_values = SMALL | OPEN
         self.replicas = 0
         self.writes_per_second = 200
         self.load: Load | None = None
@@ -94,9 +96,10 @@ class Release:
     def start_load(self) -> None:
         flags = [f"--rate={self.writes_per_second}", f"--address={with_port(self.service_address(), CLIENT_PORT)}"]
         flags.append(f"--host={self.stateful_set}.{self.namespace.name}.svc")
-        if self.is_secure:
+        if self.has_tls:
             flags.append(f"--cacert={self.secret_file('-client-tls', 'ca.crt')}")
-            (self.directory / "password").write_text(self.root_password())
+        if password := self.root_password():
+            (self.directory / "password").write_text(password)
             flags.append(f"--password-file={self.directory / 'password'}")
         self.load = Load(f"{self.name}/", flags)
         self.writes_go_on()
@@ -146,7 +149,8 @@ class Release:
         return [end["addresses"][0] for it in slices for end in it["endpoints"] or [] if end["conditions"]["ready"]]
 
     @property
-    def is_secure(self) -> bool:
+    def has_tls(self) -> bool:
+        """On the client port."""
         return self.values.get("auth", {}).get("enabled", False)
 
     def secret(self, suffix: str) -> dict[str, bytes]:
@@ -159,20 +163,27 @@ class Release:
         file.write_bytes(self.secret(suffix)[key])
         return file
 
-    def root_password(self) -> str:
-        name = self.values["auth"].get("rbac", {}).get("existingSecret", self.stateful_set)
-        stored = self.api.get(f"{self.namespace.path}/secrets/{name}")
-        return base64.b64decode(stored["data"]["etcd-root-password"]).decode()
+    def root_password(self) -> str | None:
+        """The password that the StatefulSet mounts."""
+        stored = self.api.get(f"/apis/apps/v1/namespaces/{self.namespace.name}/statefulsets/{self.stateful_set}")
+        for volume in stored["spec"]["template"]["spec"]["volumes"]:
+            if volume["name"] == "root":
+                secret = self.api.get(f"{self.namespace.path}/secrets/{volume['secret']['secretName']}")
+                return base64.b64decode(secret["data"]["etcd-root-password"]).decode()
+        return None
 
     def access(self, ordinal: int) -> dict[str, str]:
         """The variables of etcdctl for root. It uses the pod's address, which is in no certificate."""
-        if not self.is_secure:
-            return {}
-        return {
-            "ETCDCTL_ENDPOINTS": f"https://{with_port(self.pod(ordinal).address, CLIENT_PORT)}",
-            "ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "true",
-            "ETCDCTL_USER": f"root:{self.root_password()}",
-        }
+        variables = {}
+        if password := self.root_password():
+            variables["ETCDCTL_USER"] = f"root:{password}"
+        if self.has_tls:
+            variables["ETCDCTL_ENDPOINTS"] = f"https://{with_port(self.pod(ordinal).address, CLIENT_PORT)}"
+            variables["ETCDCTL_INSECURE_SKIP_TLS_VERIFY"] = "true"
+        if self.values.get("auth", {}).get("client", {}).get("enableAuthentication"):
+            variables["ETCDCTL_CERT"] = str(self.secret_file("-root-tls", "tls.crt"))
+            variables["ETCDCTL_KEY"] = str(self.secret_file("-root-tls", "tls.key"))
+        return variables
 
     def etcdctl(self, ordinal: int, *words: str) -> str:
         return etcdctl(self.pod(ordinal).address, *words, variables=self.access(ordinal))

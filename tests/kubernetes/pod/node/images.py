@@ -76,7 +76,7 @@ def load(archives: Path, *tags: str) -> None:
 
 def load_helpers() -> None:
     """The image of the pods' sandboxes, which also stands in for that of `helm test`."""
-    test = command("helm", "template", CHART, "--show-only=templates/tests/client.yaml")
+    test = command("helm", "template", CHART, "--set=auth.enabled=false", "--show-only=templates/tests/client.yaml")
     names = [PAUSE, *re.findall(r'image: "(.*)"', test)]
     file = paths.HOME / "helpers.tar"
     write(file, names, busybox() | {"bin/etcdctl": Path(shutil.which("etcdctl") or "etcdctl")}, SLEEP)

@@ -310,6 +310,9 @@ follow:
   # -- Whether a standby forwards writes to its source, and serves linearizable reads. (METASTORE_FOLLOW_FORWARD; `false`)
   # @schema switch
   forward: ""
+  # -- Whether a standby that presents a certificate to a source without users serves clients that have no credential. (METASTORE_ALLOW_UNAUTHENTICATED; `false`)
+  # @schema switch
+  allowUnauthenticated: ""
   # -- How often a standby compares its hash with the source's, which reads all data on both sides; 0: never. (METASTORE_FOLLOW_CHECK_INTERVAL; `10m`)
   # @schema duration
   checkInterval: ""

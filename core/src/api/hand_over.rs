@@ -151,6 +151,13 @@ async fn warnings(worker: &Worker, successor: u64) -> Vec<String> {
         Some(why) => {
             format!("It would not follow this cluster, and its clients would get errors: {why}.")
         }
+        None if settings.open_standby_finding().is_some()
+            && !worker.context.replica.status.auth().is_enabled() =>
+        {
+            "It would refuse its clients on other hosts, because it presents a certificate to this \
+             cluster, and requires none from them."
+                .to_owned()
+        }
         None if settings.follow.forward => return Vec::new(),
         None => {
             "It would refuse its clients' writes, because it lacks METASTORE_FOLLOW_FORWARD=true."

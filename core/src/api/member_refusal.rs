@@ -15,10 +15,11 @@ use crate::replica::{Unfit, Withheld};
 /// Returns the error for a call that this member does not serve in its current state, or `None` if
 /// the call may proceed. The first of these cases that applies decides:
 ///
-/// 1. A learner refuses the RPCs that are not for learners.
-/// 2. A lease renewal that this member expects to serve is refused only if the data is withheld.
-/// 3. A call that requires a leader is refused if there is none.
-/// 4. Any other call may be refused because this member is unfit, or else withholds its data.
+/// 1. A standby refuses the callers that its source would refuse.
+/// 2. A learner refuses the RPCs that are not for learners.
+/// 3. A lease renewal that this member expects to serve is refused only if the data is withheld.
+/// 4. A call that requires a leader is refused if there is none.
+/// 5. Any other call may be refused because this member is unfit, or else withholds its data.
 pub(super) fn refusal(call: &Call) -> Option<Status> {
     let context = &call.worker.context;
     let member_status = &context.replica.status;
@@ -29,7 +30,9 @@ pub(super) fn refusal(call: &Call) -> Option<Status> {
         Withheld::CatchingUp if is_renewal(rpc) && !member_status.may_have_old_rights() => None,
         why => refusal_when_withheld(rpc, why),
     };
-    if context.serves_as_learner() && !is_for_learners(rpc) {
+    if let Some(refused) = call.refusal_for_source() {
+        Some(refused)
+    } else if context.serves_as_learner() && !is_for_learners(rpc) {
         Some(status::NOT_FOR_LEARNER.into())
     } else if is_renewal(rpc) && lease::expects_to_renew(context) {
         // A renewal is not refused for a missing leader, because a client may give up its leases

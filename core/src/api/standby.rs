@@ -11,7 +11,7 @@ use metastore_domain::standby::{Forwarded, Lag};
 use metastore_messages::admin as pb;
 use metastore_settings::FollowSettings;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::clock;
 use crate::replica::MemberStatus;
@@ -87,6 +87,8 @@ pub struct Following {
     /// The warning to show if this cluster is a primary and `METASTORE_FOLLOW` names another
     /// primary.
     pub second_primary: Mutex<Option<String>>,
+    /// Wakes the open streams when the standby begins to refuse callers for its source's sake.
+    pub began_refusing: Notify,
     failures: watch::Sender<BTreeMap<Task, String>>,
     successes: Mutex<BTreeMap<Task, u64>>,
 }

@@ -48,12 +48,24 @@ pub fn withheld(why: Withheld) -> Status {
         Withheld::OldRights => Status::unavailable(format!(
             "metastore: {why}; ask another member, or, {EXPORT_ADVICE}"
         )),
+        Withheld::SourceUsers => Status::unavailable(format!(
+            "metastore: {why}; send requests to the source, and see this member's log"
+        )),
         // Retrying cannot help, so this uses a code that clients do not retry. Otherwise they would
         // not show the message.
         Withheld::NeverWritten => Status::failed_precondition(format!(
             "metastore: {why}; send requests to the source, and see this member's log"
         )),
     }
+}
+
+/// The error for another host that calls a standby without the certificate that the source
+/// requires.
+pub fn needs_certificate() -> Status {
+    Status::permission_denied(
+        "metastore: this standby presents a certificate to its source, so it serves other hosts \
+         only if they present one too; see this member's log",
+    )
 }
 
 /// The error for a call that exceeds a rate limit or gets no slot in the proposal queue. Its

@@ -65,7 +65,9 @@ pub(crate) fn execute(explain: bool, json: bool) -> ExitCode {
 fn check_start(review: &mut Review) {
     let Review { settings, errors, warnings } = review;
     warnings.extend(server::start_warnings(settings));
-    warnings.extend(server::follow_warnings(settings, || running_role(settings)));
+    let of_follow = server::follow_findings(settings, || running_role(settings));
+    warnings.extend(of_follow.warnings);
+    errors.extend(of_follow.errors);
     errors.extend(missing_addresses(settings));
     errors.extend(metastore_settings::predict_directory_error(settings));
 }

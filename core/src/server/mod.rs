@@ -95,5 +95,5 @@ mod threads;
 pub use net::authority::rewriter::Rewriter;
 pub use run::run;
 pub use signals::on_stop_signal;
-pub use standby::{DataRole, follow_warnings};
+pub use standby::{DataRole, FollowFindings, follow_findings};
 pub use start::explain::{explain_start, start_warnings};

@@ -22,7 +22,7 @@ use super::open::{FirstMembers, Opening};
 use super::pod::{leave, recover, rejoin, token};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
-use super::standby::unwritten;
+use super::standby::{access, unwritten};
 use super::start::steps::{Start, retry_while_in_use};
 use super::{admin, limits, threads};
 use crate::api::admin::compact_without_sidecar;
@@ -234,6 +234,7 @@ async fn prepare_and_serve(
         // A cluster that was never written may have to refuse its clients. This then postpones
         // `add_root`, because the new user would count as a write.
         unwritten::refuse_clients_if_copy_expected(worker, add_root).await;
+        access::decide_before_serving(&worker.context).await;
         listen()
     };
     tokio::select! {

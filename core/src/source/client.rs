@@ -382,6 +382,27 @@ impl SourceClient {
         Ok(None)
     }
 
+    /// Whether the source has enabled auth.
+    pub async fn is_auth_enabled(&self) -> Result<bool, SourceError> {
+        if self.reports_auth_revision() {
+            return Ok(self.auth_status().await?.is_some_and(|status| status.is_enabled));
+        }
+        // etcd 3.4 reveals it by the way in which it refuses a login without a name.
+        let mut client = AuthClient::new(self.channel.clone());
+        let login = client.authenticate(pb::AuthenticateRequest::default());
+        let Err(status) = within(TIMEOUT, login).await else { return Ok(true) };
+        match CallFailure::of(&status) {
+            CallFailure::Refused(Refusal::AuthIsOff) => Ok(false),
+            CallFailure::Refused(Refusal::Password) => Ok(true),
+            _ => Err(self.explain(&status)),
+        }
+    }
+
+    /// Whether the calls carry a token, which the source issues only while auth is on.
+    pub fn has_token(&self) -> bool {
+        self.token.lock().is_some()
+    }
+
     async fn has_users_or_roles(&self) -> Result<bool, SourceError> {
         let list_users = async |channel, request| AuthClient::new(channel).user_list(request).await;
         let list_roles = async |channel, request| AuthClient::new(channel).role_list(request).await;
@@ -403,7 +424,9 @@ impl SourceClient {
 /// Adds a likely cause to a refused login.
 fn with_cause(error: SourceError, cause: Option<impl Display>) -> SourceError {
     match (error, cause) {
-        (SourceError::Refused(why), Some(cause)) => SourceError::Refused(format!("{why}; {cause}")),
+        (SourceError::Unauthorized(why), Some(cause)) => {
+            SourceError::Unauthorized(format!("{why}; {cause}"))
+        }
         (error, _) => error,
     }
 }

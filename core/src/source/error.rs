@@ -25,9 +25,12 @@ pub enum SourceError {
     /// The connection has ended.
     #[error("{0}")]
     Lost(String),
-    /// The operator must correct a URL or a credential.
+    /// The operator must correct a URL or a file.
     #[error("{0}")]
     Refused(String),
+    /// The source has auth enabled, and the operator must give credentials that it accepts.
+    #[error("{0}")]
+    Unauthorized(String),
 }
 
 /// A failed call that was to change the source. `outcome` tells whether the source may have
@@ -44,7 +47,9 @@ impl From<SourceError> for Fault {
             SourceError::Unavailable(sentence) | SourceError::Lost(sentence) => {
                 Self::unavailable(sentence)
             }
-            SourceError::Refused(sentence) => Self::setting(sentence),
+            SourceError::Refused(sentence) | SourceError::Unauthorized(sentence) => {
+                Self::setting(sentence)
+            }
         }
     }
 }
@@ -61,15 +66,19 @@ impl SourceError {
         let text = metastore_settings::escape_unprintable(&text);
         match (CallFailure::of(status), status.code()) {
             (CallFailure::Refused(Refusal::Password), _) => {
-                Self::Refused(format!("the source {url} refuses the user or the password"))
+                Self::Unauthorized(format!("the source {url} refuses the user or the password"))
             }
             (CallFailure::Refused(Refusal::NoUser | Refusal::UnknownUser), _) => {
-                Self::Refused(format!("the source {url} requires a user; {CREDENTIALS_ADVICE}"))
-            }
-            (CallFailure::Refused(Refusal::Permission), _) | (_, Code::PermissionDenied) => {
-                Self::Refused(format!(
-                    "the source {url} denies the permission; {CREDENTIALS_ADVICE}"
+                Self::Unauthorized(format!(
+                    "the source {url} requires a user; {CREDENTIALS_ADVICE}"
                 ))
+            }
+            (CallFailure::Refused(Refusal::Permission), _) => Self::Unauthorized(format!(
+                "the source {url} denies the permission; {CREDENTIALS_ADVICE}"
+            )),
+            // A proxy may send this code too, so it does not prove that the source has users.
+            (_, Code::PermissionDenied) => {
+                Self::Refused(format!("the source {url} denies the permission: {text}"))
             }
             (CallFailure::Refused(Refusal::StandbyRead), _) => Self::Refused(format!(
                 "{url} is a standby itself; make it forward writes, or make a new copy of its source"

@@ -1,5 +1,6 @@
 //! Finds out which cluster `METASTORE_FOLLOW` points to, for a cluster that has this setting
-//! although it is not a standby. That is the case after a take-over, for example.
+//! although it is not a standby. That is the case after a take-over, for example. Also finds out
+//! whether that cluster requires a user, before a standby serves.
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::time::timeout;
 
 use super::client::SourceClient;
 use super::connect::Access;
+use super::error::SourceError;
 use super::take_over::Described;
 
 /// What a cluster that is not a standby finds at the URLs in its `METASTORE_FOLLOW`.
@@ -48,4 +50,45 @@ pub async fn identify(settings: &Settings, own_cluster_id: u64) -> FollowTarget 
         Ok(Err(why)) => FollowTarget::Neither(why),
         Err(_elapsed) => FollowTarget::Neither("no URL in METASTORE_FOLLOW responds".to_owned()),
     }
+}
+
+/// Whether the source requires a user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SourceAuth {
+    Disabled,
+    /// It requires a user, and accepts this member's credentials.
+    Enabled,
+    /// It requires a user, and refuses this member for this reason.
+    Refuses(String),
+}
+
+/// Asks all URLs of `METASTORE_FOLLOW` at once. Returns `None` if none gives an answer within
+/// `limit`. If `source_id` is given, only the members of that cluster can say that auth is off.
+pub async fn ask_for_auth(
+    settings: &Settings,
+    source_id: Option<u64>,
+    limit: Duration,
+) -> Option<SourceAuth> {
+    let access = Access::of(settings);
+    let is_enabled_at = async |url: &String| {
+        let client = SourceClient::connect(url, &access).await?;
+        if source_id.is_some_and(|id| id != client.cluster_id) {
+            return Ok(None);
+        }
+        client.revision().await?;
+        client.is_auth_enabled().await.map(Some)
+    };
+    let ask = async |url: &String| match is_enabled_at(url).await {
+        Ok(Some(true)) => Ok(SourceAuth::Enabled),
+        Ok(Some(false)) => Ok(SourceAuth::Disabled),
+        Err(SourceError::Unauthorized(why)) => Ok(SourceAuth::Refuses(why)),
+        Ok(None) | Err(_) => Err(()),
+    };
+    let urls = &settings.follow.urls;
+    if urls.is_empty() {
+        return None;
+    }
+    let asking = select_ok(urls.iter().map(|url| Box::pin(ask(url))));
+    let (answer, _others) = timeout(limit, asking).await.ok()?.ok()?;
+    Some(answer)
 }

@@ -25,7 +25,7 @@ mod watch_decoder;
 pub use client::{ANY_KEY, PastRead, SourceClient, SourceHash, Token};
 pub use connect::Access;
 pub use error::{FailedChange, SourceError};
-pub use follow_target::{FollowTarget, identify};
+pub use follow_target::{FollowTarget, SourceAuth, ask_for_auth, identify};
 pub use limits::Space;
 pub use link::{Link, LinkState, Traffic};
 pub use raw::framed;

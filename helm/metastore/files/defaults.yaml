@@ -101,6 +101,7 @@ restore.bumpRevision: ""
 restore.existingClaim: ""
 follow.urls: []
 follow.forward: ""
+follow.allowUnauthenticated: ""
 follow.checkInterval: ""
 follow.promote: ""
 follow.user: ""

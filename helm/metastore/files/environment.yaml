@@ -49,6 +49,8 @@ variables:
   METASTORE_FOLLOW_PASSWORD: {chart: the password comes as a file from follow.existingSecret}
   METASTORE_FOLLOW_PASSWORD_FILE: {chart: it is in follow.existingSecret}
   METASTORE_FOLLOW_FORWARD: {value: follow.forward, into: start}
+  # No other value may set this: the choice to run a release without users must not open the data of its source.
+  METASTORE_ALLOW_UNAUTHENTICATED: {value: follow.allowUnauthenticated, into: start}
   METASTORE_FOLLOW_CHECK_INTERVAL: {value: follow.checkInterval, into: start}
   METASTORE_FOLLOW_PROMOTE: {value: follow.promote, into: start}
   METASTORE_BACKUP_URL: {value: backup.url, into: start}

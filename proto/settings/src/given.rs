@@ -14,6 +14,7 @@ use super::etcd::flags;
 use super::etcd::merge::Merge;
 use super::file::lines::{self, Lines};
 use super::finding::{Finding, Findings};
+use super::settings::auth::{ALLOW_NONE_AUTHENTICATION, ALLOW_UNAUTHENTICATED};
 use super::table::flags::Flag;
 use super::table::unknown::{self, Verdict};
 use super::table::{DATA_DIR, ENV_FILE};
@@ -171,9 +172,15 @@ impl Given {
         let is_pod = self.is_pod_of_the_chart();
         let has_peers = has_peers(&self.variables);
         for (name, value) in &self.variables {
-            if let Some(row) = Variable::find(name) {
+            let is_alias = name == ALLOW_NONE_AUTHENTICATION;
+            if is_alias && self.variables.contains_key(ALLOW_UNAUTHENTICATED) {
+                continue;
+            }
+            if let Some(row) = Variable::find(if is_alias { ALLOW_UNAUTHENTICATED } else { name }) {
                 if let Some(text) = &value.text {
-                    known.insert(row.name, Effective::new(row, text.clone(), value.source));
+                    let written = is_alias.then(|| EtcdSpelling::named(name.clone()));
+                    let effective = Effective::new(row, text.clone(), value.source);
+                    known.insert(row.name, Effective { written, ..effective });
                 } else {
                     let reason = "the value is not valid UTF-8";
                     self.findings.error(|| Finding::of_name(row.name, reason, "write it in UTF-8"));

@@ -241,10 +241,11 @@ async fn a_wrong_url_is_reported_and_following_resumes_with_the_right_one() {
 async fn a_source_that_begins_to_require_a_user_is_reported() {
     let Some(site) = Site::new() else { return };
     let etcd = site.etcd().await;
-    let mut standby = standby_of(&site, &etcd.url, &[]).await;
+    let standby = standby_of(&site, &etcd.url, &[]).await;
     enable_auth(&etcd.client()).await;
     logged(&standby, "requires a user; give a user with the role root").await;
-    standby.ready().await;
+    logged(&standby, "so it serves no data").await;
+    assert_eq!(http::get(&standby.address(), "/livez").await.unwrap().status, 200);
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod access;
 mod at_most_once;
 mod copying;
 mod crashes;

@@ -16,6 +16,9 @@ from kubernetes.chart.values_yaml import CHART
 
 ALL = value_set("standby")
 URL = "https://old:2379"
+PAIR = {"existingSecret": "a", "caFilename": "", "certFilename": "b", "certKeyFilename": "c"}
+CERTIFIED = {"secureTransport": True, "existingSecret": "d", "enableAuthentication": True}
+NO_USERS = {"enabled": False}
 PEERS = [{"namespaceSelector": {}}]
 
 
@@ -55,8 +58,14 @@ def test_a_ca_and_a_client_certificate_each_work_alone() -> None:
     assert files(ca) == {"TRUSTED_CA": ("a", "ca.crt")}
     (volume,) = [it for it in release(ca).pod()["volumes"] if "secret" in it]
     assert len(volume["secret"]["items"]) == 1, "the source's private key may be in the same Secret"
-    pair = {"existingSecret": "a", "caFilename": "", "certFilename": "b", "certKeyFilename": "c"}
-    assert files(following(tls=pair)) == {"CERT": ("a", "b"), "KEY": ("a", "c")}
+    assert files(following(tls=PAIR, allowUnauthenticated=True)) == {"CERT": ("a", "b"), "KEY": ("a", "c")}
+
+
+def test_only_the_value_of_the_standby_permits_callers_without_a_credential() -> None:
+    permission = "METASTORE_ALLOW_UNAUTHENTICATED"
+    assert release(following(tls=PAIR, allowUnauthenticated=True)).variables()[permission] == "true"
+    certified = {"rbac": {"create": False, "allowNoneAuthentication": True}, "client": CERTIFIED}
+    assert permission not in release(following(tls=PAIR) | {"auth": certified}).variables()
 
 
 def test_without_urls_the_pods_need_no_secret_of_the_source() -> None:
@@ -124,6 +133,11 @@ REFUSED = [
     (following(user="root:hidden"), "follow.user contains a colon"),
     (following(existingSecret="a"), "follow.existingSecret is a password without a user"),
     (following(tls={"existingSecret": "a", "certFilename": "b"}), "follow.tls has only one of"),
+    (following(tls=PAIR) | {"auth": NO_USERS}, "follow.tls presents a certificate to the source, but"),
+    (
+        following(tls=PAIR) | {"auth": NO_USERS | {"client": CERTIFIED | {"allowPlainText": True}}},
+        "follow.tls presents a certificate to the source, but",
+    ),
     (following(tls={"caFilename": "b"}), "follow.tls names keys, but no Secret"),
     (following(tls={"existingSecret": "a", "caFilename": ""}), "follow.tls.existingSecret is set, but none"),
     (following() | {"restore": {"from": "s3://a", "token": "a"}}, "follow.urls and restore.from are both set"),

@@ -29,7 +29,7 @@ NEEDS = {
     ("backup.", "networkPolicy.objectStore."): {"backup": {"url": "s3://a"}},
     "restore.": {"restore": {"from": "s3://a", "token": "a"}},
     ("follow.user", "follow.existingSecret"): {"follow": {"urls": ["https://a:1"], "user": "a", "existingSecret": "a"}},
-    "follow.tls.": {"follow": {"urls": ["https://a:1"], "tls": {"existingSecret": "a", "certFilename": "b", "certKeyFilename": "c"}}},
+    "follow.tls.": {"follow": {"urls": ["https://a:1"], "allowUnauthenticated": True, "tls": {"existingSecret": "a", "certFilename": "b", "certKeyFilename": "c"}}},
     "networkPolicy.source.": {"follow": {"urls": ["https://a:1"]}},
     ("pdb.", "rollout."): {"replicaCount": 5},
     "volumePermissions.": {"volumePermissions": {"enabled": True}},

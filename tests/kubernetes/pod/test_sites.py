@@ -199,7 +199,8 @@ def test_take_over_from_etcd(at: Release) -> None:
         access = [f"--cacert={keys / 'ca.crt'}", f"--cert={keys / 'admin.crt'}", f"--key={keys / 'admin.key'}"]
         until(lambda: at.namespace.run("etcdctl", f"--endpoints={url}", *access, "put", "old", "a"), "etcd serves")
         with second.step("`helm install` with `follow.*` and a client certificate"):
-            second.apply({"replicaCount": 3, "follow": {"urls": [url], "forward": True, "tls": tls}})
+            follow = {"urls": [url], "forward": True, "tls": tls, "allowUnauthenticated": True}
+            second.apply({"replicaCount": 3, "follow": follow})
         second.start_load()
         with no_restart(second, 0, 1, 2), second.step("second takes over"):
             (flags,) = re.findall(r"`(--save-to .*?)`", PAGE)

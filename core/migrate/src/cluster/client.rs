@@ -28,7 +28,7 @@ pub(crate) struct Client {
 impl From<SourceError> for Refusal {
     fn from(error: SourceError) -> Self {
         match error {
-            SourceError::Refused(_) => {
+            SourceError::Refused(_) | SourceError::Unauthorized(_) => {
                 Self::new(format!("{}\n{CREDENTIALS_HINT}", error_text(&error)))
             }
             _ => Self::new(error_text(&error)),

@@ -69,6 +69,9 @@ pub struct Remote {
     /// else by its address.
     pub connection: Arc<Connection>,
     pub has_tls: bool,
+    /// The client is on another host, and has not presented the certificate that it needs while
+    /// this member is a standby without users (`server/standby/access.rs`).
+    pub lacks_certificate: bool,
     /// The connection was accepted although the limit of connections was reached. It serves only
     /// one request for metrics or health.
     pub is_beyond_limit: bool,
@@ -132,6 +135,7 @@ impl Remote {
             tokenless_caller: caller,
             connection,
             has_tls: false,
+            lacks_certificate: false,
             is_beyond_limit: false,
             memory,
             has_watch: AtomicBool::new(false),

@@ -3,7 +3,7 @@
 //! A standby is a live copy of another cluster, its source. A take-over makes the standby writable
 //! in place of the source. The check asks every member of the standby
 //! (`server/standby/take_over/warnings.rs`) for its limits, for the writes that it has forwarded to
-//! the source, and for warnings about its settings.
+//! the source, and for warnings and obstacles in its settings.
 
 use std::time::Duration;
 
@@ -25,6 +25,9 @@ pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and t
     user root, so the first restart after a take-over turns auth on, and locks out every client \
     that does not log in; remove the setting, or set auth.rbac.create=false in the chart";
 
+const IS_OPEN: &str = "it serves every caller without a credential, although it presents a \
+    certificate to the source, because METASTORE_ALLOW_UNAUTHENTICATED is set";
+
 /// Returns this member's report. This connects to every configured URL of the source.
 pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspection {
     let settings = context.settings().clone();
@@ -35,7 +38,16 @@ pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspectio
     }
     let forwarded = context.following.forwarded.lock().record(clock::monotonic_ms());
     warnings.extend(login_warnings(&settings, &status.auth()));
+    let mut obstacles = Vec::new();
+    if !status.auth().is_enabled() && settings.listens_more_openly_than_source() {
+        match settings.open_standby_finding() {
+            // A primary refuses nobody for the sake of a source, so a take-over would open it.
+            Some(finding) => obstacles.push(finding.to_string()),
+            None => warnings.push(IS_OPEN.to_owned()),
+        }
+    }
     Inspection {
+        obstacles,
         warnings,
         forwards: settings.follow.forward,
         quota_bytes: status.quota_bytes(),

@@ -36,6 +36,7 @@ pub(super) fn add_own_state(context: &Context, response: &mut pb::Introduction) 
     response.expects_copy = is_never_written && !context.settings().follow.urls.is_empty();
 
     let state = replica.status.state();
+    response.lacks_source_users = state.lacks_source_users;
     response.is_damaged = state.damage.is_some();
     response.origin = state.origin;
 }

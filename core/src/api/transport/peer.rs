@@ -97,6 +97,7 @@ pub struct Peer {
     origin: AtomicU64,
     is_damaged: AtomicBool,
     expects_copy: AtomicBool,
+    lacks_source_users: AtomicBool,
     /// The peer's last report on its disk.
     disk: Mutex<Timed<Report>>,
     /// The peer's applied index, and when that index last changed.
@@ -123,6 +124,7 @@ impl Peer {
             origin: AtomicU64::new(0),
             is_damaged: AtomicBool::new(false),
             expects_copy: AtomicBool::new(false),
+            lacks_source_users: AtomicBool::new(false),
             disk: Mutex::default(),
             applied: Mutex::default(),
             sync_us: AtomicU64::new(0),
@@ -285,6 +287,13 @@ impl Peer {
         self.expects_copy.load(Ordering::Relaxed)
     }
 
+    /// Whether the peer has just reported that it lacks the users of the standby's source
+    /// (`server/standby/access.rs`).
+    pub fn lacks_source_users(&self) -> bool {
+        let age_ms = clock::monotonic_ms() - self.responded_at_ms.load(Ordering::Relaxed);
+        self.lacks_source_users.load(Ordering::Relaxed) && age_ms < WORKS_WITHIN_MS
+    }
+
     /// The random id of the process that the link has reached, or 0 if it is not known.
     pub(crate) fn boot(&self) -> u64 {
         self.boot.load(Ordering::Relaxed)
@@ -337,6 +346,7 @@ impl Peer {
         *self.list.lock() = is_accepted.then(|| known::process(introduction).list);
         self.origin.store(introduction.origin, Ordering::Relaxed);
         self.is_damaged.store(introduction.is_damaged, Ordering::Relaxed);
+        self.lacks_source_users.store(introduction.lacks_source_users, Ordering::Relaxed);
 
         // A peer reports the member id 0 until it has opened its data.
         let is_in_service = introduction.member_id != 0 && !introduction.is_unavailable;

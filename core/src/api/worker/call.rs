@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use metastore_domain::auth::{Caller, Need, Needs};
 use metastore_domain::rejection::AuthError;
 use metastore_domain::{Command, Rejection};
-use metastore_messages::rpcs::Right;
+use metastore_messages::rpcs::{CLUSTER, HEALTH, MAINTENANCE, Right, Rpc};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ use crate::api::limits::{Connection, MemoryKind, Share};
 use crate::api::status;
 use crate::api::telemetry::record::{CallRecord, Stage};
 use crate::api::telemetry::rpc_metrics::RpcMetrics;
-use crate::replica::Unreadable;
+use crate::replica::{Unreadable, Withheld};
 
 pub(crate) static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Metadata by which etcd's clients ask for an error when the member knows no leader.
@@ -125,6 +125,10 @@ impl Call {
 
     /// Checks the rights against what this member has applied. The inner error is the refusal.
     pub fn check(&self, request: &impl Needs) -> Result<Result<Caller, AuthError>, Status> {
+        // The standby may have begun to refuse this caller since the call began.
+        if let Some(refused) = self.refusal_for_source() {
+            return Err(refused);
+        }
         let replica = &self.worker.context.replica;
         let caller = match self.caller() {
             Some(caller) => caller,
@@ -135,6 +139,27 @@ impl Call {
             Ok(()) => Ok(Ok(caller)),
             Err(Unreadable::Rejected(Rejection::Auth(error))) => Ok(Err(error)),
             Err(error) => Err(status::unreadable(&error)),
+        }
+    }
+
+    /// The error of a standby for a call that its source might refuse.
+    pub fn refusal_for_source(&self) -> Option<Status> {
+        refusal_for_source(&self.worker.context, &self.remote, self.record.rpc.definition)
+    }
+
+    /// Waits until [`Self::refusal_for_source`] applies to this call, which is a stream.
+    pub fn until_refused_for_source(&self) -> impl Future<Output = Status> + use<> {
+        let context = Arc::clone(&self.worker.context);
+        let remote = Arc::clone(&self.remote);
+        let rpc = self.record.rpc;
+        async move {
+            loop {
+                let began = context.following.began_refusing.notified();
+                if let Some(refused) = refusal_for_source(&context, &remote, rpc.definition) {
+                    return refused;
+                }
+                began.await;
+            }
         }
     }
 
@@ -253,6 +278,26 @@ impl Drop for Withdrawal<'_> {
         {
             call.worker.context.replica.inbox.withdraw(counter);
         }
+    }
+}
+
+/// A standby is a live copy of another cluster, its source, and must not be more open than that
+/// source. `server/standby/access.rs` describes the two cases.
+fn refusal_for_source(context: &Context, remote: &Remote, rpc: &Rpc) -> Option<Status> {
+    let member_status = &context.replica.status;
+    if !member_status.is_standby() || rpc.service == HEALTH {
+        return None;
+    }
+    if remote.lacks_certificate && !member_status.auth().is_enabled() {
+        return Some(status::needs_certificate());
+    }
+    if !member_status.state().lacks_source_users {
+        return None;
+    }
+    match (rpc.service, rpc.method) {
+        // An operator inspects the member with these, and they return no data.
+        (CLUSTER, "MemberList") | (MAINTENANCE, "Status") => None,
+        _ => Some(status::withheld(Withheld::SourceUsers)),
     }
 }
 

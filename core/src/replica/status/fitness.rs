@@ -45,6 +45,12 @@ pub enum Withheld {
          serves no data"
     )]
     NeverWritten,
+    /// The copy would be served to callers that the source refuses (`server/standby/access.rs`).
+    #[error(
+        "the source requires a user, and this standby has not copied the source's users, so it \
+         serves no data"
+    )]
+    SourceUsers,
 }
 
 impl MemberStatus {
@@ -87,6 +93,9 @@ impl MemberStatus {
         let state = self.state();
         if state.refuses_as_empty_copy {
             return Some(Withheld::NeverWritten);
+        }
+        if state.lacks_source_users && state.standby.is_some() {
+            return Some(Withheld::SourceUsers);
         }
         if state.is_catching_up() {
             return Some(Withheld::CatchingUp);

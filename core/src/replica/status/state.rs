@@ -108,6 +108,9 @@ pub struct MemberState {
     /// This member refuses clients, because the cluster is configured as a standby, but is empty
     /// and is not a copy of its source (`server/standby/unwritten.rs`).
     pub refuses_as_empty_copy: bool,
+    /// The source of this standby requires a user, and this member lacks the source's users
+    /// (`server/standby/access.rs`).
+    pub lacks_source_users: bool,
 
     // These fields describe damage and its repair.
     /// Which file is damaged, and how (`server/cluster/block_check.rs`).

@@ -21,6 +21,7 @@ use crate::api::grpc::request_body::BodySource;
 use crate::api::grpc::window::Http2Body;
 use crate::api::limits::ConnectionMemory;
 use crate::api::{Worker, router};
+use crate::server::standby::access;
 use crate::server::threads::spawn_serving;
 use crate::tls::Connection;
 
@@ -158,6 +159,8 @@ impl Thread {
             remote.note_certificate(&context.replica.status.auth());
             remote.is_beyond_limit = slots.of_member.is_beyond_limit();
             remote.has_tls = stream.has_tls();
+            remote.lacks_certificate =
+                access::lacks_certificate(&context.settings(), client, remote.has_tls);
             let thread = Arc::clone(&self);
             let remote = Arc::new(remote.restricted_to(serves));
             if is_http2 {

@@ -17,6 +17,7 @@ use super::session::{Failure, Session};
 use super::{forwarding, revisions, users};
 use crate::api::standby::Task;
 use crate::api::{AS_MEMBER, Context, Worker};
+use crate::source::SourceError;
 
 /// How long revisions are still copied after another call has failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,10 +64,13 @@ async fn run_session(
         repeat(context, Task::Users, async || users::copy(session).await),
     );
     // A lost connection fails both this task and the copying of revisions. Delay this failure, so
-    // that the revisions that have already arrived are applied first.
+    // that the revisions that have already arrived are applied first. However, etcd keeps an open
+    // watch running after it has enabled auth, and the standby has no right to those revisions.
     let compactions = async {
         let failed = history.follow_compactions(session).await;
-        sleep(DRAIN_TIMEOUT).await;
+        if !matches!(failed, Err(Failure::Source(SourceError::Unauthorized(_)))) {
+            sleep(DRAIN_TIMEOUT).await;
+        }
         failed
     };
     tokio::select! {

@@ -180,7 +180,7 @@ async fn check_rights(
 
     let response = within(CHECK_TIMEOUT, &source.url, source.auth_status()).await;
     // If the source refuses the call, renewals stop too. If it is only unavailable, they continue.
-    if matches!(response, Err(SourceError::Refused(_))) {
+    if matches!(response, Err(SourceError::Refused(_) | SourceError::Unauthorized(_))) {
         rights.usable_at = None;
     }
     // etcd 3.4 reports no status, and is supported only without users.

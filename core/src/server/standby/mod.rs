@@ -8,10 +8,11 @@
 //! it copies revisions (`revisions.rs`), leases and users, follows compactions, and compares hashes
 //! (`history.rs`). A leader that cannot reach the source transfers the leadership (`cut_off.rs`).
 //! `take_over/` replaces the source. Outside the thread, `role.rs` reports the role, and
-//! `unwritten.rs` keeps clients away from a cluster that should have been a copy. `validate.rs`
-//! checks before a start that the settings fit the role. `retry.rs` decides how a task continues
-//! after a failure.
+//! `unwritten.rs` keeps clients away from a cluster that should have been a copy. `access.rs`
+//! refuses the callers that the source would refuse. `validate.rs` checks before a start that the
+//! settings fit the role and the source. `retry.rs` decides how a task continues after a failure.
 
+pub(super) mod access;
 mod cut_off;
 mod follow;
 mod forwarding;
@@ -29,4 +30,4 @@ mod validate;
 mod watches;
 
 pub(super) use thread::supervise;
-pub use validate::{DataRole, follow_warnings};
+pub use validate::{DataRole, FollowFindings, follow_findings};

@@ -39,7 +39,9 @@ impl FailureKind {
     fn of(failure: &Failure) -> Self {
         match failure {
             Failure::Local(_) => Self::Local,
-            Failure::Source(SourceError::Refused(_)) => Self::Refused,
+            Failure::Source(SourceError::Refused(_) | SourceError::Unauthorized(_)) => {
+                Self::Refused
+            }
             Failure::Source(_) | Failure::Stop { .. } | Failure::Outdated => Self::Other,
         }
     }

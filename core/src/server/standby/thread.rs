@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join4};
+use futures_util::future::{join, join3, join4};
 use metastore_domain::Fault;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::sleep;
@@ -17,7 +17,7 @@ use super::follow::follow;
 use super::leases::Leases;
 use super::retry::Retry;
 use super::session::{Failure, connect, revision_with_timeout};
-use super::{forwarding, role, take_over};
+use super::{access, forwarding, role, take_over};
 use crate::api::standby::{self, Task};
 use crate::api::{Context, Worker};
 use crate::replica::{MemberState, Phase, Role};
@@ -37,7 +37,9 @@ pub(crate) async fn supervise(worker: Arc<Worker>, faults: mpsc::Sender<Fault>) 
     let context = &worker.context;
     context.until(|state| state.phase == Phase::Serving).await;
     // The large futures are boxed, because an unoptimised build copies them on the stack.
-    join(Box::pin(role::report(context)), start_whenever_needed(&worker, &faults)).await;
+    let reporting = Box::pin(role::report(context));
+    let guarding = Box::pin(access::keep(context));
+    join3(reporting, guarding, start_whenever_needed(&worker, &faults)).await;
 }
 
 /// Runs one thread after the other. Returns only if a thread cannot be started.
@@ -122,20 +124,23 @@ fn reset_source_connection(context: &Context) {
 }
 
 /// Polls the source's revision. Every member does so, which also reveals wrong credentials before
-/// the member becomes the leader.
+/// the member becomes the leader, and a source that has begun to require a user.
 async fn measure_lag(context: &Context, urls: &[String]) {
     let mut retry = Retry::default();
     for url in urls.iter().cycle() {
         let Err(failure) = Box::pin(poll_revision(context, url)).await;
+        access::note_failure(context, &failure);
         sleep(retry.record_failure(context, Task::Lag, &failure, urls.len()).pause).await;
     }
 }
 
 async fn poll_revision(context: &Context, url: &str) -> Result<Infallible, Failure> {
     let source = connect(context, url, None).await?;
+    let mut users = access::UsersCheck::default();
     loop {
         let revision = revision_with_timeout(&source).await?;
         context.following.note_source_revision(revision, &context.replica.status);
+        users.run(context, &source).await?;
         context.following.succeed(Task::Lag);
         *context.following.token.lock() = Some(source.token());
         sleep(LAG_INTERVAL).await;

@@ -42,6 +42,10 @@
 {{- else if and .existingSecret (not .user) -}}
 {{- $no = append $no "follow.existingSecret is a password without a user: set follow.user; certificates belong into follow.tls.existingSecret" -}}
 {{- end -}}
+{{- $needsCertificates := and $.auth.client.ca (not $.Values.auth.client.allowPlainText) -}}
+{{- if and .tls.existingSecret .tls.certFilename .tls.certKeyFilename (not (or .user $.auth.root $needsCertificates (eq (toString .allowUnauthenticated) "true"))) -}}
+{{- $no = append $no "follow.tls presents a certificate to the source, but clients of this release need no credential, so a standby would refuse them: set auth.client.secureTransport and auth.client.enableAuthentication, without allowPlainText; if the source has users, set auth.rbac.existingSecret; to serve every caller, set follow.allowUnauthenticated=true" -}}
+{{- end -}}
 {{- with .tls -}}
 {{- if ne (empty .certFilename) (empty .certKeyFilename) -}}
 {{- $no = append $no "follow.tls has only one of certFilename and certKeyFilename: set both for a client certificate, or neither" -}}

@@ -64,6 +64,7 @@ names! {
     Recovered "RECOVERED" Directory,
     RestoreToken "RESTORE-TOKEN" Directory,
     Quota "QUOTA" Directory,
+    UsersMissing "USERS-MISSING" Directory,
     Addresses "ADDRESSES" Directory,
     Probe "PROBE" Directory,
     Ballast "ballast/" Directory,

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use super::syntax::{self, Line};
 use crate::finding::{Finding, Findings};
+use crate::settings::auth::ALLOW_NONE_AUTHENTICATION;
 use crate::shown::redact_name_or_path;
 use crate::table::flags::ETCD_PREFIX;
 use crate::table::unknown;
@@ -244,9 +245,10 @@ fn file_finding(path: &Path, reason: String, remedy: impl Into<String>) -> Findi
     Finding { value, ..Finding::of_name(ENV_FILE, reason, remedy) }
 }
 
-/// Whether `name` begins like a variable of metastore or of etcd.
+/// Whether `name` begins like a variable of metastore or of etcd, or is the one variable of
+/// Bitnami's image that has no prefix.
 pub(crate) fn has_known_prefix(name: &str) -> bool {
-    name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX)
+    name.starts_with(PREFIX) || name.starts_with(ETCD_PREFIX) || name == ALLOW_NONE_AUTHENTICATION
 }
 
 /// Whether a name without our prefix is that of another program's variable, and not a typo.

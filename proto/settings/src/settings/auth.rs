@@ -11,6 +11,10 @@ use crate::shown::HIDDEN;
 use crate::table::{Field, Fields};
 use crate::value::parse::{self, Parsed, refusal};
 
+pub(crate) const ALLOW_UNAUTHENTICATED: &str = "METASTORE_ALLOW_UNAUTHENTICATED";
+/// The name of that setting in Bitnami's image.
+pub(crate) const ALLOW_NONE_AUTHENTICATION: &str = "ALLOW_NONE_AUTHENTICATION";
+
 /// What 0 means for METASTORE_AUTH_TOKEN_TTL, and the lifetime of a JWT without `ttl=`.
 const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(300);
 /// The shortest lifetime, because tokens measure time in whole seconds.
@@ -32,6 +36,9 @@ pub struct AuthSettings {
     /// The password with which core creates the user root and enables auth, in a cluster that has
     /// never had users.
     pub root_password: Option<Password>,
+    /// The operator's permission to serve other hosts without a credential, under either of its
+    /// names. `None` if it is not set. A standby uses `Settings::guards_source` instead.
+    pub allow_unauthenticated: Option<bool>,
 }
 
 /// The options of METASTORE_AUTH_TOKEN. At least one key is given, and for HMAC it is `priv_key`.
@@ -134,7 +141,10 @@ impl SignMethod {
 
 impl AuthSettings {
     pub(crate) fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
+        let permission = &fields.allow_unauthenticated;
+        let is_allowed = permission.take(errors, parse::boolean);
         Self {
+            allow_unauthenticated: permission.is_given().then_some(is_allowed),
             jwt: fields.auth_token.take(errors, token_kind),
             token_ttl: fields.auth_token_ttl.take(errors, token_ttl),
             bcrypt_cost: fields

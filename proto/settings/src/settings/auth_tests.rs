@@ -40,7 +40,13 @@ fn printed(found: &Review) -> String {
 #[test]
 fn the_defaults_are_those_of_etcd() {
     let token_ttl = Duration::from_secs(300);
-    let expected = AuthSettings { jwt: None, token_ttl, bcrypt_cost: 10, root_password: None };
+    let expected = AuthSettings {
+        jwt: None,
+        token_ttl,
+        bcrypt_cost: 10,
+        root_password: None,
+        allow_unauthenticated: None,
+    };
     assert_eq!(auth(&[]), expected);
 }
 

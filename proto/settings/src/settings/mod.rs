@@ -11,6 +11,7 @@ mod list;
 pub(super) mod log;
 mod meaning;
 pub(super) mod members;
+mod open_standby;
 pub(super) mod pod;
 pub(super) mod quotas;
 pub(super) mod rates;

@@ -90,7 +90,7 @@ pub(crate) const SETTINGS: &[(Fate, &str)] = &[
          DISCOVERY_REQUEST_TIMEOUT DISCOVERY_USER",
     ),
     (
-        Ignored("auth is off until a root password is set or a client enables it"),
+        Moved("METASTORE_ALLOW_UNAUTHENTICATED", "Bitnami's name for it has no prefix"),
         "ALLOW_NONE_AUTHENTICATION",
     ),
     (

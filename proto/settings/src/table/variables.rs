@@ -479,6 +479,10 @@ variables! {
     root_password_file "METASTORE_ROOT_PASSWORD_FILE" Core Path = ""
     "A file that contains the root password, as an alternative to `METASTORE_ROOT_PASSWORD`."
 
+    allow_unauthenticated "METASTORE_ALLOW_UNAUTHENTICATED" Core Bool = "false"
+    "Whether a standby that presents a certificate to a source without users serves other hosts without a credential. \
+    Bitnami's ALLOW_NONE_AUTHENTICATION is another name of this setting, but it never opens a standby."
+
     // Diagnostics.
     warning_unary_request_duration "METASTORE_WARNING_UNARY_REQUEST_DURATION" Core Duration = "300ms"
     "Core logs calls that take longer than this, with the duration of each stage. 0 means 300ms."

@@ -44,6 +44,13 @@ pub async fn keep_alive(
         return Err(status::STANDBY_WRITE.into());
     }
     let dismissal = wait_for_dismissal(Arc::clone(&call.worker.context), call.needs_leader());
+    let refusal = call.until_refused_for_source();
+    let dismissal = async {
+        tokio::select! {
+            error = dismissal => error,
+            error = refusal => error,
+        }
+    };
     let dismissal = stream::once(dismissal).map(|error| Some(Err(error)));
     let responses = Renewals::new(call, requests, |call, id| Box::pin(renew(call, id)));
     // A merged stream ends only when both of its parts have ended, but the dismissal may never

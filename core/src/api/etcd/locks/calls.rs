@@ -145,5 +145,6 @@ pub(super) async fn interruption(call: Arc<Call>) -> Status {
     tokio::select! {
         () = deadline_passed => status::DEADLINE_EXCEEDED.into(),
         error = call.worker.context.dismissal_of_watcher(call.needs_leader()) => error,
+        error = call.until_refused_for_source() => error,
     }
 }

@@ -184,7 +184,15 @@ impl StreamReader {
         let mut is_open = true;
         let context = Arc::clone(&self.worker.context);
         // A dismissal ends the stream with an error, so that the client moves to another member.
-        let dismissal = context.dismissal_of_watcher(self.needs_leader);
+        let needs_leader = self.needs_leader;
+        let refusal = self.call.until_refused_for_source();
+        let dismissal = async {
+            tokio::select! {
+                biased;
+                error = refusal => error,
+                error = context.dismissal_of_watcher(needs_leader) => error,
+            }
+        };
         tokio::pin!(dismissal);
         loop {
             self.outbox.wait_for_space().await;

@@ -2,6 +2,8 @@
 //! its source. They concern things that do not prevent the take-over, but would surprise clients or
 //! the operator afterwards: differing settings, lower limits, and *direct writes*. A direct write
 //! reaches the source without being forwarded by the standby, so its client has not been moved yet.
+//!
+//! The members' reports also name the settings that do prevent the take-over.
 
 use std::time::Duration;
 
@@ -42,7 +44,8 @@ enum DirectWrites {
     Warning(String),
 }
 
-/// Inspects the standby's members and the source, and adds the warnings to `plan.other_warnings`.
+/// Inspects the standby's members and the source, and adds the warnings to `plan.other_warnings`,
+/// and the members' obstacles to `plan.obstacles`.
 pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     let Survey { session, source, .. } = survey;
     let is_source_etcd = !plan.is_metastore;
@@ -57,6 +60,11 @@ pub(super) async fn add(survey: &Survey<'_>, plan: &mut TakeOverPlan) {
     sleep(IN_FLIGHT_WAIT).await;
     let inspected = inspect_members(session.context, &request).await;
     let reports: Vec<_> = inspected.iter().filter_map(|(_, report)| report.as_ref().ok()).collect();
+
+    for (name, report) in &inspected {
+        let obstacles = report.iter().flat_map(|report| sanitized(&report.obstacles));
+        plan.obstacles.extend(obstacles.map(|it| format!("the standby's member {name}: {it}")));
+    }
 
     let warnings = &mut plan.other_warnings;
     // Direct writes matter only if the take-over would cut their clients off. A metastore source

@@ -22,10 +22,21 @@ pub async fn get(address: &str, path: &str) -> io::Result<Response> {
 
 /// `GET path` from an address of this machine.
 pub async fn get_from(own: Ipv4Addr, address: &str, path: &str) -> io::Result<Response> {
+    request_from(own, address, "GET", path, "").await
+}
+
+/// Like [`request`], from an address of this machine.
+pub async fn request_from(
+    own: Ipv4Addr,
+    address: &str,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> io::Result<Response> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((own, 0).into())?;
     let server = address.parse().map_err(io::Error::other)?;
-    exchange(socket.connect(server).await?, address, "GET", path, "").await
+    exchange(socket.connect(server).await?, address, method, path, body).await
 }
 
 /// One request with a JSON body, which may be empty.

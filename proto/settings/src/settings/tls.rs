@@ -60,6 +60,11 @@ impl PortTlsSettings {
         self.serves_tls && !self.serves_plain && self.trusted_ca_file.is_some()
     }
 
+    /// Whether a caller must present a certificate on the URLs that have TLS.
+    pub fn requires_certificates(&self) -> bool {
+        self.serves_tls && (self.trusted_ca_file.is_some() || self.client_cert_auth)
+    }
+
     pub fn has_certificate(&self) -> bool {
         self.auto_tls || self.cert_file.is_some()
     }

@@ -33,9 +33,7 @@ impl UsageSettings {
     /// Returns how many prefix levels the metrics and the status page may show. `auto` shows none
     /// if clients must log in (`requires_users`) or present a certificate on the client `port`.
     pub fn public_depth(&self, port: &PortTlsSettings, requires_users: bool) -> u32 {
-        let requires_certificates =
-            port.serves_tls && (port.trusted_ca_file.is_some() || port.client_cert_auth);
-        let auto = if requires_users || requires_certificates { 0 } else { OPEN_DEPTH };
+        let auto = if requires_users || port.requires_certificates() { 0 } else { OPEN_DEPTH };
         self.public_depth.unwrap_or(auto)
     }
 }

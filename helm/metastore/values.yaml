@@ -489,7 +489,7 @@ core:
   # -- Whether core serves its API as JSON too, below `/v3/`. (METASTORE_ENABLE_GRPC_GATEWAY; `true`)
   # @schema switch
   enableGrpcGateway: ""
-  # -- The origins of web pages that may call core, separated by commas. (METASTORE_CORS; `*`)
+  # -- The origins of web pages that may call core, separated by commas. `*` allows all, and an empty value none. (METASTORE_CORS)
   cors: ""
   # -- The comma-separated names and addresses that are allowed in the `Host` header of HTTP requests without TLS. (METASTORE_HOST_WHITELIST; `*`)
   hostWhitelist: ""

@@ -53,7 +53,8 @@ pub fn serve(
 
 fn route(worker: Arc<Worker>, remote: Arc<Remote>, request: Request<BodySource>) -> Started {
     let (head, source) = request.into_parts();
-    if !is_grpc(&head) {
+    // The checks of plain HTTP refuse the call of a foreign page.
+    if !is_grpc(&head) || plain::is_call_of_foreign_page(&worker.context, &head) {
         return start_plain_http(worker, remote, head, source);
     }
     // The metrics have an entry for each RPC, which also identifies the RPC.

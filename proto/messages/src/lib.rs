@@ -7,7 +7,7 @@
 //!   ([`free_space`]), who may read the files ([`file_modes`]), and how to read a large file
 //!   without delaying the raft log ([`sequential`]).
 //! - [`kubernetes`]: recognises the objects that an API server stores.
-//! - [`web`]: the conventions of both HTTP servers.
+//! - [`web`]: the conventions of both HTTP servers. [`web_pages`] recognises the requests of pages.
 //! - Text for people: numbers ([`words`]), the usage by prefix ([`usage`]), the lines of a log
 //!   ([`lines`]), and the reasons of leadership transfers.
 //! - [`failpoints`]: how a test crashes or pauses core, and shrinks its limits.
@@ -29,6 +29,7 @@ pub mod socket_path;
 mod transfers;
 pub mod usage;
 pub mod web;
+pub mod web_pages;
 pub mod words;
 
 /// The release of etcd whose API is served.

@@ -119,6 +119,13 @@ def any_origin(client: Client) -> None:
         client.request("OPTIONS", path, "", origin | {"Access-Control-Request-Method": "POST"})
 
 
+def no_origins(client: Client) -> None:
+    with client.differing(differences.NO_ORIGINS, r"^403 (?!.*access-control)"):
+        client.post("kv/range", OTHER, {"Origin": FOREIGN_ORIGIN, "Content-Type": "text/plain"})
+    with client.differing(differences.NO_ORIGINS, r"^200 (?!.*access-control)"):
+        client.post("kv/range", OTHER, {"Host": "any.example"})
+
+
 def listed_origins(client: Client) -> None:
     for headers in ({}, {"Origin": ALLOWED_ORIGIN}):
         client.post("kv/range", OTHER, headers)

@@ -15,6 +15,7 @@ WEBSOCKET_UNARY = "over a websocket are answered"
 WEBSOCKET_AUTHORIZATION = "A websocket takes its token from `Authorization` too"
 COOKIE = "never from a cookie"
 FOREIGN_ORIGIN = "A request whose `Origin` is not allowed is refused"
+NO_ORIGINS = "An empty or missing `--cors` allows no web page"
 HOST_CASE = "The host whitelist ignores case"
 
 EXPIRED_WAITER = "A waiter fails as soon as its key is deleted"

@@ -59,6 +59,7 @@ SETUPS = (
         (access.listed_origins, access.listed_hosts),
         {"CORS": access.ALLOWED_ORIGIN, "HOST_WHITELIST": access.ALLOWED_HOSTS},
     ),
+    Setup("unlisted", (access.no_origins,), {"CORS": ""}),
     Setup("off", (access.gateway_off,), {"ENABLE_GRPC_GATEWAY": "false"}),
 )
 
@@ -67,7 +68,9 @@ class Configured(Server):
     def __init__(self, binary: Path, setup: Setup) -> None:
         super().__init__(binary, tls=setup.tls)
         prefix = "ETCD_" if self.label == "etcd" else "METASTORE_"
-        self.variables = {prefix + name: value for name, value in setup.settings.items()}
+        # `*` is etcd's default, and adds headers to every response. An empty value counts as not set.
+        settings = {"CORS": "*"} | setup.settings
+        self.variables = {prefix + name: value for name, value in settings.items() if value}
 
     def _command(self, listed: str, state: str) -> tuple[list[str], dict[str, str]]:
         command, environment = super()._command(listed, state)

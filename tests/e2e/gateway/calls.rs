@@ -99,8 +99,8 @@ async fn the_gateway_can_be_turned_off() {
 }
 
 #[tokio::test]
-async fn every_origin_is_allowed_by_default() {
-    let core = Core::start().await;
+async fn an_asterisk_allows_every_origin() {
+    let core = Core::start_with(&[("METASTORE_CORS", "*")]).await;
     let mut gateway = Gateway::connect(&core.address()).await.with(&["Origin: http://a.example"]);
     for (method, path, status) in
         [("OPTIONS", "/any", 200), ("GET", "/any", 404), ("POST", "/v3/maintenance/status", 200)]

@@ -10,5 +10,6 @@
 
 mod calls;
 mod limits;
+mod pages;
 mod streams;
 mod websocket;

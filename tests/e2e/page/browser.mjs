@@ -5,10 +5,10 @@ import { once } from 'node:events';
 const LIMIT_MS = 20_000;
 
 export class Browser {
-  static async start(program, profile) {
+  static async start(program, profile, options = []) {
     const arguments_ = ['--headless=new', '--remote-debugging-pipe', `--user-data-dir=${profile}`, '--no-first-run',
       '--disable-gpu', '--disable-background-networking', '--disable-component-update', '--disable-sync',
-      '--hide-scrollbars', '--force-color-profile=srgb', '--mute-audio', 'about:blank'];
+      '--hide-scrollbars', '--force-color-profile=srgb', '--mute-audio', ...options, 'about:blank'];
     // The sandbox needs what root in a container does not have; the page is ours.
     if (process.getuid() === 0) arguments_.unshift('--no-sandbox');
     const process_ = spawn(program, arguments_, { stdio: ['ignore', 'ignore', 'pipe', 'pipe', 'pipe'] });

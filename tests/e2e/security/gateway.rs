@@ -127,7 +127,7 @@ async fn cve_2018_1099_a_foreign_host_is_refused_unless_it_comes_with_tls() {
 #[tokio::test]
 async fn cve_2018_16886_the_gateway_gives_a_certificate_no_rights_but_its_own() {
     let site = Site::new();
-    let server = site.start(&site.demanding()).await;
+    let server = site.start(&site.demanding().and(&setting("CORS", "*"))).await;
     server.caller().enable_auth().await.tenant("ann").await;
     let ann = server.dial.with_tls(site.client("ann"));
     assert_eq!(status_of_put(&ann, "ann/a", &[]).await, 200);

@@ -7,5 +7,6 @@ mod probes;
 mod response;
 mod serve;
 
+pub(super) use access::is_call_of_foreign_page;
 pub(super) use response::dated;
 pub(super) use serve::{refusal, serve};

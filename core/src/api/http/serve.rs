@@ -46,6 +46,10 @@ pub(in crate::api) async fn serve(exchange: Exchange, body: BodySource) -> Respo
     // As in etcd, a metrics listener skips the host whitelist, because the kubelet sends the pod's
     // address as the host.
     if remote.serves == Serves::Metrics {
+        let refused = access::refuse_page(&worker.context.settings().http, head, remote.has_tls);
+        if let Some(response) = refused {
+            return response;
+        }
         return match redirect_to {
             Some(redirect_to) => redirect(&redirect_to, head),
             None => Box::pin(serve_endpoint(worker, remote, head)).await,

@@ -413,8 +413,9 @@ variables! {
     enable_grpc_gateway "METASTORE_ENABLE_GRPC_GATEWAY" Core Bool = "true"
     "Whether core also serves its API as JSON under `/v3/`."
 
-    cors "METASTORE_CORS" Core Text = "*"
-    "The comma-separated origins of web pages that may call core, such as `https://ui.example`. `*` allows all."
+    cors "METASTORE_CORS" Core Text = ""
+    "The comma-separated origins of web pages that may call core, such as `https://ui.example`. `*` allows all. \
+    Default: none, also with etcd's defaults."
 
     host_whitelist "METASTORE_HOST_WHITELIST" Core Text = "*"
     "The comma-separated names and addresses allowed in the `Host` header of HTTP requests without TLS. `*` allows \

@@ -7,9 +7,10 @@
 # They also copy LICENSE and THIRD-PARTY-NOTICES if the directory contains them. Before you publish such an image,
 # run `.ci/dist/notices DIRECTORY`, as .ci/release does.
 #
-# Core alone serves port 2379 and keeps its data in a volume:
+# Core alone serves port 2379 and keeps its data in a volume. It requires a password for root, or
+# METASTORE_ALLOW_UNAUTHENTICATED=true:
 #
-#   docker run -p 2379:2379 -v metastore:/var/lib/metastore metastore-core:0.4.0
+#   docker run -p 2379:2379 -v metastore:/var/lib/metastore -e METASTORE_ROOT_PASSWORD=PASSWORD metastore-core:0.4.0
 #
 # Both programs run without a shell, as user 65532, on a read-only root. They write only to the data volume
 # and to the directory of the admin socket.

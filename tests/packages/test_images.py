@@ -97,12 +97,25 @@ def test_an_image_serves_and_keeps_its_data_in_the_volume(podman, image, shape, 
     mount, data, url = (*DEFAULT_DATA[image], DEFAULT_URL) if shape == "no_settings" else ("/store", ".", URL)
     # Only the image for etcd's place has etcdctl.
     mounts = [f"--volume={etcd_tools}/etcdctl:/usr/local/bin/etcdctl:ro"] if image == CORE else []
+    if (image, shape) == (CORE, "no_settings"):
+        before = ["--env=METASTORE_ALLOW_UNAUTHENTICATED=true"]
     volume = work / "volume"
     volume.mkdir(mode=0o700)
     os.chown(volume, OWNERS[image], OWNERS[image])
     with podman.container(f"--volume={volume}:{mount}", *mounts, *before, image, *after):
         check_serving(podman, url)
     assert (volume / data / "IDENTITY").exists(), "the data is not in the volume"
+
+
+def test_the_default_address_requires_a_password(podman, etcd_tools):
+    options = ["--rm", "--network=none", "--pull=never", "--log-driver=k8s-file", "--timeout=60"]
+    refused = podman.attempt("run", *options, CORE)
+    assert refused.returncode == 64 and "METASTORE_ROOT_PASSWORD" in refused.stderr, refused.stderr
+
+    mount = f"--volume={etcd_tools}/etcdctl:/usr/local/bin/etcdctl:ro"
+    with podman.container(mount, "--env=METASTORE_ROOT_PASSWORD=word", CORE):
+        check_serving(podman, DEFAULT_URL, "--user=root:word")
+        assert "user name is empty" in podman.attempt("exec", "store", "etcdctl", "get", "greeting").stderr
 
 
 def test_the_notices_of_an_image_cover_its_program(podman, image):
@@ -115,8 +128,8 @@ def test_the_notices_of_an_image_cover_its_program(podman, image):
         podman("image", "unmount", image)
 
 
-def check_serving(podman: Podman, url: str) -> None:
-    etcdctl = ["exec", "store", "etcdctl", f"--endpoints={url}"]
+def check_serving(podman: Podman, url: str, *flags: str) -> None:
+    etcdctl = ["exec", "store", "etcdctl", f"--endpoints={url}", *flags]
 
     def log() -> str:
         return podman.attempt("logs", "store").stderr

@@ -22,7 +22,7 @@ single member.
 
 * `METASTORE_ENV_FILE` names a [settings file](#the-settings-file) with more variables. The process environment
   overrides the file.
-* An empty value is the same as an unset variable.
+* An empty value is the same as an unset variable, but an empty root password is an error.
 * Durations require units: `500ms`, `10s`, `1h30m`, `1h 30m`, `0.5h`, `7d`. Sizes are in bytes unless they have a unit:
   `64MiB` and `1.5Gi` use powers of 1024; `2GB` and `2G` use powers of 1000.
 * As in etcd, a number without a unit may be written `4_096` or `0x1000`, and a leading 0 makes it octal.

@@ -2,7 +2,7 @@
 //! with the rows of the table, which lists every `METASTORE_` variable. Problems are recorded as
 //! *findings*, which are errors or warnings. `read.rs` parses the values afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::etcd::merge::Merge;
 use super::file::lines::{self, Lines};
 use super::finding::{Finding, Findings};
 use super::settings::auth::{ALLOW_NONE_AUTHENTICATION, ALLOW_UNAUTHENTICATED};
-use super::table::flags::Flag;
+use super::table::flags::{ETCD_PREFIX, Flag};
 use super::table::unknown::{self, Verdict};
 use super::table::{DATA_DIR, ENV_FILE};
 use super::value::urls;
@@ -43,6 +43,8 @@ const CHART_VARIABLES: [&str; 4] = [
 /// them, so there they cause only a warning.
 const TOLERATED_IN_PODS: [&str; 2] = ["ETCD_PROXY", "ETCD_START_FROM_SNAPSHOT"];
 
+const ROOT_PASSWORD: [&str; 2] = ["METASTORE_ROOT_PASSWORD", "METASTORE_ROOT_PASSWORD_FILE"];
+
 /// The variables that have been read so far, and the findings about them.
 #[derive(Default)]
 pub(crate) struct Given {
@@ -51,6 +53,8 @@ pub(crate) struct Given {
     pub(crate) findings: Findings,
     /// Findings that become errors if core would create an empty store.
     pub(crate) suspicious: Vec<Finding>,
+    /// The names under which root's password, or its file, is set to nothing.
+    empty_root_passwords: BTreeSet<String>,
     is_in_kubernetes: bool,
 }
 
@@ -73,14 +77,7 @@ impl Given {
             if let Some(finding) = suspects::of_spelling(&name) {
                 given.suspicious.push(finding);
             }
-            // An empty password usually comes from an unset shell variable, or an empty key in a
-            // Secret.
-            if text.is_empty() && is_secret(&name) {
-                let reason = "it is empty, so it does not turn auth on";
-                let remedy = "give it a password, or remove it";
-                given.findings.warning(Finding::of_name(name.clone(), reason, remedy));
-            }
-            add_given(&mut given.variables, name, text.into_string().ok(), ValueSource::Process);
+            given.add(name, text.into_string().ok(), ValueSource::Process);
         }
         given
     }
@@ -99,7 +96,43 @@ impl Given {
     /// Adds names and values of the settings file. The process environment overrides them.
     pub(crate) fn add_lines(&mut self, lines: impl IntoIterator<Item = (String, String)>) {
         for (name, text) in lines {
-            add_given(&mut self.variables, name, Some(text), ValueSource::EnvFile);
+            self.add(name, Some(text), ValueSource::EnvFile);
+        }
+    }
+
+    /// Adds a variable unless it is another program's, empty, or set already.
+    fn add(&mut self, name: String, text: Option<String>, source: ValueSource) {
+        let text = text.map(|text| {
+            if row_of(&name).is_some_and(Variable::is_secret) {
+                // Spaces belong to a password. The line break that `echo` leaves in a Secret does
+                // not.
+                text.trim_end_matches(['\r', '\n']).to_owned()
+            } else {
+                text.trim().to_owned()
+            }
+        });
+        if text.as_deref() == Some("") {
+            if row_of(&name).is_some_and(|row| ROOT_PASSWORD.contains(&row.name)) {
+                self.empty_root_passwords.insert(name);
+            }
+        } else if lines::has_known_prefix(&name) {
+            self.variables.entry(name).or_insert(GivenValue { text, source });
+        }
+    }
+
+    /// An empty password usually comes from an unset shell variable, or an empty key in a Secret.
+    /// Unless another variable gives the password, ignoring it would leave auth off.
+    fn refuse_empty_root_passwords(&mut self, known: &EffectiveValues) {
+        if ROOT_PASSWORD.iter().any(|name| known.contains_key(name)) {
+            return;
+        }
+        let is_pod = self.is_pod_of_the_chart();
+        for name in std::mem::take(&mut self.empty_root_passwords) {
+            if is_pod && name.starts_with(ETCD_PREFIX) {
+                continue;
+            }
+            let reason = "it is empty, so it does not turn auth on";
+            self.findings.error(|| Finding::of_name(name, reason, "give it a value, or remove it"));
         }
     }
 
@@ -124,6 +157,7 @@ impl Given {
             wal_dir: &mut etcd_wal_dir,
         };
         let config_style = merge.run(etcd_flags, etcd_variables, read_file);
+        self.refuse_empty_root_passwords(&known);
         Merged { known, config_style, etcd_wal_dir }
     }
 
@@ -228,22 +262,7 @@ fn has_peers(given: &AllGiven) -> bool {
     list.is_some_and(|list| urls::cluster(list).is_ok_and(|members| members.len() > 1))
 }
 
-/// Adds a variable unless it is another program's, empty, or set already.
-fn add_given(given: &mut AllGiven, name: String, text: Option<String>, source: ValueSource) {
-    let text = text.map(|text| {
-        if is_secret(&name) {
-            // Spaces belong to a password. The line break that `echo` leaves in a Secret does not.
-            text.trim_end_matches(['\r', '\n']).to_owned()
-        } else {
-            text.trim().to_owned()
-        }
-    });
-    if lines::has_known_prefix(&name) && text.as_deref() != Some("") {
-        given.entry(name).or_insert(GivenValue { text, source });
-    }
-}
-
-fn is_secret(name: &str) -> bool {
-    let row = Variable::find(name).or_else(|| Flag::of_etcd_variable(name)?.variable());
-    row.is_some_and(Variable::is_secret)
+/// The row of the table for one of metastore's or etcd's variables.
+fn row_of(name: &str) -> Option<&'static Variable> {
+    Variable::find(name).or_else(|| Flag::of_etcd_variable(name)?.variable())
 }

@@ -15,6 +15,7 @@ pub fn execute(explain: bool, format: Format) -> ExitCode {
     let Review { settings, errors, warnings } = &mut review;
     if errors.is_empty() {
         errors.extend(metastore_settings::predict_directory_error(settings));
+        errors.extend(settings.missing_credential());
     }
     errors.extend(metastore_settings::sidecar_conflict(settings));
     errors.extend(metastore_settings::peer_address_mismatch(settings, Duration::ZERO));

@@ -8,6 +8,7 @@
 )]
 
 mod commands;
+mod credentials;
 mod errors;
 mod file;
 mod machine;

@@ -75,7 +75,11 @@ impl Site {
 
     /// Core, when it is ready.
     pub(crate) async fn serve(&self) -> Process {
-        let mut core = self.launch(&core_binary(), "");
+        self.serve_with("").await
+    }
+
+    pub(crate) async fn serve_with(&self, flags: &str) -> Process {
+        let mut core = self.launch(&core_binary(), flags);
         eventually("core serves", START_LIMIT, async || {
             assert_eq!(core.has_ended(), None);
             http::get(&self.core, "/readyz").await.ok().filter(|response| response.status == 200)

@@ -57,6 +57,7 @@ REFUSED = [
     ({"networkPolicy": {"allowExternal": False}}, "networkPolicy.allowExternal is false, but every pod"),
     (variables(ETCD_PEER_AUTO_TLS="true"), "extraEnvVars: ETCD_PEER_AUTO_TLS: set the values under auth"),
     (variables(METASTORE_CERT_FILE="/a.pem"), "extraEnvVars: METASTORE_CERT_FILE: set the values under auth"),
+    (variables(METASTORE_ROOT_PASSWORD=""), "extraEnvVars: METASTORE_ROOT_PASSWORD is empty"),
     (variables(ALLOW_NONE_AUTHENTICATION="no"), "auth.rbac.allowNoneAuthentication is false, but there"),
     ({"extraEnvVars": [{"name": "ETCD_ROOT_PASSWORD", "valueFrom": {"a": 1}}]}, "extraEnvVars: ETCD_ROOT_PASSWORD: se"),
     ({"extraEnvVars": [{"name": "ETCD_MAX_TXN_OPS", "valueFrom": {"a": 1}}]}, "extraEnvVars: ETCD_MAX_TXN_OPS is a"),

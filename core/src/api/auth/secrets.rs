@@ -36,12 +36,13 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// Reads all secrets. If any cannot be read, returns all errors together.
+    /// Reads all secrets. If any is missing or cannot be read, returns all errors together.
     pub fn load(settings: &Settings) -> Result<Self, Vec<ConfigError>> {
         let mut warnings = Vec::new();
         let root_password = settings.auth.root_password.as_ref();
         let root_password = ROOT_PASSWORD.read(root_password, settings, &mut warnings);
         let mut errors = source_credential_errors(settings, &mut warnings);
+        errors.extend(settings.missing_credential());
         match (Authenticator::new(&settings.auth), root_password) {
             (Ok(authenticator), Ok(root_password)) if errors.is_empty() => {
                 Ok(Self { authenticator: Arc::new(authenticator), root_password, warnings })

@@ -50,6 +50,11 @@
 {{- if and (not $.auth.root) (not .rbac.allowNoneAuthentication) -}}
 {{- $no = append $no "auth.rbac.allowNoneAuthentication is false, but there are no users: set auth.rbac.create" -}}
 {{- end -}}
+{{- range concat $.Values.extraEnvVars $.Values.core.extraEnvVars $.Values.sidecar.extraEnvVars -}}
+{{- if and (not $.auth.root) (regexMatch "^METASTORE_ROOT_PASSWORD(_FILE)?$" .name) (not (or .value .valueFrom)) -}}
+{{- $no = append $no (printf "extraEnvVars: %s is empty, so the pods would not start: remove it, or set auth.rbac.existingSecret" .name) -}}
+{{- end -}}
+{{- end -}}
 {{- if and $.auth.root (gt (len .rbac.rootPassword) 72) -}}
 {{- $no = append $no "auth.rbac.rootPassword has more than 72 bytes, which is the limit of bcrypt: choose a shorter one" -}}
 {{- end -}}

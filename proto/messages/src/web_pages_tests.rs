@@ -8,7 +8,7 @@ const CHROMIUM: &str = "user-agent=Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/5
 fn request(method: &str, headers: &str) -> Parts {
     let mut request = Request::builder().method(method);
     for (name, value) in headers.split('|').filter_map(|it| it.split_once('=')) {
-        request = request.header(name, value);
+        request = request.header(name, value.as_bytes());
     }
     request.header("host", "a.test:2379").body(()).unwrap().into_parts().0
 }

@@ -382,7 +382,7 @@ initialClusterState: ""
 # -- The unit of `autoCompactionRetention`, as in etcd: time (`periodic`) or revisions (`revision`). Takes effect without a restart. (METASTORE_AUTO_COMPACTION_MODE; `periodic`)
 # @schema {"enum": ["", "periodic", "revision"]}
 autoCompactionMode: ""
-# -- History that stays readable after a compaction, written as for etcd: hours, a duration, or a number of revisions. Takes effect without a restart. (METASTORE_AUTO_COMPACTION_RETENTION)
+# -- History that stays readable after a compaction, written as for etcd: hours, a duration, or a number of revisions. 0 keeps all history, unless `sidecar.compaction.enabled` is true. Takes effect without a restart. (METASTORE_AUTO_COMPACTION_RETENTION)
 # @schema retention
 autoCompactionRetention: ""
 

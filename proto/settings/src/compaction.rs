@@ -15,9 +15,9 @@
 
 use std::time::Duration;
 
-use metastore_messages::admin::{History, ObserveRequest, Retention, TimeMark};
+use metastore_messages::admin::{History, ObserveRequest, ObserveResponse, Retention, TimeMark};
 
-use crate::{CompactionSettings, Settings, ValueSource};
+use crate::{CompactionChoice, CompactionSettings, Settings, ValueSource};
 
 /// The oldest readable revision of a store that was never compacted.
 const FIRST_REVISION: i64 = 1;
@@ -34,6 +34,17 @@ pub const FIRST_RUN: Duration = Duration::from_secs(30);
 pub fn urgent(settings: &CompactionSettings) -> CompactionSettings {
     let keep_duration = settings.keep_duration.min(URGENT_WINDOW);
     CompactionSettings { keep_revisions: 0, keep_duration, ..settings.clone() }
+}
+
+/// The policy of a sidecar whose core has sent `response`. A retention of 0 turns compaction off
+/// even if only core was given it, as happens with a flag.
+pub fn of_sidecar(
+    own: &CompactionSettings,
+    response: Option<&ObserveResponse>,
+) -> CompactionSettings {
+    let is_stopped_by_core =
+        own.choice != CompactionChoice::Compact && response.is_some_and(|it| it.keeps_all_history);
+    CompactionSettings { auto_compact: own.auto_compact && !is_stopped_by_core, ..own.clone() }
 }
 
 /// Converts the settings to the message in which members report them to each other.

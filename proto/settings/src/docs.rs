@@ -76,7 +76,7 @@ then wins.
 * **Pods of the Helm chart** ignore `ETCD_` variables; use
   [chart values](../deploy/bitnami.md#translate-bitnamis-values) instead. Each `ETCD_` variable causes a warning. If the
   variable configures TLS, a password or other members, and the corresponding `METASTORE_` variable is not set, it
-  causes an error instead.
+  causes an error instead. Only `ETCD_AUTO_COMPACTION_RETENTION=0` takes effect there.
 
 ### etcd's defaults
 

@@ -18,7 +18,7 @@ use super::settings::auth::{ALLOW_NONE_AUTHENTICATION, ALLOW_UNAUTHENTICATED};
 use super::table::flags::{ETCD_PREFIX, Flag};
 use super::table::unknown::{self, Verdict};
 use super::table::{DATA_DIR, ENV_FILE};
-use super::value::urls;
+use super::value::{parse, urls};
 use super::variable::Variable;
 
 /// The value of a variable in the process environment or in the settings file.
@@ -179,12 +179,12 @@ impl Given {
     /// Removes the `ETCD_` variables that correspond to etcd's flags from `variables`, and returns
     /// them.
     fn take_etcd_variables(&mut self) -> Vec<Entry> {
-        if self.is_pod_of_the_chart() {
-            return Vec::new();
-        }
+        let is_pod = self.is_pod_of_the_chart();
         let mut entries = Vec::new();
         for (name, value) in std::mem::take(&mut self.variables) {
-            let Some(flag) = Flag::of_etcd_variable(&name) else {
+            let is_read = !is_pod || is_retention_of_zero(&name, &value);
+            let flag = if is_read { Flag::of_etcd_variable(&name) } else { None };
+            let Some(flag) = flag else {
                 self.variables.insert(name, value);
                 continue;
             };
@@ -241,6 +241,12 @@ impl Given {
         }
         known
     }
+}
+
+/// Even a pod of the chart reads this `ETCD_` variable, because ignoring it would delete history.
+fn is_retention_of_zero(name: &str, value: &GivenValue) -> bool {
+    let is_zero = |text: &str| parse::retained_time(text).is_ok_and(|time| time.is_zero());
+    name == "ETCD_AUTO_COMPACTION_RETENTION" && value.text.as_deref().is_some_and(is_zero)
 }
 
 /// Decides how to report a given variable that is not in the table. It is an error if ignoring it

@@ -71,7 +71,9 @@ pub use settings::pod::{PodSettings, RecoverFrom};
 pub use settings::quotas::{PrefixQuota, QuotaSettings};
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::restore::RestoreSettings;
-pub use settings::sidecar::{CompactionSettings, DiskSettings, HealthSettings, SidecarSettings};
+pub use settings::sidecar::{
+    CompactionChoice, CompactionSettings, DiskSettings, HealthSettings, SidecarSettings,
+};
 pub use settings::tls::{PortTlsSettings, TlsFile, TlsSettings};
 pub use settings::traces::TraceSettings;
 pub use settings::usage::{USAGE_DEPTH_MAX, UsageSettings};

@@ -63,7 +63,7 @@ impl Default for CompactionMetrics {
                 "compaction_lag_revisions",
                 "Revisions that a run would remove now; NaN before core's first response.",
             ),
-            paused: gauge("compaction_paused", "Whether METASTORE_AUTO_COMPACT is false."),
+            paused: gauge("compaction_paused", "Whether automatic compaction is off."),
         };
         metrics.lag.set(f64::NAN);
         metrics

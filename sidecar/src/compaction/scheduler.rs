@@ -76,15 +76,15 @@ enum Plan {
 impl<C: CoreClient> Scheduler<C> {
     /// Runs until dropped.
     pub async fn run(mut self) {
-        let settings = self.tunable.borrow_and_update().compaction.clone();
-        let mut schedule = Schedule::begin(settings);
+        let mut schedule = Schedule::begin(self.current_settings());
         loop {
             self.publish_schedule(&schedule);
             tokio::select! {
                 () = schedule.wait() => {}
                 () = changed(&mut self.observed) => {}
-                () = changed(&mut self.tunable) => self.apply_settings(&mut schedule),
+                () = changed(&mut self.tunable) => {}
             }
+            self.apply_settings(&mut schedule);
             let is_due = schedule.due <= Instant::now() || self.is_urgent(&schedule);
             if schedule.settings.auto_compact && is_due {
                 self.run_once(&mut schedule).await;
@@ -92,9 +92,13 @@ impl<C: CoreClient> Scheduler<C> {
         }
     }
 
+    fn current_settings(&self) -> CompactionSettings {
+        policy::of_sidecar(&self.tunable.borrow().compaction, self.observed.borrow().response())
+    }
+
     /// Changed compaction settings restart the schedule: the next run is due after [`FIRST_RUN`].
-    fn apply_settings(&mut self, schedule: &mut Schedule) {
-        let settings = self.tunable.borrow_and_update().compaction.clone();
+    fn apply_settings(&self, schedule: &mut Schedule) {
+        let settings = self.current_settings();
         if settings == schedule.settings {
             return;
         }

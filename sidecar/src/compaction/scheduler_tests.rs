@@ -24,6 +24,7 @@ fn settings() -> CompactionSettings {
     CompactionSettings {
         has_retention: false,
         auto_compact: true,
+        choice: metastore_settings::CompactionChoice::Neither,
         keep_revisions: 1000,
         keep_duration: Duration::ZERO,
         check_interval: INTERVAL,

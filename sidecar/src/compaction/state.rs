@@ -11,7 +11,7 @@ use crate::admin::client::CoreError;
 /// The state of compaction, which the scheduler publishes after each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CompactionState {
-    /// `METASTORE_AUTO_COMPACT`.
+    /// Whether automatic compaction is on.
     pub enabled: bool,
     /// The newest run.
     pub last: Option<Run>,

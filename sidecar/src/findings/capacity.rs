@@ -3,6 +3,7 @@
 
 use metastore_messages::admin::{Memory, ObserveResponse, PrefixQuota};
 use metastore_messages::words::{bytes, count};
+use metastore_settings::compaction::of_sidecar;
 
 use super::facts::Reporting;
 use super::{Facts, Finding, Kind, Severity};
@@ -176,7 +177,7 @@ fn quota_remedy(facts: &Facts<'_>, used: u64, history: u64) -> String {
         format!(
             "Most of it is history, and the retention is \"{}\". Compact now with etcdctl compact, \
              and lower METASTORE_KEEP_REVISIONS, METASTORE_KEEP_DURATION or METASTORE_CHECK_INTERVAL",
-            policy_in_words(&facts.tunable.compaction)
+            policy_in_words(&of_sidecar(&facts.tunable.compaction, facts.current()))
         )
     } else {
         "Find the largest prefixes with metastore-sidecar usage, and delete keys".to_owned()

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use metastore_messages::admin::{self as pb, ObserveResponse};
 use metastore_messages::words;
+use metastore_settings::compaction::of_sidecar;
 use tokio::time::Instant;
 
 use super::alarms::{Host, cause_in_words, clearing_commands};
@@ -261,12 +262,12 @@ fn covered_ms(history: &pb::History) -> Option<u64> {
 }
 
 fn compaction(facts: &Facts<'_>) -> Compaction {
-    let settings = &facts.tunable.compaction;
+    let settings = of_sidecar(&facts.tunable.compaction, facts.observation.response());
     let state = facts.compaction;
     let until = |due: SystemTime| unix_ms(due).saturating_sub(unix_ms(facts.time));
     Compaction {
         enabled: settings.auto_compact,
-        policy: state::policy_in_words(settings),
+        policy: state::policy_in_words(&settings),
         lag: state.lag,
         last_run: state.last.as_ref().map(|it| run(it, facts.time)),
         last_success: state.last_success.map(rfc3339),

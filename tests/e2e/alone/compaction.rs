@@ -1,4 +1,5 @@
-//! Core compacts by itself only if it is asked to, leads, and has no sidecar.
+//! Core compacts by itself only if it is asked to, leads, and has no sidecar. With a retention of
+//! 0, neither program compacts.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use metastore_tests::member::{Core, START_LIMIT, Sidecar};
 use rustix::process::Signal;
 use tonic::Code;
 
-use crate::harness::{probe, text};
+use crate::harness::{local_address, probe, ran, text};
 
 const RETENTION: &str = "METASTORE_AUTO_COMPACTION_RETENTION";
 const BY_REVISIONS: [(&str, &str); 2] =
@@ -98,4 +99,80 @@ async fn core_leaves_compaction_to_its_sidecar() {
     let client = core.client();
     fill(&client).await;
     throughout("history stays", SPAN, async || is_readable(&client, 2).await).await;
+}
+
+/// With these settings alone, a sidecar compacts all but the newest revisions every second.
+const EAGER: [(&str, &str); 3] = [
+    ("METASTORE_KEEP_REVISIONS", "1"),
+    ("METASTORE_KEEP_DURATION", "0"),
+    ("METASTORE_CHECK_INTERVAL", "1s"),
+];
+
+async fn until_compaction_is(sidecar: &Sidecar, is_enabled: bool) {
+    let is_reported = async || {
+        let report = sidecar.probe("/report.json").await.json();
+        (report["healthy"] == true && report["compaction"]["enabled"] == is_enabled).then_some(())
+    };
+    eventually("the sidecar reports its policy", START_LIMIT, is_reported).await;
+}
+
+#[tokio::test]
+async fn a_retention_of_zero_keeps_history_until_compaction_is_explicitly_on() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "METASTORE_MAX_TXN_OPS=200\n").unwrap();
+    let core = Core::start().await;
+    let variables = [&EAGER[..], &[("METASTORE_ENV_FILE", text(file.path()))]].concat();
+    let sidecar = Sidecar::start(&core, &variables).await;
+    until_compaction_is(&sidecar, true).await;
+    std::fs::write(file.path(), format!("{RETENTION}=0\n")).unwrap();
+    until_compaction_is(&sidecar, false).await;
+    let client = core.client();
+    let newest = fill(&client).await;
+    throughout("history stays", SPAN, async || is_readable(&client, 2).await).await;
+    std::fs::write(file.path(), format!("{RETENTION}=0\nMETASTORE_AUTO_COMPACT=true\n")).unwrap();
+    becomes_the_oldest(&client, newest - 1).await;
+}
+
+#[tokio::test]
+async fn a_retention_of_zero_that_only_core_has_keeps_history() {
+    let core = Core::start_with(&[&EAGER[..], &[(RETENTION, "0")]].concat()).await;
+    let client = core.client();
+    fill(&client).await;
+    throughout("core keeps history", SPAN, async || is_readable(&client, 2).await).await;
+    let sidecar = Sidecar::start(&core, &EAGER).await;
+    until_compaction_is(&sidecar, false).await;
+    throughout("the sidecar keeps history", SPAN, async || is_readable(&client, 2).await).await;
+}
+
+#[tokio::test]
+async fn every_spelling_of_a_retention_of_zero_turns_compaction_off() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("etcd.yaml"), "auto-compaction-retention: 0\n").unwrap();
+    let common = format!(
+        "METASTORE_DATA_DIR=d METASTORE_KEEP_REVISIONS=5 METASTORE_SIDECAR_LISTEN={}",
+        local_address()
+    );
+    let command = "$SIDECAR validate --explain";
+    let mut lines = vec![
+        format!("ETCD_AUTO_COMPACTION_RETENTION=0 {command}"),
+        // These variables identify a pod of the chart, which ignores other `ETCD_` variables.
+        format!(
+            "KUBERNETES_SERVICE_HOST=127.0.0.1 METASTORE_ADMIN_SOCKET=a.sock \
+             METASTORE_LISTEN_CLIENT_URLS=http://{} ETCD_AUTO_COMPACTION_RETENTION=0 {command}",
+            local_address()
+        ),
+        format!("{command} --auto-compaction-retention 0"),
+        format!("{command} --config-file etcd.yaml"),
+    ];
+    for zero in ["0", "00", "+0", "0s", "0h0m", "0.0h", "-1h"] {
+        for mode in ["periodic", "revision"] {
+            lines.push(format!(
+                "METASTORE_AUTO_COMPACTION_MODE={mode} {RETENTION}={zero} {command}"
+            ));
+        }
+    }
+    for line in lines {
+        let (_, output) = ran(directory.path(), &format!("{common} {line}")).await;
+        assert!(output.contains("METASTORE_AUTO_COMPACT=false"), "{line}: {output}");
+    }
 }

@@ -164,6 +164,19 @@ def test_what_is_off_is_not_what_is_not_set():
     assert places({}, "METASTORE_AUTO_COMPACT") == {}
 
 
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"autoCompactionRetention": 0},
+        {"autoCompactionRetention": "0"},
+        {"extraEnvVars": [{"name": "ETCD_AUTO_COMPACTION_RETENTION", "value": "0"}]},
+    ],
+)
+def test_a_retention_of_zero_reaches_the_sidecar_and_nothing_overrides_it(values):
+    assert places(values, "METASTORE_AUTO_COMPACTION_RETENTION") == {"run": "0"}
+    assert places(values, "METASTORE_AUTO_COMPACT") == {}
+
+
 def test_the_sidecars_log_level_is_its_own():
     chart = release({"logLevel": "warn", "sidecar": {"logLevel": "debug"}})
     assert "METASTORE_LOG_LEVEL=warn" in chart.one("ConfigMap", "-run")["data"]["run.env"]

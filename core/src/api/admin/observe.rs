@@ -67,6 +67,7 @@ pub fn observe(
         requests: None,
         usage: None,
         standby: None,
+        keeps_all_history: false,
         data_dir: String::new(),
     }
 }

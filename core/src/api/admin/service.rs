@@ -75,6 +75,7 @@ impl AdminService {
         report.queues.get_or_insert_default().leases = Some(context.replica.leases.count() as u64);
         report.quotas = quotas::report(&self.status);
         report.standby = context.standby_report();
+        report.keeps_all_history = context.settings().sidecar.compaction.keeps_all_history();
         report.warnings.extend(wrong_peer_url(context));
         report.warnings.extend(reports::unknown_priority_names(context));
         report.warnings.extend(context.peer_port_warning().map(str::to_owned));

@@ -60,9 +60,8 @@ pub(super) fn retains_all(fields: &Fields) -> bool {
 
 pub(super) fn retention_of_zero(fields: &Fields, settings: &Settings) -> Option<Warning> {
     (retains_all(fields) && settings.sidecar.compaction.auto_compact).then(|| {
-        let reason = "etcd keeps all history with this value, but the sidecar compacts by \
-                      METASTORE_KEEP_REVISIONS and METASTORE_KEEP_DURATION";
-        let remedy = "set METASTORE_AUTO_COMPACT=false to keep all history, or remove it";
+        let reason = "this value keeps all history, but METASTORE_AUTO_COMPACT=true overrides it";
+        let remedy = "remove one of the two";
         fields.auto_compaction_retention.finding(reason, remedy)
     })
 }
@@ -77,6 +76,10 @@ pub(super) fn policy_without_compaction(fields: &Fields, settings: &Settings) ->
     } else {
         [&fields.keep_revisions, &fields.keep_duration].into_iter().find(|it| it.is_given())?
     };
+    if settings.sidecar.compaction.keeps_all_history() {
+        let reason = "nothing is compacted: METASTORE_AUTO_COMPACTION_RETENTION is 0";
+        return Some(field.finding(reason, "remove one of the two"));
+    }
     let reason = "nothing is compacted: METASTORE_AUTO_COMPACT is false";
     Some(field.finding(reason, "set METASTORE_AUTO_COMPACT=true, or remove it"))
 }

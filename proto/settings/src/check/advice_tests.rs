@@ -108,9 +108,14 @@ const WARNED: &[(Vars<'static>, &str, &str)] = &[
         "while METASTORE_AUTO_COMPACTION_MODE is revision",
     ),
     (
-        &[("METASTORE_AUTO_COMPACTION_RETENTION", "0")],
+        &[("METASTORE_AUTO_COMPACTION_RETENTION", "0"), ("METASTORE_AUTO_COMPACT", "true")],
         "METASTORE_AUTO_COMPACTION_RETENTION",
-        "etcd keeps all history with this value",
+        "METASTORE_AUTO_COMPACT=true overrides it",
+    ),
+    (
+        &[("METASTORE_AUTO_COMPACTION_RETENTION", "0"), ("METASTORE_KEEP_REVISIONS", "5")],
+        "METASTORE_KEEP_REVISIONS",
+        "METASTORE_AUTO_COMPACTION_RETENTION is 0",
     ),
     (
         &[("METASTORE_KEEP_REVISIONS", "999"), ("METASTORE_KEEP_DURATION", "0")],
@@ -150,6 +155,7 @@ fn good_values_have_no_warning() {
         &[("METASTORE_QUOTA_BACKEND_BYTES", "95GiB"), ("METASTORE_DISK_CAPACITY_BYTES", "100GiB")],
         &[("METASTORE_QUOTA_BACKEND_BYTES", "-1"), TEN_GIB],
         &[("METASTORE_AUTO_COMPACT", "false")],
+        &[("METASTORE_AUTO_COMPACTION_RETENTION", "0")],
         &[("METASTORE_AUTO_COMPACT", "false"), ("METASTORE_AUTO_COMPACTION_RETENTION", "0")],
         &[("METASTORE_AUTO_COMPACTION_RETENTION", "1")],
         &[("METASTORE_AUTO_COMPACTION_RETENTION", "1"), ("METASTORE_KEEP_DURATION", "9000h")],

@@ -370,6 +370,7 @@ impl Settings {
         let compaction = &self.sidecar.compaction;
         let computed = [
             ("METASTORE_ADMIN_SOCKET", self.admin.socket.display().to_string()),
+            ("METASTORE_AUTO_COMPACT", compaction.auto_compact.to_string()),
             ("METASTORE_CHECK_INTERVAL", parse::shown(compaction.check_interval)),
             ("METASTORE_KEEP_DURATION", parse::shown(compaction.keep_duration)),
             ("METASTORE_KEEP_REVISIONS", compaction.keep_revisions.to_string()),

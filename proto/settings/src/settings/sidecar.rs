@@ -53,6 +53,7 @@ pub struct DiskSettings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionSettings {
     pub auto_compact: bool,
+    pub choice: CompactionChoice,
     /// METASTORE_AUTO_COMPACTION_RETENTION is above 0. Only then does a core compact by itself.
     pub has_retention: bool,
     /// This many of the newest revisions are kept; at least 1.
@@ -61,6 +62,16 @@ pub struct CompactionSettings {
     pub keep_duration: Duration,
     /// How often to check whether to compact; at least 1 s.
     pub check_interval: Duration,
+}
+
+/// What the operator has explicitly asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CompactionChoice {
+    /// METASTORE_AUTO_COMPACT is set to true, which overrides a retention of 0.
+    Compact,
+    /// METASTORE_AUTO_COMPACTION_RETENTION is set to 0, with which etcd never compacts.
+    KeepAll,
+    Neither,
 }
 
 /// METASTORE_AUTO_COMPACTION_RETENTION. At most one field is not 0.
@@ -109,6 +120,11 @@ impl DiskSettings {
 }
 
 impl CompactionSettings {
+    /// Whether a retention of 0 has turned compaction off.
+    pub fn keeps_all_history(&self) -> bool {
+        self.choice == CompactionChoice::KeepAll
+    }
+
     /// etcd's retention replaces the defaults of METASTORE_KEEP_REVISIONS and
     /// METASTORE_KEEP_DURATION. If one of these is set too, the setting that keeps more wins.
     fn parse(fields: &Fields, errors: &mut Vec<ConfigError>) -> Self {
@@ -132,8 +148,17 @@ impl CompactionSettings {
             let etcd_interval = if revisions > 0 { REVISIONS_CHECK_INTERVAL } else { time };
             check_interval = etcd_interval.clamp(Duration::from_secs(1), check_interval);
         }
+        let is_enabled = fields.auto_compact.take(errors, parse::boolean);
+        let choice = if is_enabled && fields.auto_compact.is_given() {
+            CompactionChoice::Compact
+        } else if fields.auto_compaction_retention.is_given() && !has_retention {
+            CompactionChoice::KeepAll
+        } else {
+            CompactionChoice::Neither
+        };
         Self {
-            auto_compact: fields.auto_compact.take(errors, parse::boolean),
+            auto_compact: is_enabled && choice != CompactionChoice::KeepAll,
+            choice,
             has_retention,
             keep_revisions: revisions.max(keep_revisions),
             keep_duration: time.max(keep_duration),

@@ -557,7 +557,7 @@ variables! {
     the sidecar in that case."
 
     auto_compact "METASTORE_AUTO_COMPACT" Sidecar Bool = "true"
-    "Whether the sidecar compacts history."
+    "Whether the sidecar compacts history. If `METASTORE_AUTO_COMPACTION_RETENTION` is 0, the default is false."
 
     keep_revisions "METASTORE_KEEP_REVISIONS" Sidecar Count("revisions") = "100000"
     "The number of most recent revisions that remain readable after a compaction. The minimum is 1."
@@ -573,8 +573,8 @@ variables! {
     "The history that remains readable after a compaction, in etcd's format: hours, a duration, or a number of \
     revisions. It replaces the defaults of `METASTORE_KEEP_REVISIONS` and `METASTORE_KEEP_DURATION`; if one of those \
     is also set, the setting that keeps more history applies. If a retention is set and no sidecar is running, core \
-    compacts the history itself, and follows the same compaction variables as the sidecar would. Empty or 0 means no \
-    retention."
+    compacts the history itself, and follows the same compaction variables as the sidecar would. 0 keeps all history, \
+    unless `METASTORE_AUTO_COMPACT` is set to true."
 
     check_interval "METASTORE_CHECK_INTERVAL" Sidecar Duration = "1h"
     "How often the sidecar checks whether to compact. It adds a random delay of up to a tenth of the interval. If \

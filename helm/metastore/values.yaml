@@ -529,7 +529,7 @@ core:
   # -- The time between two scans for the heaviest key prefixes; 0: only on request. Takes effect without a restart. (METASTORE_USAGE_INTERVAL; `1m`)
   # @schema duration
   usageInterval: ""
-  # -- How many levels of key prefixes the metrics and the status page name. `auto` means 2, or 0 if users or client certificates are required. (METASTORE_USAGE_PUBLIC_DEPTH; `auto`)
+  # -- How many levels of key prefixes the metrics and the status page name. Whoever may reach the sidecar's port can read them. `auto` means 2, or 0 if users or client certificates are required. (METASTORE_USAGE_PUBLIC_DEPTH; `0`)
   # @schema {"type": ["string", "integer"], "pattern": "^(auto|[0-6])?$", "minimum": 0, "maximum": 6, "title": "auto, or a number from 0 to 6"}
   usagePublicDepth: ""
   # -- How long requests may take to finish after SIGTERM. (METASTORE_SHUTDOWN_GRACE; `10s`)

@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
-use metastore_settings::{CompactionSettings, DiskSettings, HealthSettings, Settings};
+use metastore_settings::{
+    CompactionSettings, DiskSettings, HealthSettings, HttpSettings, Settings,
+};
 
-/// The reloadable settings, and two fixed values that the report needs. Tasks read the newest value
-/// from a watch channel whenever they need it.
+/// The reloadable settings, and a few fixed values that the server needs. Tasks read the newest
+/// value from a watch channel whenever they need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunable {
     /// The absolute path of the data directory, which never changes. The report shows it until core
@@ -13,6 +15,8 @@ pub struct Tunable {
     pub data_dir: PathBuf,
     /// Whether the sidecar runs in Kubernetes. This never changes.
     pub is_in_pod: bool,
+    /// Which web pages are allowed. This never changes.
+    pub http: HttpSettings,
     pub health: HealthSettings,
     pub disk: DiskSettings,
     pub compaction: CompactionSettings,
@@ -24,6 +28,7 @@ impl From<&Settings> for Tunable {
         Self {
             data_dir: settings.member.absolute_data_dir(),
             is_in_pod: is_in_pod(),
+            http: settings.http.clone(),
             health: sidecar.health.clone(),
             disk: sidecar.disk.clone(),
             compaction: sidecar.compaction.clone(),

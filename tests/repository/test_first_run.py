@@ -8,11 +8,13 @@ import re
 import signal
 import subprocess
 import tempfile
+import urllib.request
 
 import pytest
 
 from framework.machine import ROOT
 from framework.ports import free_port
+from framework.waiting import until
 
 # The first build of all takes ten minutes.
 READY_S = 1200
@@ -44,7 +46,7 @@ def try_out(what, environment, arguments, endpoints, tools):
         run = subprocess.Popen(
             ["make", "run", *arguments],
             cwd=ROOT,
-            env=inherited | environment | {"METASTORE_DATA_DIR": data},
+            env=inherited | environment | {"METASTORE_DATA_DIR": data, "METASTORE_USAGE_INTERVAL": "1s"},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -72,11 +74,18 @@ def use(run, what, endpoints, tools):
     etcdctl = [f"{tools}/etcdctl", f"--endpoints={found[1]}"]
     for command, answer in [(["put", "greeting", "hello"], "OK\n"), (["get", "greeting"], "greeting\nhello\n")]:
         assert subprocess.check_output([*etcdctl, *command], text=True) == answer, (what, command)
+    subprocess.check_output([*etcdctl, "put", "/shop/order", "1"])
+    until(lambda: b'prefix="/shop/"' in metrics(found[1]), "the metrics name the prefix")
     health = subprocess.check_output([*etcdctl, "endpoint", "health"], text=True, stderr=subprocess.STDOUT)
     interrupt(run)
     rest, _ = run.communicate(timeout=STOP_S)
     assert "make run: stopped" in rest, f"after Ctrl-C, with {what}:\n{rest}"
     print(f"make run with {what}: {health.count('is healthy')} healthy, a value came back, and Ctrl-C stopped it")
+
+
+def metrics(endpoints):
+    with urllib.request.urlopen(f"http://{endpoints.split(',')[0]}/metrics", timeout=5) as response:
+        return response.read()
 
 
 def interrupt(run):

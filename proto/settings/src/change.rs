@@ -67,7 +67,10 @@ impl Settings {
         let given = effective.iter().filter(|it| it.source != ValueSource::Default);
         let texts = given.map(|it| (it.variable.name.to_owned(), it.text.clone()));
         let fields = fields_from_texts(texts);
-        Self::parse(&fields, effective, self.config_style, &mut Vec::new())
+        let mut settings = Self::parse(&fields, effective, self.config_style, &mut Vec::new());
+        // This address never changes, and its default depends on the process's environment.
+        settings.sidecar.listen = self.sidecar.listen;
+        settings
     }
 
     /// Compares these settings with the reloaded settings `fresh`, and adopts the new values that

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::shown::{self, escape_unprintable};
+use super::variable::{Kind, Variable};
 
 /// Something that an operator should change. Control characters are escaped both in `Display` and
 /// in the JSON form, so no value from the environment can send commands to a terminal.
@@ -40,6 +41,15 @@ impl Finding {
     /// Whether one of `errors` repeats this warning, possibly with more text after the same reason.
     pub fn is_among(&self, errors: &[ConfigError]) -> bool {
         errors.iter().any(|it| it.variable == self.variable && it.reason.starts_with(&self.reason))
+    }
+
+    /// The finding as a sentence for the status page, whose readers need not be allowed to see key
+    /// prefixes. Any part of a finding about quotas may quote one.
+    pub fn to_public_string(&self) -> String {
+        if Variable::find(&self.variable).is_some_and(|it| matches!(it.kind, Kind::Quotas)) {
+            return format!("{}: check this setting; the log gives the reason", self.variable);
+        }
+        self.to_string()
     }
 
     /// A finding without a value: the value must not be printed, or the name is not a variable.

@@ -11,6 +11,7 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::net::Ipv6Addr;
 use std::path::Path;
 
 use super::check::invalid::InvalidVariables;
@@ -56,6 +57,9 @@ impl Input {
     /// `read_file` reads the settings file and the YAML file. An empty value counts as not set.
     /// Passwords and the values of unknown settings are never part of a finding.
     pub fn review(self, read_file: impl Fn(&Path) -> io::Result<String>) -> Review {
+        // kubelet sets this variable in every container.
+        let is_in_pod = (self.vars.iter())
+            .any(|(name, text)| name == "KUBERNETES_SERVICE_HOST" && !text.is_empty());
         let mut given = Given::of_process(self.vars);
         match self.lines {
             Some(lines) => given.add_lines(lines),
@@ -69,7 +73,22 @@ impl Input {
 
         let mut review = parse_and_check(given, &known, config_style);
         review.settings.etcd_wal_dir = etcd_wal_dir;
+        if is_in_pod || review.settings.pod.is_some() {
+            open_default_sidecar_address(&mut review.settings);
+        }
         review
+    }
+}
+
+/// Makes the sidecar listen on all addresses, unless its address is set. kubelet sends its probes
+/// to the pod's address.
+fn open_default_sidecar_address(settings: &mut Settings) {
+    let is_default = |it: &&mut Effective| {
+        it.variable.name == "METASTORE_SIDECAR_LISTEN" && it.source == ValueSource::Default
+    };
+    if let Some(effective) = settings.effective.iter_mut().find(is_default) {
+        settings.sidecar.listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
+        effective.text = settings.sidecar.listen.to_string();
     }
 }
 

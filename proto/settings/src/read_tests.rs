@@ -74,7 +74,7 @@ fn limits_and_times_of_core_are_those_of_the_table() {
 #[test]
 fn the_sidecar_compacts_by_default() {
     let SidecarSettings { listen, compaction, .. } = settings(&[]).sidecar;
-    assert_eq!(listen.to_string(), "[::]:2381");
+    assert_eq!(listen.to_string(), "127.0.0.1:2381");
     assert!(compaction.auto_compact);
     assert_eq!(compaction.keep_revisions, 100_000);
     assert_eq!(compaction.keep_duration, Duration::from_secs(600));

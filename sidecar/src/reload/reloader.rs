@@ -164,7 +164,7 @@ impl<H: Hangup> Reloader<H> {
         });
         let mut shown: Vec<_> = restart_warnings.collect();
         if is_blank {
-            shown.extend(disappeared.iter().map(Warning::to_string));
+            shown.extend(disappeared.iter().map(Warning::to_public_string));
         }
         self.publish_warnings(shown);
     }
@@ -182,7 +182,8 @@ impl<H: Hangup> Reloader<H> {
         for error in errors {
             warn!("{error}");
         }
-        self.publish_warnings(errors.iter().map(|error| format!("not applied: {error}")));
+        let shown = errors.iter().map(ConfigError::to_public_string);
+        self.publish_warnings(shown.map(|error| format!("not applied: {error}")));
     }
 
     /// Publishes the lasting warnings, followed by those that this reload has `found`.

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metastore_messages::admin::{Consensus, ObserveResponse, Phase, Process, TransferReason};
+use metastore_messages::admin::{
+    Consensus, ObserveResponse, Phase, PrefixQuota, Process, TransferReason,
+};
 use metastore_messages::words::{self, counted};
 use tokio::time::Instant;
 
@@ -52,6 +54,8 @@ pub struct Events {
     /// Core's count of refused calls for each quota and rate limit. It is `None` until the first
     /// response, whose counts are only a baseline, because those refusals may be old.
     refusal_totals: Option<BTreeMap<String, u64>>,
+    /// The subjects of the quotas' events.
+    quotas: BTreeSet<String>,
     /// The wall-clock time of the newest backup.
     newest_backup_ms: Option<i64>,
     failing_steps: BTreeSet<BackupStep>,
@@ -115,6 +119,7 @@ impl Events {
                 self.record_leader(consensus, at);
             }
             self.record_alarms(response, at);
+            self.forget_former_quotas(response);
             self.record_refusals(response, at);
         }
     }
@@ -199,10 +204,18 @@ impl Events {
         }
     }
 
+    /// Removes the events of the quotas that core has stopped naming, because it may be hiding
+    /// their prefixes now.
+    fn forget_former_quotas(&mut self, response: &ObserveResponse) {
+        let current = response.quotas.iter().map(quota_subject).collect();
+        let before = std::mem::replace(&mut self.quotas, current);
+        self.list.retain(|it| !before.contains(&it.subject) || self.quotas.contains(&it.subject));
+    }
+
     fn record_refusals(&mut self, response: &ObserveResponse, at: Instant) {
         // A trial quota or limit only counts calls, and refuses none.
         let quotas = response.quotas.iter().filter(|quota| !quota.is_trial && quota.refused > 0);
-        let quotas = quotas.map(|quota| (format!("the quota of {}", quota.prefix), quota.refused));
+        let quotas = quotas.map(|quota| (quota_subject(quota), quota.refused));
         let rules = response.rate_rules.iter().filter(|rule| !rule.is_trial && rule.refused > 0);
         let rules = rules.map(|rule| (format!("the rate limit {}", rule.rule), rule.refused));
         let totals: BTreeMap<_, _> = quotas.chain(rules).collect();
@@ -258,9 +271,13 @@ fn name_of(consensus: &Consensus, id: u64) -> String {
     member.map_or_else(|| words::id(id), crate::health::response::name)
 }
 
+fn quota_subject(quota: &PrefixQuota) -> String {
+    format!("the quota of {}", quota.prefix)
+}
+
 #[cfg(test)]
 mod tests {
-    use metastore_messages::admin::{AlarmKind, PrefixQuota, RaisedAlarm, VoluntaryTransfer};
+    use metastore_messages::admin::{AlarmKind, RaisedAlarm, VoluntaryTransfer};
 
     use super::*;
     use crate::admin::fake_core::serving;

@@ -9,3 +9,4 @@ pub mod probes;
 pub mod router;
 pub mod serve;
 pub mod state;
+mod web_pages;

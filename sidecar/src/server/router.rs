@@ -12,19 +12,20 @@
 //! | `/`, `/report.json`, `/configuration` | for people; see `page` |
 //!
 //! All take GET and HEAD, and `/metrics` any method. `/metrics` and the paths for people answer
-//! with 429 if a client asks too often (`guard.rs`).
+//! with 429 if a client asks too often (`guard.rs`), and with 403 to a foreign web page
+//! (`web_pages.rs`).
 
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{ALLOW, CACHE_CONTROL, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode, Uri};
-use axum::middleware::{Next, from_fn, map_response};
+use axum::middleware::{Next, from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use metastore_messages::web;
 
 use crate::server::guard::Guard;
 use crate::server::state::AppState;
-use crate::server::{page, probes};
+use crate::server::{page, probes, web_pages};
 
 // These limits are about four times what a probe needs to exclude all checks. Thousands of
 // parameters would keep the sidecar's only thread busy.
@@ -34,7 +35,9 @@ pub(crate) const TARGET_MAX: usize = 2 << 10;
 pub(crate) const PARAMETERS_MAX: usize = 64;
 
 pub fn router(state: AppState, guard: &Guard) -> Router {
-    let guarded = guard.protect(page::routes().merge(probes::metrics_route()));
+    let reports = page::routes().merge(probes::metrics_route());
+    let refuse_pages = from_fn_with_state(state.clone(), web_pages::refuse_foreign);
+    let guarded = guard.protect(reports.layer(refuse_pages));
     probes::routes()
         .merge(guarded)
         .fallback(redirect_or_not_found)

@@ -133,6 +133,21 @@ async fn only_the_sidecar_needs_its_default_port() {
     }
 }
 
+/// Port 2381 may be in use on this machine, so the sidecar only validates.
+#[tokio::test]
+async fn the_sidecar_listens_on_localhost_except_in_a_pod() {
+    let dir = tempfile::tempdir().unwrap();
+    for (variables, address) in [
+        ("", "127.0.0.1:2381 (default)"),
+        ("KUBERNETES_SERVICE_HOST=127.0.0.1", "[::]:2381 (default)"),
+        ("KUBERNETES_SERVICE_HOST=127.0.0.1 METASTORE_SIDECAR_LISTEN=127.0.0.1:1", "127.0.0.1:1"),
+    ] {
+        let (_, output) =
+            ran(dir.path(), &format!("{variables} $SIDECAR validate --explain")).await;
+        assert!(output.contains(&format!("METASTORE_SIDECAR_LISTEN={address}")), "{output}");
+    }
+}
+
 #[tokio::test]
 async fn a_unix_url_needs_no_double_slash() {
     let dir = tempfile::tempdir().unwrap();

@@ -173,6 +173,7 @@ async fn names_of_standby() -> Names {
         ("METASTORE_FOLLOW", url.as_str()),
         ("METASTORE_FOLLOW_CHECK_INTERVAL", "1s"),
         ("METASTORE_PREFIX_QUOTAS", "/jobs/=1MiB/10keys"),
+        ("METASTORE_USAGE_PUBLIC_DEPTH", "2"),
         SCAN_OFTEN,
     ])
     .await;

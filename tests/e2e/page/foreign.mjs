@@ -1,4 +1,4 @@
-// What a foreign page can do with core, in a real browser.
+// What a foreign page can do with core and the sidecar, in a real browser.
 //   node foreign.mjs CHROMIUM CORE SIDECAR
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -7,7 +7,7 @@ import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import { Browser } from './browser.mjs';
+import { Browser, until } from './browser.mjs';
 import { freePort, Pod } from './pod.mjs';
 
 const [chromium, core, sidecar] = process.argv.slice(2);
@@ -101,11 +101,35 @@ async function checkCore(browser) {
   }
 }
 
+async function checkSidecar(browser) {
+  const port = await freePort();
+  const rebound = await pageFrom(browser, port);
+  const variables = { METASTORE_USAGE_PUBLIC_DEPTH: '2', METASTORE_USAGE_INTERVAL: '1s' };
+  await withStore(await freePort(), variables, async (pod) => {
+    // The pod has chosen another port for its sidecar, so a second sidecar takes the page's.
+    pod.variables.METASTORE_SIDECAR_LISTEN = `127.0.0.1:${port}`;
+    const second = pod.run(sidecar, 'second');
+    try {
+      const url = `http://127.0.0.1:${port}/`;
+      await until('the prefix is shown', async () => String(await fetched(url)).includes('/logins/secret/'));
+      const user = await browser.open();
+      await user.go(url);
+      assert.match(await user.evaluate('document.body.textContent'), /\/logins\/secret\//);
+      for (const path of ['/', '/report.json', '/metrics']) {
+        assert.equal(await inPage(rebound, fetched, path, {}), 403, path);
+      }
+    } finally {
+      second.kill('SIGKILL');
+    }
+  });
+}
+
 const profile = mkdtempSync(join(tmpdir(), 'ms-chromium-'));
 let browser;
 try {
   browser = await Browser.start(chromium, profile, [RESOLVER, '--no-proxy-server']);
   await checkCore(browser);
+  await checkSidecar(browser);
 } finally {
   await browser?.stop();
   rmSync(profile, { recursive: true, force: true, maxRetries: 5 });

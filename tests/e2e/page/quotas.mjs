@@ -14,6 +14,7 @@ const MARKUP = '</span><img><script>alert(1)</script>&amp;`a`/';
 const LONG = `${'W'.repeat(170)}/`;
 
 const SETTINGS = {
+  METASTORE_USAGE_PUBLIC_DEPTH: '6',
   METASTORE_DISK_WARN_FREE: '8MiB',
   METASTORE_PREFIX_QUOTAS: `/registry/events/=512MiB/200000keys,${MARKUP}=5keys,${LONG}=1MiB,/closed/=0B`,
   METASTORE_PREFIX_QUOTAS_TRIAL: '/registry/=2keys',

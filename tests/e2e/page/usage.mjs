@@ -127,7 +127,9 @@ async function checkOddKeys(pod, tab, tools) {
 
 // `tools` contains `check`, `picture`, `readable` and `tooWide` of check.mjs.
 export async function checkUsage(browser, core, sidecar, tools) {
-  const pod = await Pod.start(core, sidecar, { METASTORE_USAGE_INTERVAL: '1s', METASTORE_DISK_WARN_FREE: '8MiB', METASTORE_MAX_KEY_BYTES: '2MiB' });
+  const pod = await Pod.start(core, sidecar, {
+    METASTORE_USAGE_PUBLIC_DEPTH: '2', METASTORE_USAGE_INTERVAL: '1s', METASTORE_DISK_WARN_FREE: '8MiB', METASTORE_MAX_KEY_BYTES: '2MiB',
+  });
   try {
     const tab = await browser.open();
     await tab.go(pod.url);

@@ -106,7 +106,8 @@ async fn report_of_lists(client: &Client, sidecar: &Sidecar, name: &str) -> Valu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_prefix_of_a_list_is_shown_only_as_far_as_the_usage_is() {
-    let core = Core::start_with(&[("METASTORE_BCRYPT_COST", "4")]).await;
+    let variables = [("METASTORE_BCRYPT_COST", "4"), ("METASTORE_USAGE_PUBLIC_DEPTH", "auto")];
+    let core = Core::start_with(&variables).await;
     let sidecar = Sidecar::start(&core, &[]).await;
     let report = report_of_lists(&core.client(), &sidecar, "127.0.0.1").await;
     assert_eq!(report["clients"][0]["listed_prefix"], "/registry/secrets/");

@@ -305,7 +305,7 @@ async fn a_full_standby_pauses_and_goes_on_with_a_larger_quota() {
 async fn a_standby_copies_beyond_a_prefix_quota_and_refuses_an_undo() {
     let Some(site) = Site::new() else { return };
     let source = Core::start().await;
-    let quota = [("METASTORE_PREFIX_QUOTAS", "/q/=1keys")];
+    let quota = [("METASTORE_PREFIX_QUOTAS", "/q/=1keys"), ("METASTORE_USAGE_PUBLIC_DEPTH", "1")];
     let standby = standby_of(&site, &source.url(), &quota).await;
     logged(&standby, "the prefix of a quota is measured").await;
     for key in ["/q/a", "/q/b", "/q/c"] {

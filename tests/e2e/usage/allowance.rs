@@ -8,6 +8,7 @@ use metastore_tests::cluster::Members;
 use metastore_tests::data::Values;
 use metastore_tests::member::Core;
 
+use crate::harness::NAMED;
 use crate::quotas::{QUOTAS, assert_full, listed, metric, used};
 
 const LIMIT: u64 = 1_000_000;
@@ -29,6 +30,7 @@ async fn far_above_its_limit_a_prefix_takes_small_changes_and_no_new_key() {
     let mut core = Core::start().await;
     Values::of(VALUE_BYTES).fill(&core.client(), "/t", 0..3000, |_| 0).await;
     core.stop().await;
+    core.set(NAMED.0, NAMED.1);
     core.set(QUOTAS, &format!("/t/={LIMIT}B"));
     core.restart().await;
     let [_, before] = used(&core, "/t/", false).await;
@@ -57,7 +59,7 @@ async fn far_above_its_limit_a_prefix_takes_small_changes_and_no_new_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_at_all_members_stay_within_the_allowance() {
-    let members = Members::start(3, &[(QUOTAS, &format!("/t/={LIMIT}B"))]).await;
+    let members = Members::start(3, &[NAMED, (QUOTAS, &format!("/t/={LIMIT}B"))]).await;
     for core in &members.cores {
         used(core, "/t/", false).await;
     }
@@ -86,7 +88,7 @@ async fn writers_at_all_members_stay_within_the_allowance() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_flood_through_all_members_each_still_takes_a_small_change() {
-    let members = Members::start(3, &[(QUOTAS, &format!("/t/={LIMIT}B"))]).await;
+    let members = Members::start(3, &[NAMED, (QUOTAS, &format!("/t/={LIMIT}B"))]).await;
     for core in &members.cores {
         used(core, "/t/", false).await;
     }
@@ -106,7 +108,7 @@ async fn after_a_flood_through_all_members_each_still_takes_a_small_change() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_writer_that_takes_back_what_it_has_moved_stays_within_the_allowance() {
     const MOVED: usize = 20_000;
-    let core = Core::start_with(&[(QUOTAS, &format!("/t/={LIMIT}B"))]).await;
+    let core = Core::start_with(&[NAMED, (QUOTAS, &format!("/t/={LIMIT}B"))]).await;
     used(&core, "/t/", false).await;
     let client = core.client();
     Values::of(VALUE_BYTES).fill(&client, "/t", 0..900, |_| 0).await;
@@ -125,7 +127,7 @@ async fn a_writer_that_takes_back_what_it_has_moved_stays_within_the_allowance()
 
 #[tokio::test]
 async fn below_its_limit_a_key_may_grow_beyond_it_by_a_sixteenth_of_the_allowance() {
-    let core = Core::start_with(&[(QUOTAS, "/t/=1000B")]).await;
+    let core = Core::start_with(&[NAMED, (QUOTAS, "/t/=1000B")]).await;
     used(&core, "/t/", false).await;
     let client = core.client();
     client.set("/t/a", "").await;
@@ -135,7 +137,7 @@ async fn below_its_limit_a_key_may_grow_beyond_it_by_a_sixteenth_of_the_allowanc
 
 #[tokio::test]
 async fn a_key_counts_toward_each_quota_whose_prefix_it_has() {
-    let core = Core::start_with(&[(QUOTAS, "/t/events/=2keys,/t/=4keys")]).await;
+    let core = Core::start_with(&[NAMED, (QUOTAS, "/t/events/=2keys,/t/=4keys")]).await;
     used(&core, "/t/", false).await;
     used(&core, "/t/events/", false).await;
     let client = core.client();

@@ -7,12 +7,12 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
 use pb::alarm_request::AlarmAction;
 
-use crate::harness::{Backups, LIMIT};
+use crate::harness::{Backups, LIMIT, NAMED};
 use crate::quotas::{QUOTAS, assert_full, used};
 
 #[tokio::test]
 async fn a_refusal_colours_the_banner_and_each_kind_of_event_is_listed() {
-    let mut core = Core::start_with(&[(QUOTAS, "/<b>/=10KB")]).await;
+    let mut core = Core::start_with(&[NAMED, (QUOTAS, "/<b>/=10KB")]).await;
     let backups = Backups::start(&core).await;
     let address = backups.sidecar.address();
     let shows = async |text: &str| {

@@ -23,6 +23,9 @@ use serde_json::Value;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) const OFTEN: (&str, &str) = ("METASTORE_USAGE_INTERVAL", "1s");
+pub(crate) const DEPTH: &str = "METASTORE_USAGE_PUBLIC_DEPTH";
+/// Makes the metrics and the page name prefixes.
+pub(crate) const NAMED: (&str, &str) = (DEPTH, "2");
 
 #[derive(Debug)]
 pub(crate) struct Ran {

@@ -1,13 +1,14 @@
 //! Which names the ports without users show, and that names stay text.
 
+use metastore_tests::client::gateway::Gateway;
 use metastore_tests::client::http;
+use metastore_tests::client::requests::{prefix, put};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::operator::enable_auth;
 
-use crate::harness::{LIMIT, group, inspect, measured, usage};
-
-const DEPTH: &str = "METASTORE_USAGE_PUBLIC_DEPTH";
+use crate::harness::{DEPTH, LIMIT, NAMED, OFTEN, group, inspect, measured, usage};
+use crate::quotas::{QUOTAS, assert_full, used};
 
 /// The bodies of all paths that need no user, once each of them satisfies `test`.
 async fn public(core: &Core, sidecar: &Sidecar, test: impl Fn(&str) -> bool) -> Vec<String> {
@@ -25,8 +26,69 @@ async fn public(core: &Core, sidecar: &Sidecar, test: impl Fn(&str) -> bool) -> 
 }
 
 #[tokio::test]
-async fn open_ports_show_two_levels_and_none_once_users_are_required() {
-    let mut core = Core::start_with(&[("METASTORE_BCRYPT_COST", "4")]).await;
+async fn by_default_no_port_without_users_shows_a_prefix() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), format!("{QUOTAS}=/zoo/=9keys,/logins/=1keys\n")).unwrap();
+    let variables = [OFTEN, ("METASTORE_ENV_FILE", file.path().to_str().unwrap())];
+    let core = Core::start_with(&variables).await;
+    let sidecar = Sidecar::start(&core, &variables).await;
+    let client = core.client();
+    client.set("/logins/token/user", "ann").await;
+    until_page_shows(&sidecar, "Quota exceeded").await;
+    assert_full(client.put(put("/logins/other/user", "bob")).await);
+    client.range(prefix("/logins/token/")).await.unwrap();
+    assert_eq!(measured(&core).await.prefixes[0].name, "/logins/");
+    // An error quotes the setting.
+    std::fs::write(file.path(), format!("{QUOTAS}=/logins/=many\n")).unwrap();
+    until_page_shows(&sidecar, "not applied").await;
+
+    let mut bodies = public(&core, &sidecar, |it| it.contains("prefix 2")).await;
+    bodies.push(sidecar.probe("/health").await.body);
+    assert!(!bodies.concat().contains("/logins"), "{bodies:?}");
+    assert_eq!(used(&core, "prefix 2", false).await[0], 1);
+    assert!(sidecar.output().contains("/logins/=many"));
+}
+
+async fn until_page_shows(sidecar: &Sidecar, text: &str) {
+    let shows = async || sidecar.probe("/report.json").await.body.contains(text).then_some(());
+    eventually(text, LIMIT, shows).await;
+}
+
+#[tokio::test]
+async fn a_quota_is_named_only_within_the_depth_and_its_events_follow() {
+    let quotas = (QUOTAS, "/level1/level2/level3=9keys,/level1/level2/=0keys");
+    let core = Core::start_with(&[(DEPTH, "auto"), quotas, ("METASTORE_BCRYPT_COST", "4")]).await;
+    let sidecar = Sidecar::start(&core, &[]).await;
+    used(&core, "prefix 1", false).await;
+    used(&core, "/level1/level2/", false).await;
+    until_page_shows(&sidecar, "/level1/level2/").await;
+    assert_full(core.client().put(put("/level1/level2/a", "1")).await);
+    until_page_shows(&sidecar, "the quota of /level1/level2/ refused").await;
+    enable_auth(&core.client()).await;
+    public(&core, &sidecar, |it| it.contains("prefix 2") && !it.contains("level1")).await;
+}
+
+#[tokio::test]
+async fn a_page_whose_name_resolves_to_the_sidecar_reads_no_report() {
+    let core = Core::start_with(&[NAMED]).await;
+    let sidecar = Sidecar::start(&core, &[]).await;
+    let listing = Sidecar::start(&core, &[("METASTORE_CORS", "http://a.test:2381")]).await;
+    for path in ["/", "/report.json", "/metrics"] {
+        for (sidecar, headers, status) in [
+            (&sidecar, ["Host: a.test:2381", "User-Agent: Mozilla/5.0"], 403),
+            (&sidecar, ["Host: a.test:2381", "User-Agent: Prometheus/3.0"], 200),
+            (&sidecar, ["Host: localhost:2381", "User-Agent: Mozilla/5.0"], 200),
+            (&listing, ["Host: a.test:2381", "User-Agent: Mozilla/5.0"], 200),
+        ] {
+            let mut caller = Gateway::connect(&sidecar.address()).await.with(&headers);
+            assert_eq!(caller.request("GET", path, "").await.status, status, "{path} {headers:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn auto_shows_two_levels_and_none_once_users_are_required() {
+    let mut core = Core::start_with(&[(DEPTH, "auto"), ("METASTORE_BCRYPT_COST", "4")]).await;
     let sidecar = Sidecar::start(&core, &[]).await;
     core.client().set("/level1/level2/level3/name4", "value5").await;
     let text = usage(core.data(), &[]).await.text();

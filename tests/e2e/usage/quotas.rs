@@ -18,7 +18,7 @@ use pb::alarm_request::AlarmAction;
 use rustix::process::Signal;
 use tonic::{Code, Status};
 
-use crate::harness::{LIMIT, sized, write_randomly};
+use crate::harness::{DEPTH, LIMIT, NAMED, sized, write_randomly};
 
 pub(crate) const QUOTAS: &str = "METASTORE_PREFIX_QUOTAS";
 const TRIAL: &str = "METASTORE_PREFIX_QUOTAS_TRIAL";
@@ -50,7 +50,7 @@ pub(crate) async fn listed(client: &Client, name: &str) -> [u64; 2] {
 
 #[tokio::test]
 async fn a_full_prefix_refuses_growth_and_nothing_else() {
-    let core = Core::start_with(&[(QUOTAS, "/keys/=2keys,/bytes/=10KB")]).await;
+    let core = Core::start_with(&[NAMED, (QUOTAS, "/keys/=2keys,/bytes/=10KB")]).await;
     let client = core.client();
     assert_eq!(
         [used(&core, "/keys/", false).await, used(&core, "/bytes/", false).await],
@@ -100,7 +100,7 @@ async fn a_full_prefix_refuses_growth_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_writes_fill_a_prefix_exactly() {
-    let core = Core::start_with(&[(QUOTAS, "/q/=300keys")]).await;
+    let core = Core::start_with(&[NAMED, (QUOTAS, "/q/=300keys")]).await;
     used(&core, "/q/", false).await;
     let clients = [(); 4].map(|()| core.client());
     let write = async |keys: std::ops::Range<usize>, distinct: usize| {
@@ -116,7 +116,7 @@ async fn concurrent_writes_fill_a_prefix_exactly() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_transactions_cannot_spend_the_same_space_twice() {
-    let core = Core::start_with(&[(QUOTAS, "/q/=11KB")]).await;
+    let core = Core::start_with(&[NAMED, (QUOTAS, "/q/=11KB")]).await;
     used(&core, "/q/", false).await;
     let client = core.client();
     for frees in [delete("/q/old").op(), put("/q/old", "").op()] {
@@ -132,7 +132,8 @@ async fn concurrent_transactions_cannot_spend_the_same_space_twice() {
 #[tokio::test]
 async fn quotas_are_tried_enforced_and_removed_by_reloads() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let mut core = Core::start_with(&[("METASTORE_ENV_FILE", file.path().to_str().unwrap())]).await;
+    let mut core =
+        Core::start_with(&[NAMED, ("METASTORE_ENV_FILE", file.path().to_str().unwrap())]).await;
     let client = core.client();
     let reload = async |core: &mut Core, lines: String, logs: &str| {
         let before = core.output().matches(logs).count();
@@ -175,7 +176,8 @@ async fn the_sums_equal_a_list_at_each_member_after_large_deletes_restarts_and_a
     const TRIED: [&str; 3] = ["/", "/large/leased", "session:"];
     let list = |names: &[&str]| names.join("=1GiB,") + "=1GiB";
     let mut members =
-        Members::start(3, &[(QUOTAS, &list(&ENFORCED)), (TRIAL, &list(&TRIED))]).await;
+        Members::start(3, &[(DEPTH, "3"), (QUOTAS, &list(&ENFORCED)), (TRIAL, &list(&TRIED))])
+            .await;
     let mut random = seeded();
     for round in 0..3 {
         let client = members.client((round + 1) % 3);
@@ -209,7 +211,7 @@ async fn the_sums_equal_a_list_at_each_member_after_large_deletes_restarts_and_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delete_through_one_member_frees_space_at_all() {
-    let members = Members::start(3, &[(QUOTAS, "/q/=1keys")]).await;
+    let members = Members::start(3, &[NAMED, (QUOTAS, "/q/=1keys")]).await;
     for core in &members.cores {
         used(core, "/q/", false).await;
     }
@@ -227,7 +229,7 @@ async fn a_delete_through_one_member_frees_space_at_all() {
 
 #[tokio::test]
 async fn the_page_shows_each_quota_and_warns_at_80_percent() {
-    let quotas = [(QUOTAS, r"/<b>\xff/=5keys/1MiB,/idle/=0B"), (TRIAL, "/=1keys")];
+    let quotas = [NAMED, (QUOTAS, r"/<b>\xff/=5keys/1MiB,/idle/=0B"), (TRIAL, "/=1keys")];
     let core = Core::start_with(&quotas).await;
     // The sidecar passes its file to core, whose own variables stay.
     let sidecar = Sidecar::start(&core, &[]).await;

@@ -12,7 +12,9 @@ use metastore_tests::eventually::eventually;
 use metastore_tests::member::{Core, Sidecar};
 use metastore_tests::seed::seeded;
 
-use crate::harness::{LIMIT, Listed, OFTEN, group, inspect, measured, usage, write_randomly};
+use crate::harness::{
+    LIMIT, Listed, NAMED, OFTEN, group, inspect, measured, usage, write_randomly,
+};
 
 #[tokio::test]
 async fn usage_is_within_its_error_after_writes_compactions_and_a_restart() {
@@ -144,7 +146,7 @@ async fn writes_that_a_member_has_missed_are_not_counted_as_new() {
 
 #[tokio::test]
 async fn under_nospace_the_page_and_the_command_name_the_prefix() {
-    let core = Core::start_with(&[OFTEN, ("METASTORE_QUOTA_BACKEND_BYTES", "2MiB")]).await;
+    let core = Core::start_with(&[OFTEN, NAMED, ("METASTORE_QUOTA_BACKEND_BYTES", "2MiB")]).await;
     let client = core.client();
     let sidecar = Sidecar::start(&core, &[]).await;
     client.set("/registry/pods/default/a", "1").await;

@@ -21,7 +21,7 @@ use pb::alarm_request::AlarmAction;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Backups, LIMIT, Ran, run, write_randomly};
+use crate::harness::{Backups, LIMIT, NAMED, Ran, run, write_randomly};
 use crate::quotas::{QUOTAS, used};
 
 /// Panics if the command leaves anything in its temporary directory. Its check does not wait.
@@ -245,7 +245,7 @@ async fn a_snapshot_is_a_source_and_keys_stay_text() {
 #[tokio::test]
 async fn near_a_quota_deletes_make_room_and_keys_return_in_the_order_of_their_creation() {
     const KEYS: usize = 400;
-    let core = Core::start_with(&[(QUOTAS, "/q/=400keys")]).await;
+    let core = Core::start_with(&[NAMED, (QUOTAS, "/q/=400keys")]).await;
     used(&core, "/q/", false).await;
     let client = core.client();
     let old: Vec<_> = (0..KEYS).rev().map(|number| format!("/q/old/{number:03}")).collect();
@@ -271,6 +271,7 @@ async fn bad_input_and_refused_writes_get_a_sentence() {
     core.stop().await;
     let line = format!("--to-revision {revision} --apply");
     undo(&core, &format!("/a/ {line}")).await.assert_refused(69, "no core listens on");
+    core.set(NAMED.0, NAMED.1);
     core.set(QUOTAS, "/a/=4keys");
     core.set("METASTORE_MAX_REQUEST_BYTES", "64KiB");
     core.restart().await;

@@ -38,7 +38,7 @@ class Shared(Store):
         self.file = directory / "settings"
         self.file.touch()
         core, keys = Path(os.environ["METASTORE_CORE_BIN"]), store_keys(directory / "keys")
-        super().__init__(Member, core, directory / "member", keys, {"ENV_FILE": self.file})
+        super().__init__(Member, core, directory / "member", keys, {"ENV_FILE": self.file, "USAGE_PUBLIC_DEPTH": "6"})
 
     def set_quotas(self, limits: dict[str, int]) -> None:
         listed = ",".join(f"{prefix}={limit}B" for prefix, limit in limits.items())

@@ -39,6 +39,7 @@ const SETTINGS = {
   METASTORE_CHECK_INTERVAL: '20s',
   // So that a scan finds the prefixes of the load, however short the run is.
   METASTORE_USAGE_INTERVAL: '5s',
+  METASTORE_USAGE_PUBLIC_DEPTH: '2',
 };
 
 const [tools, core, sidecar, seconds] = process.argv.slice(2);

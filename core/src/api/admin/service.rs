@@ -18,7 +18,6 @@ use super::stopping;
 use crate::api::auth::audit::{self, Actor};
 use crate::api::auth::passwords;
 use crate::api::status;
-use crate::api::usage::quotas;
 use crate::api::worker::context::Context;
 use crate::api::worker::proposals::AS_MEMBER;
 use crate::api::worker::state::Worker;
@@ -73,7 +72,7 @@ impl AdminService {
         reports::add_clients(context, report);
         report.usage = context.public_usage().map(|it| it.heaviest(PREFIXES_OBSERVED));
         report.queues.get_or_insert_default().leases = Some(context.replica.leases.count() as u64);
-        report.quotas = quotas::report(&self.status);
+        report.quotas = context.public_quotas();
         report.standby = context.standby_report();
         report.keeps_all_history = context.settings().sidecar.compaction.keeps_all_history();
         report.warnings.extend(wrong_peer_url(context));
@@ -185,7 +184,8 @@ impl Admin for AdminService {
         let pb::ConfigureRequest { settings, sidecar_version } = request.into_inner();
         let assignments = settings.into_iter().map(|it| (it.name, it.text));
         let mut response = pb::ConfigureResponse::default();
-        let sentences = |findings: &[Finding]| findings.iter().map(Finding::to_string).collect();
+        let sentences =
+            |findings: &[Finding]| findings.iter().map(Finding::to_public_string).collect();
         match worker.reload_settings(Some(assignments.collect())).await {
             Ok((change, warnings)) => {
                 response.warnings = sentences(&warnings);

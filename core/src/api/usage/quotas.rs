@@ -2,6 +2,7 @@
 //! *trial* quota refuses nothing; it only counts the writes that it would refuse.
 
 use metastore_domain::quota::Limit;
+use metastore_domain::usage::names::prefixes;
 use metastore_messages::admin as pb;
 use metastore_settings::{PrefixQuota, QuotaSettings};
 use prometheus::core::Collector;
@@ -53,12 +54,27 @@ pub(crate) fn apply(settings: &QuotaSettings, status: &MemberStatus) {
     status.quotas.replace(enforced, trial);
 }
 
-pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
+/// Describes the quotas for callers without a user. If a prefix has more than `depth` levels, its
+/// position in `settings` replaces it, as in `prefix 2`. A written prefix contains no space, so the
+/// two kinds of names cannot be confused.
+pub(crate) fn report(
+    status: &MemberStatus,
+    settings: &QuotaSettings,
+    depth: u32,
+) -> Vec<pb::PrefixQuota> {
     let lists = status.quotas.lists();
-    let quotas = lists.all().map(|ListedQuota { quota, is_trial }| {
+    let quotas = lists.all().filter_map(|ListedQuota { quota, is_trial }| {
+        let name = if is_within(depth, &quota.usage.prefix) {
+            quota.name.clone()
+        } else {
+            let listed = if is_trial { &settings.trial } else { &settings.enforced };
+            // During a reload, the settings may lack a new quota for a moment.
+            let index = listed.iter().position(|it| it.prefix == quota.usage.prefix)?;
+            format!("prefix {}", index + 1)
+        };
         let used = quota.usage.used();
-        pb::PrefixQuota {
-            prefix: quota.name.clone(),
+        Some(pb::PrefixQuota {
+            prefix: name,
             is_trial,
             limit_bytes: quota.limit.bytes,
             limit_keys: quota.limit.keys,
@@ -66,9 +82,15 @@ pub(crate) fn report(status: &MemberStatus) -> Vec<pb::PrefixQuota> {
             used_keys: used.map(|it| it.keys),
             refused: quota.refusals.count(),
             refused_age_ms: quota.refusals.last_ms().map(|it| clock::monotonic_ms().abs_diff(it)),
-        }
+        })
     });
     quotas.collect()
+}
+
+/// Whether `prefix` has at most `depth` levels. The text after its last separator counts as one.
+fn is_within(depth: u32, prefix: &[u8]) -> bool {
+    let inner_levels = prefixes(prefix, b"").filter(|level| level.len() < prefix.len());
+    inner_levels.count() < depth as usize
 }
 
 /// The metrics in the Prometheus text format.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::rejection::AuthError;
-use metastore_messages::admin::{Standby, UsageReport};
+use metastore_messages::admin::{PrefixQuota, Standby, UsageReport};
 use metastore_messages::rpcs::Kind;
 use tonic::Code;
 
@@ -57,7 +57,7 @@ impl Context {
         if let Some(report) = self.public_usage() {
             text += &usage::metrics_text(&report).unwrap_or_default();
         }
-        text += &usage::quotas::metrics_text(&usage::quotas::report(status)).unwrap_or_default();
+        text += &usage::quotas::metrics_text(&self.public_quotas()).unwrap_or_default();
         if let Some(report) = self.standby_report() {
             text += &standby_metrics::metrics_text(&report).unwrap_or_default();
         }
@@ -75,17 +75,23 @@ impl Context {
         self.usage.public_report(self.public_depth()?)
     }
 
-    /// The levels of prefixes that a caller without a user may see; `None` unless the usage is
-    /// measured periodically.
+    /// The quotas, without the prefixes that an unauthenticated caller may not see.
+    pub(crate) fn public_quotas(&self) -> Vec<PrefixQuota> {
+        usage::quotas::report(&self.replica.status, &self.settings().quotas, self.allowed_depth())
+    }
+
+    /// [`Self::allowed_depth`], or `None` unless the usage is measured periodically.
     pub(crate) fn public_depth(&self) -> Option<u32> {
+        (!self.settings().usage.interval.is_zero()).then(|| self.allowed_depth())
+    }
+
+    /// The levels of prefixes that a caller without a user may see.
+    fn allowed_depth(&self) -> u32 {
         let status = &self.replica.status;
         let settings = self.settings();
-        if settings.usage.interval.is_zero() {
-            return None;
-        }
         // Until this member has caught up, assume that auth is on: it may have been enabled while
         // the member was down.
         let requires_users = status.auth().is_enabled() || !status.state().has_caught_up;
-        Some(settings.usage.public_depth(&settings.tls.client, requires_users))
+        settings.usage.public_depth(&settings.tls.client, requires_users)
     }
 }

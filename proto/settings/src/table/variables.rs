@@ -413,9 +413,9 @@ variables! {
     enable_grpc_gateway "METASTORE_ENABLE_GRPC_GATEWAY" Core Bool = "true"
     "Whether core also serves its API as JSON under `/v3/`."
 
-    cors "METASTORE_CORS" Core Text = ""
+    cors "METASTORE_CORS" Both Text = ""
     "The comma-separated origins of web pages that may call core, such as `https://ui.example`. `*` allows all. \
-    Default: none, also with etcd's defaults."
+    Default: none, also with etcd's defaults. The sidecar applies the same list to browsers on its own host."
 
     host_whitelist "METASTORE_HOST_WHITELIST" Core Text = "*"
     "The comma-separated names and addresses allowed in the `Host` header of HTTP requests without TLS. `*` allows \
@@ -495,9 +495,9 @@ variables! {
     "The time between two scans for the heaviest key prefixes. 0 disables these background scans. `metastore-sidecar \
     usage` then still requests a scan and shows the prefixes, but without write rates."
 
-    usage_public_depth "METASTORE_USAGE_PUBLIC_DEPTH" Core Text = "auto"
-    "How many levels of key prefixes are shown in the metrics and on the status page, from 0 to 6. `auto` means 2, or \
-    0 if clients must log in or present a certificate."
+    usage_public_depth "METASTORE_USAGE_PUBLIC_DEPTH" Core Text = "0"
+    "How many levels of key prefixes are shown in the metrics and on the status page, from 0 to 6. Both require no \
+    user. `auto` means 2, or 0 if clients must log in or present a certificate."
 
     enable_distributed_tracing "METASTORE_ENABLE_DISTRIBUTED_TRACING" Core Bool = "false"
     "Whether core sends traces to an OpenTelemetry collector. `OTEL_RESOURCE_ATTRIBUTES`, \
@@ -550,8 +550,9 @@ variables! {
     "A file of `age` private keys. Only a restore, `export`, `inspect`, `undo` and `verify` read it."
 
     // The sidecar: its port, compaction and probes.
-    sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "[::]:2381"
-    "The address on which the sidecar serves health checks, metrics and its status page. `:2381` and `0.0.0.0:2381` \
+    sidecar_listen "METASTORE_SIDECAR_LISTEN" Sidecar Address = "127.0.0.1:2381"
+    "The address on which the sidecar serves health checks, metrics and its status page. In a Kubernetes pod, the \
+    default is `[::]:2381`. `:2381` and `0.0.0.0:2381` \
     mean every address, and `localhost:2381` means 127.0.0.1. If the variable is not set and one of core's listen \
     URLs overlaps the default address, core still starts, but the sidecar exits with an error. Set another port for \
     the sidecar in that case."

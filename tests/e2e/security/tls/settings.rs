@@ -149,7 +149,9 @@ async fn the_metrics_name_no_prefix_if_client_certificates_are_required() {
     }
     let site = Site::new();
     for (settings, expected) in [(site.serving(), Some(1.0)), (site.demanding(), None)] {
-        let server = site.start(&settings.with("USAGE_INTERVAL", "1s")).await;
+        let server = site
+            .start(&settings.with("USAGE_INTERVAL", "1s").with("USAGE_PUBLIC_DEPTH", "auto"))
+            .await;
         server.caller().set("/a/1", "1").await.unwrap();
         server.until_metric(r#"metastore_usage_keys{level="0",prefix=""}"#, 1.0).await;
         assert_eq!(

@@ -158,8 +158,8 @@ fn an_empty_value_is_not_set() {
 }
 
 #[test]
-fn an_empty_root_password_is_a_warning() {
-    let reported = warnings(&[("METASTORE_ROOT_PASSWORD", "")]);
+fn an_empty_root_password_is_an_error() {
+    let reported = errors(&[("METASTORE_ROOT_PASSWORD", "")]);
     assert!(
         matches!(&reported[..], [only] if only.contains("does not turn auth on")),
         "{reported:?}"

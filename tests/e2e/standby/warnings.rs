@@ -7,7 +7,7 @@ use metastore_tests::cluster::LIMIT;
 use metastore_tests::etcd::site::{Ended, Site, text};
 use metastore_tests::eventually::eventually;
 use metastore_tests::member::Core;
-use metastore_tests::operator::{enable_auth, logged};
+use metastore_tests::operator::enable_auth;
 use metastore_tests::relay::Relays;
 use pb::alarm_request::AlarmAction;
 use pb::compare::{CompareResult, TargetUnion};
@@ -90,13 +90,19 @@ async fn members_that_could_not_continue_or_would_lock_clients_out_are_named() {
         core.stop().await;
         core.restart().await;
     }
-    logged(&standby.cores[2], "the first restart after a take-over turns auth on").await;
+    standby.leader().await;
+    let obstacle = "member m2: METASTORE_ROOT_PASSWORD is set, and the source has no user root";
+    check(&standby.cores[0]).await.assert(69, obstacle);
+    Ended::of(take_over(&standby.cores[0], &site, source.id().await)).await.assert(69, obstacle);
+
+    standby.cores[2].stop().await;
+    standby.cores[2].unset("METASTORE_ROOT_PASSWORD");
+    standby.cores[2].restart().await;
     standby.leader().await;
     let texts = [
         "member m1: it could not continue a take-over: METASTORE_FOLLOW is not set",
         "member m1: METASTORE_FOLLOW_FORWARD is not set",
         "member m2: it could not continue a take-over: METASTORE_FOLLOW lacks a URL",
-        "member m2: METASTORE_ROOT_PASSWORD is set, and the source has no user root",
     ];
     assert_warns(&standby.cores[0], &texts).await;
 }

@@ -21,8 +21,8 @@ use crate::source::{Access, SourceClient};
 /// The timeout for a connection to a member of the source, with its login and one read.
 pub const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and the source has no \
-    user root, so the first restart after a take-over turns auth on, and locks out every client \
+const ROOT_PASSWORD_LOCKS_OUT: &str = "METASTORE_ROOT_PASSWORD is set, and the source has no user \
+    root, so the first restart after a take-over would turn auth on, and lock out every client \
     that does not log in; remove the setting, or set auth.rbac.create=false in the chart";
 
 const IS_OPEN: &str = "it serves every caller without a credential, although it presents a \
@@ -45,6 +45,9 @@ pub async fn of_member(context: &Context, request: &InspectRequest) -> Inspectio
             Some(finding) => obstacles.push(finding.to_string()),
             None => warnings.push(IS_OPEN.to_owned()),
         }
+    }
+    if settings.auth.root_password.is_some() && status.auth().user(ROOT).is_none() {
+        obstacles.push(ROOT_PASSWORD_LOCKS_OUT.to_owned());
     }
     Inspection {
         obstacles,
@@ -115,10 +118,6 @@ fn login_warnings(settings: &Settings, users: &Tables) -> impl Iterator<Item = S
         && (follow.login.is_none() || users.users().any(|(_, user)| user.password.is_none()));
     let cannot_sign_tokens = settings.auth.jwt.as_ref().is_some_and(|jwt| jwt.priv_key.is_none());
     let conditions_and_warnings = [
-        (
-            settings.auth.root_password.is_some() && users.user(ROOT).is_none(),
-            ROOT_PASSWORD_LOCKS_OUT,
-        ),
         (
             requires_certificates && !has_certificate && !follow.urls.is_empty(),
             "it requires a client certificate, and the source does not; give every client one, or \

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::api::auth::audit::Actor;
-use crate::api::peer::inspection::ROOT_PASSWORD_LOCKS_OUT;
 use crate::api::{AS_MEMBER, Worker, status};
 
 const RETRY: Duration = Duration::from_millis(500);
@@ -22,9 +21,6 @@ pub(crate) async fn ensure(worker: &Worker, password: Secret) {
     let member_status = &worker.context.replica.status;
     if member_status.is_standby() {
         tracing::info!("METASTORE_ROOT_PASSWORD has no effect while this cluster is a standby");
-        if !has_root(worker) {
-            tracing::warn!("{ROOT_PASSWORD_LOCKS_OUT}");
-        }
         return;
     }
     while !has_root(worker) {

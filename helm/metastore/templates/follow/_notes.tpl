@@ -20,7 +20,7 @@ This release follows {{ join ", " . }}, unless it is a primary (docs/deploy/site
    If the source is etcd, add --save-to {{ trimSuffix "/" $.Values.persistence.mountPath }}/etcd
 {{- if and $.auth.root (not (or $.Values.follow.user $.Values.follow.tls.certFilename)) }}
 
-WARNING: a standby has its source's users, and follow.user is not set. If the source has no users, clients need no password here either, until the first restart after a take-over turns auth on. To prevent that, set auth.rbac.create=false.
+WARNING: a standby has its source's users, and follow.user is not set. If the source has no users, clients need no password here either, and a take-over requires auth.rbac.create=false.
 {{- else if and $.Values.follow.user (not $.auth.root) (not $.auth.client.ca) }}
 
 WARNING: a standby has its source's users, so `helm test` and step 3 need root's password. Set auth.rbac.existingSecret.

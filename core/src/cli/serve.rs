@@ -29,6 +29,7 @@ pub(crate) fn execute() -> ExitCode {
     let Review { mut settings, mut errors, warnings } = environment::review(file_replacement);
     log::init(&settings);
     errors.extend(metastore_settings::data_dir_errors(&settings));
+    errors.extend(settings.discarded_path_error(metastore_settings::Process::Core));
     // A start that is refused anyway does not retry a name that fails to resolve.
     let resolve_timeout = if errors.is_empty() { RESOLVE_TIMEOUT } else { Duration::ZERO };
     errors.extend(metastore_settings::peer_address_mismatch(&settings, resolve_timeout));

@@ -19,6 +19,7 @@ pub fn execute() -> ExitCode {
     file_modes::restrict_umask();
     let Review { settings, mut errors, warnings } = environment::review(None);
     errors.extend(metastore_settings::sidecar_conflict(&settings));
+    errors.extend(settings.discarded_path_error(metastore_settings::Process::Sidecar));
     let (verbosity, _writer) = telemetry::start(&settings.log);
     if !errors.is_empty() {
         // In a pod, core does not start after the sidecar has failed. The sidecar therefore also

@@ -101,6 +101,29 @@ async fn paths_that_the_sandbox_takes_away_are_warnings() {
 }
 
 #[tokio::test]
+async fn neither_program_starts_on_a_directory_that_systemd_discards() {
+    if !may_mount() {
+        return;
+    }
+    // This is what systemd does for `PrivateTmp=true`.
+    let private = "ip link set lo up; mkdir -p /srv/systemd-private-1-unit/tmp /srv/disk /srv/data
+        mount --bind /srv/systemd-private-1-unit/tmp /var/tmp; ln -s /var/tmp /srv/link
+        mkdir /var/tmp/disk; mount --bind /srv/disk /var/tmp/disk";
+    for (program, given, is_refused) in [
+        ("$CORE", "METASTORE_DATA_DIR=/var/tmp/data", true),
+        ("$CORE", "METASTORE_DATA_DIR=/srv/link/data", true),
+        ("$SIDECAR", "METASTORE_DATA_DIR=/srv/data METASTORE_BACKUP_URL=file:///var/tmp/b", true),
+        ("$CORE", "METASTORE_DATA_DIR=/var/tmp/disk", false),
+    ] {
+        let command =
+            format!("{WITH_FILE} METASTORE_BALLAST_BYTES=1MiB {given} timeout 5 {program}");
+        let (code, output) = on_host("", private, &command).await;
+        assert_eq!(code == Some(64), is_refused, "{given}: {output}");
+        assert_eq!(output.contains("systemd discards"), is_refused, "{given}: {output}");
+    }
+}
+
+#[tokio::test]
 async fn the_port_of_the_units_core_is_no_error() {
     if !may_mount() {
         return;

@@ -5,7 +5,8 @@
 //!   apply to them.
 //! * A setting names a path that the units' sandbox hides, discards or makes read-only.
 //!
-//! This module checks whether the units' files exist, but does not read them.
+//! This module checks whether the units' files exist, but does not read them. It also keeps a
+//! program in a unit from storing data in a directory that systemd discards.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::getuid;
 
 use crate::effective::{Effective, ValueSource};
-use crate::finding::Warning;
+use crate::finding::{ConfigError, Warning};
 use crate::settings::Settings;
 use crate::settings::log::LogOutput;
 use crate::table::{DATA_DIR, ENV_FILE};
@@ -292,6 +293,39 @@ fn sandbox_warning(settings: &Settings, named: &NamedPath) -> Option<Warning> {
         }
     }
     None
+}
+
+impl Settings {
+    /// Returns an error if `program` runs in its unit, and would keep the data or the backups in
+    /// the unit's private `/tmp` or `/var/tmp`. This inspects the machine.
+    pub fn discarded_path_error(&self, program: Process) -> Option<ConfigError> {
+        // A store that a test runner starts within its own unit may well be temporary.
+        if !reads_units_settings_file(self) {
+            return None;
+        }
+        let (variable, path) = match program {
+            Process::Core => (DATA_DIR, self.member.absolute_data_dir()),
+            _ => ("METASTORE_BACKUP_URL", self.backup.url.as_ref()?.directory()?),
+        };
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
+        is_in_private_tmp(&without_links(&path), &mounts).then(|| {
+            let reason = "systemd discards this directory when the unit stops (PrivateTmp=true)";
+            self.finding(variable, reason, "use a path elsewhere, such as below /srv or /var/lib")
+        })
+    }
+}
+
+/// Whether the mount that contains `path` is one that systemd has made for `PrivateTmp`. `mounts`
+/// is the text of `/proc/self/mountinfo`, in which later lines cover earlier ones.
+fn is_in_private_tmp(path: &Path, mounts: &str) -> bool {
+    let containing = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(3);
+        let source = fields.next()?;
+        let mount_point = fields.next()?.replace("\\040", " ");
+        path.starts_with(&mount_point).then_some((mount_point.len(), source))
+    });
+    let innermost = containing.max_by_key(|(length, _)| *length);
+    innermost.is_some_and(|(_, source)| source.contains("/systemd-private-"))
 }
 
 /// Resolves the symbolic links in the longest prefix of `path` that exists.

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use metastore_settings::environment;
 
 use crate::cli::arguments::{self, Command, Invocation};
-use crate::cli::{log, prestop, probe, root_password, serve, validate};
+use crate::cli::{delete_set_aside, log, prestop, probe, root_password, serve, validate};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -29,6 +29,7 @@ fn main() -> ExitCode {
             prestop::execute(seconds.as_deref(), quorum_seconds.as_deref())
         }
         Some(Command::RootPassword { file }) => root_password::execute(file.as_deref()),
+        Some(Command::DeleteSetAside) => delete_set_aside::execute(),
         Some(Command::Inspect(command)) => command.execute(),
         Some(Command::Undo(command)) => command.execute(),
         Some(Command::Restore(command)) => command.execute(),

@@ -80,6 +80,11 @@ pub(crate) enum Command {
         #[arg(long)]
         file: Option<PathBuf>,
     },
+    /// Delete the old data that this pod has set aside
+    // This command is hidden because the help must fit on a screen. The finding that requires the
+    // command names it.
+    #[command(hide = true)]
+    DeleteSetAside,
     /// Show what a stopped store, a backup or a snapshot contains
     Inspect(Inspect),
     /// Put the keys with a prefix back, in a running store
@@ -126,7 +131,7 @@ fn clap_command() -> clap::Command {
 fn is_etcd_flag(subcommand: &str, name: &str) -> bool {
     match subcommand {
         "validate" => !["explain", "json", "help", "h"].contains(&name),
-        "probe" | "prestop" | "root-password" | "take-over" | "undo" => {
+        "probe" | "prestop" | "root-password" | "delete-set-aside" | "take-over" | "undo" => {
             metastore_settings::is_flag(name)
         }
         _ => false,

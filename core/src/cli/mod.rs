@@ -2,6 +2,7 @@
 //! modules belong to the binary, not to the library.
 
 pub(crate) mod arguments;
+pub(crate) mod delete_set_aside;
 pub(crate) mod inspect;
 pub(crate) mod prestop;
 pub(crate) mod probe;

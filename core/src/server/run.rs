@@ -19,7 +19,7 @@ use super::maintenance::quota;
 use super::net::listener::{self, Acceptor, BoundSockets};
 use super::net::{serving, systemd, tls};
 use super::open::{FirstMembers, Opening};
-use super::pod::{leave, recover, rejoin, token};
+use super::pod::{leave, recover, set_aside, token};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
 use super::standby::{access, unwritten};
@@ -34,7 +34,7 @@ use crate::api::{Context, Identity, Worker, facts};
 use crate::disk::faults::with_scarce_resource;
 use crate::disk::private;
 use crate::replica::{MemberStatus, Phase, Withheld};
-use crate::store::directory::{Aside, Directory, Name};
+use crate::store::directory::{Directory, Name};
 
 /// The capacity of the channel in which threads report faults. The first fault ends the process.
 const FAULTS: usize = 4;
@@ -206,10 +206,7 @@ fn spawn_tasks(worker: &Arc<Worker>, directory: &Arc<Directory>, hangups: Hangup
     tokio::spawn(Arc::clone(context).run_housekeeping());
     tokio::spawn(facts::sample(Arc::clone(context)));
     tokio::spawn(leadership::transfer_voluntarily(Arc::clone(context)));
-    // Data that a pod has set aside in order to rejoin is deleted after some time.
-    let aside = Aside::of(directory.path());
-    let status = Arc::clone(&context.replica.status);
-    tokio::spawn(rejoin::keep_for_a_while(aside, context.identity.cluster_id, status));
+    tokio::spawn(set_aside::watch(Arc::clone(context)));
 }
 
 /// Waits until the member can serve, and then serves clients until the process is to end.

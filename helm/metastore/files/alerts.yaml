@@ -160,11 +160,11 @@ alerts:
     description: "{{ $labels.pod }}: no response from the Kubernetes API for 10 minutes; the member serves, but scaling waits."
 
   - alert: MetastoreDataSetAside
-    expr: time() - (metastore_data_set_aside_timestamp_seconds{WHERE} > 0) < 24 * 60 * 60
+    expr: time() - (metastore_data_set_aside_timestamp_seconds{WHERE} > 0)
     for: 0m
     severity: warning
     summary: A member has set its data aside.
-    description: "{{ $labels.pod }}: {{ $value | humanizeDuration }} ago it gave up its data, which was damaged or of another cluster, to join as a new member."
+    description: "{{ $labels.pod }}: {{ $value | humanizeDuration }} ago it set aside data that may contain writes that the cluster lacks; the data stays until you delete it."
 
   - alert: MetastoreMemberDiffered
     expr: metastore_wrong_rows_replaced{WHERE} == 1
@@ -441,7 +441,7 @@ alerts:
       group by (namespace, kind, member) (max_over_time(metastore_finding{
         WHERE,
         kind!~"core_down|starting|not_ready|no_quorum|member_unreachable|link_broken|slow_network|sidecar_lost",
-        kind!~"certificate_expired|certificate_expiring|tls_reload_failed|files_damaged|disk_low",
+        kind!~"certificate_expired|certificate_expiring|tls_reload_failed|files_damaged|data_set_aside|disk_low",
         kind!~"prefix_quota_almost_full|standby_stopped|standby_differs|standby_task_failing"
       }[2m]))
       unless on (namespace, kind, member) label_replace(

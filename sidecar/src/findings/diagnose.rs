@@ -3,7 +3,8 @@
 
 use super::{Facts, Finding, Kind, Severity};
 use super::{
-    backups, capacity, certificates, clocks, links, probes, settings, sidecars, speed, standby,
+    backups, capacity, certificates, clocks, links, probes, set_aside, settings, sidecars, speed,
+    standby,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +53,7 @@ fn findings_except_probe(facts: &Facts<'_>) -> Vec<Finding> {
         certificates::findings(facts),
         capacity::findings(facts),
         standby::findings(facts),
+        set_aside::findings(facts),
         backups::findings(facts),
         facts.kubernetes.iter().map(|text| of_kubernetes(text).about(facts.own_name())).collect(),
     ];

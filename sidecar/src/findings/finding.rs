@@ -41,6 +41,7 @@ pub enum Kind {
     DiskLow,
     PrefixQuotaAlmostFull,
     ClockSkew,
+    DataSetAside,
     BackupFailing,
     BackupHistory,
     TlsReloadFailed,

@@ -18,6 +18,7 @@ mod finding;
 mod links;
 mod pairs;
 mod probes;
+mod set_aside;
 mod settings;
 mod sidecars;
 mod speed;

@@ -498,7 +498,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'metastore_data_set_aside_timestamp_seconds{namespace="shop",pod="store-metastore-0"}', values: '0x1500'}
-      - {series: 'metastore_data_set_aside_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x9 600x1500'}
+      - {series: 'metastore_data_set_aside_timestamp_seconds{namespace="shop",pod="store-metastore-1"}', values: '0x9 600x1500 0x100'}
     alert_rule_test:
       - eval_time: 9m
         alertname: MetastoreDataSetAside
@@ -508,6 +508,10 @@ tests:
         exp_alerts:
           - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
       - eval_time: 25h
+        alertname: MetastoreDataSetAside
+        exp_alerts:
+          - exp_labels: {namespace: shop, pod: store-metastore-1, severity: warning}
+      - eval_time: 26h
         alertname: MetastoreDataSetAside
         exp_alerts: []
   - name: a member is behind
@@ -1115,6 +1119,7 @@ tests:
       - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="certificate_expiring",member="store-metastore-1"}', values: '1x20'}
       - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="tls_reload_failed",member="store-metastore-1"}', values: '1x20'}
       - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="files_damaged",member="store-metastore-1"}', values: '1x20'}
+      - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="data_set_aside",member="store-metastore-1"}', values: '1x20'}
       - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="disk_low",member="store-metastore-1"}', values: '1x20'}
       - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="prefix_quota_almost_full",member="store-metastore-1"}', values: '1x20'}
       - {series: 'metastore_finding{namespace="shop",pod="store-metastore-0",kind="standby_stopped",member="store-metastore-1"}', values: '1x20'}

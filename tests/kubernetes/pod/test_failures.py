@@ -158,6 +158,8 @@ def test_damaged_log(at: Release) -> None:
             segment.write(b"damage" * 8)
     assert {name for name, _ in at.members().items() - before.items()} == {at.pod_name(1)}
     until(lambda: at.metric(1, "metastore_data_set_aside_timestamp_seconds"), "the metric of the alert is set")
+    at.kubectl("exec", at.pod_name(1), "--container=core", "--", "/usr/local/bin/metastore-core", "delete-set-aside")
+    until(lambda: at.metric(1, "metastore_data_set_aside_timestamp_seconds") == 0, "the alert ends")
 
 
 def test_lose_majority(at: Release) -> None:

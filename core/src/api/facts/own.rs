@@ -39,6 +39,7 @@ pub(crate) fn own_facts(context: &Context) -> pb::MemberFacts {
             || status.state().is_different,
         // A standby's task `Lag` asks the source for its revision.
         lacks_source: status.is_standby() && context.following.is_failing(Task::Lag),
+        set_aside_unix_seconds: status.scale.get().set_aside_at,
         ..pb::MemberFacts::default()
     };
     // The smoothed measurements (*levels*) come last, so that their lock is held only briefly.

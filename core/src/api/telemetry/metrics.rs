@@ -355,7 +355,7 @@ impl Gauges {
             connections_max: gauge("metastore_connections_max", "Limit of client connections.")?,
             set_aside_at: gauge(
                 "metastore_data_set_aside_timestamp_seconds",
-                "When this pod set data aside that was damaged or of another cluster, for a week; otherwise 0.",
+                "When this pod set aside the oldest data that it still keeps; 0 if it keeps none.",
             )?,
             wrong_rows_replaced: gauge(
                 "metastore_wrong_rows_replaced",

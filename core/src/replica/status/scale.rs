@@ -18,7 +18,7 @@ pub struct ScaleState {
     pub may_stop: bool,
     /// The member's clients are gone, so its removal fails no request.
     pub may_leave: bool,
-    /// When damaged or foreign data was moved to a subdirectory so that the pod could join again,
+    /// When data that is still kept was moved to a subdirectory so that the pod could join again,
     /// in seconds since the epoch.
     pub set_aside_at: Option<u64>,
     /// Whether the pod was outdated, and so due for replacement by a rollout, at any time since it

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use metastore_domain::cluster::start::Rejoin;
 use metastore_messages::failpoints::Failpoint;
 use metastore_messages::peer::members_request::Kind;
 use metastore_messages::peer::{Introduction, MembersRequest, MembersResponse, Reason};
@@ -18,7 +19,7 @@ use crate::api::transport::{
 use crate::server::open::{self, FirstMembers, Opening};
 use crate::server::snapshot_install::create_from_snapshot;
 use crate::store::columns::FORMAT;
-use crate::store::directory::Identity;
+use crate::store::directory::{Aside, Identity};
 
 /// The message in the log and on the status page while this member fetches its snapshot.
 const JOINING: &str = "this member joins the cluster, and gets its data from the leader";
@@ -66,7 +67,7 @@ pub(crate) async fn join(
                 call_with_timeout(JOIN_TIMEOUT, client.members(request(own_urls))).await
             };
             match response.await {
-                Ok(joined) => return receive(opening, &first_members.name, joined).await,
+                Ok(joined) => return receive_or_make_room(opening, first_members, joined).await,
                 Err(refusal) => reasons.push(explain_refusal(settings, url, &refusal)),
             }
         }
@@ -92,6 +93,22 @@ fn explain_refusal(settings: &Settings, url: &str, refusal: &Status) -> String {
         return format!("{text}; {remedy}");
     }
     format!("{text} (at {url})")
+}
+
+/// Calls [`receive`]. If the snapshot does not fit, this deletes any data with which the member has
+/// left the same cluster, so that the next attempt has more space.
+async fn receive_or_make_room(
+    opening: &Opening,
+    first_members: &FirstMembers,
+    joined: MembersResponse,
+) -> Result<(), FetchError> {
+    let cluster_id = joined.cluster_id;
+    let received = receive(opening, &first_members.name, joined).await;
+    if received.as_ref().is_err_and(|error| error.lacks_space) {
+        let aside = Aside::of(opening.directory.path());
+        tokio::task::spawn_blocking(move || aside.delete_if(Rejoin::Left, cluster_id)).await??;
+    }
+    received
 }
 
 /// Creates this member's data from the leader's snapshot. If this fails, or if the process ends,

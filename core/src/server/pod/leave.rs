@@ -33,7 +33,10 @@ pub(crate) async fn settle(context: &Context) {
             tracing::info!("this member has left the cluster");
             // Record that the next start must set the data aside and join as a new member. If this
             // write fails, that start learns of the removal from the other members.
-            drop(Aside::of(&settings.member.data_dir).request(Rejoin::Left));
+            // A pod that is not scaled away may have been removed by a forced recovery.
+            let is_scaled_away = status.scale.is_scaled_away(pod.ordinal);
+            let reason = if is_scaled_away { Rejoin::Left } else { Rejoin::Removed };
+            drop(Aside::of(&settings.member.data_dir).request(reason));
             return;
         }
         let scale = status.scale.get();

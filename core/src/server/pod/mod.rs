@@ -9,4 +9,5 @@ pub(super) mod discovery;
 pub(super) mod leave;
 pub(super) mod recover;
 pub(super) mod rejoin;
+pub(super) mod set_aside;
 pub(super) mod token;

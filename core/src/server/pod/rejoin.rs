@@ -1,34 +1,28 @@
 //! Lets a pod whose data is unusable join its cluster again as a new member. The old data is *set
-//! aside*: it is moved to a subdirectory (`store/directory/aside.rs`), and deleted later. A
-//! small *record* notes why and when that happened.
+//! aside*: it is moved to a subdirectory (`store/directory/aside.rs`), and `set_aside.rs`
+//! decides how long it stays there.
 //!
 //! This applies to a damaged raft log or identity file, and to the data of a member that was
 //! removed. If only the RocksDB files are damaged, they are repaired with a snapshot instead, and
 //! the member keeps its id (`server/cluster/repair.rs`).
 
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use metastore_domain::Fault;
 use metastore_domain::cluster::siblings::{self, Sibling};
 use metastore_domain::cluster::start::Rejoin;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::discovery::survey;
-use crate::replica::{Level, MemberStatus};
+pub(crate) use super::set_aside::advise_deletion as free_space;
 use crate::server::open::Opening;
-use crate::store::directory::{self, Aside, KeptData};
+use crate::store::directory::{self, Aside};
 use crate::store::snapshot::Checkpoint;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without a quorum of the others, the start tries the damaged data again.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long data stays aside if the disk has the space. The images have no shell to delete it.
-const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The pause between checks of the free space, which is measured once a second.
-const SPACE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Handles a fault that stops a pod. If rejoining would help, this records the request on disk and
 /// returns `Ok`, and the caller restarts the process. Otherwise it returns the fault.
@@ -113,51 +107,4 @@ pub(crate) async fn others_have_quorum(Opening { settings, status, .. }: &Openin
     };
     status.clear_waiting();
     has_quorum
-}
-
-/// Deletes the data that was set aside, after `KEPT_FOR` or when disk space runs low. Runs in the
-/// background of a member that has joined the cluster `cluster_id`.
-pub(crate) async fn keep_for_a_while(aside: Aside, cluster_id: u64, status: Arc<MemberStatus>) {
-    let Some(KeptData { reason, at }) = aside.kept() else { return };
-    let is_foreign = directory::cluster_id(aside.path()).is_some_and(|old| old != cluster_id);
-    // The operator must learn of data that was damaged or that belonged to another cluster, so the
-    // status of scaling shows when it was set aside. A promotion always creates another cluster.
-    let is_unexpectedly_foreign = is_foreign && reason != Some(Rejoin::Promoted);
-    if is_unexpectedly_foreign || reason == Some(Rejoin::Damaged) {
-        let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        status.scale.update(|scale| scale.set_aside_at = Some(seconds));
-    }
-    // If the member left this same cluster in a scale-down, the cluster has all of its data, so the
-    // old copy is deleted at once.
-    let is_redundant = reason == Some(Rejoin::Left) && !is_foreign;
-    if !is_redundant {
-        wait_until_expired(&aside, at, &status).await;
-    }
-    match spawn_blocking(move || aside.delete()).await {
-        Ok(Err(fault)) => tracing::warn!("cannot delete the data that was set aside: {fault}"),
-        _ => tracing::info!("the data that was set aside is deleted"),
-    }
-    status.scale.update(|scale| scale.set_aside_at = None);
-}
-
-/// Returns when `KEPT_FOR` has passed since `set_aside_at`. If disk space runs low before that, it
-/// deletes the data, but not the record.
-async fn wait_until_expired(aside: &Aside, set_aside_at: SystemTime, status: &MemberStatus) {
-    let mut has_data = true;
-    while set_aside_at.elapsed().unwrap_or_default() < KEPT_FOR {
-        sleep(SPACE_INTERVAL).await;
-        if has_data && status.space.level() != Level::Ample {
-            has_data = false;
-            free_space(aside.clone()).await;
-        }
-    }
-}
-
-/// Deletes the data that was set aside, but keeps the record of why and when that happened.
-pub(crate) async fn free_space(aside: Aside) {
-    match spawn_blocking(move || aside.free_space()).await {
-        Ok(Ok(true)) => tracing::warn!("the data that was set aside is deleted for lack of space"),
-        Ok(Err(fault)) => tracing::warn!("cannot delete the data that was set aside: {fault}"),
-        Ok(Ok(false)) | Err(_) => {}
-    }
 }

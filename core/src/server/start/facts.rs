@@ -54,8 +54,7 @@ fn find_data_to_promote(settings: &Settings) -> ToPromote {
     let Some(id) = settings.follow.promote else { return ToPromote::Nowhere };
     let path = &settings.member.data_dir;
     let aside = Aside::of(path);
-    let is_aside_for_promotion =
-        aside.kept().is_some_and(|kept| kept.reason == Some(Rejoin::Promoted));
+    let is_aside_for_promotion = aside.reason() == Some(Rejoin::Promoted);
     // The data must still be a standby's. If the cluster has taken over from its source meanwhile,
     // the other pods may have newer writes. Unreadable data does not qualify either.
     let is_standby = || was_standby(&path.join(Name::State)).unwrap_or(false);

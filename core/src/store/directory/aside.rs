@@ -4,10 +4,12 @@
 //! | step | after a crash that follows it |
 //! |---|---|
 //! | `REJOIN` is written, with the reason | the data is whole, and the next start decides again |
-//! | an older `set-aside` is deleted | the data is whole, and `REJOIN` is still there |
-//! | the data moves to `set-aside.part`, entry by entry | the next start moves the rest |
+//! | an older `set-aside`, and then the data, move to `set-aside.part`, entry by entry | the next start moves the rest |
 //! | `REJOIN` moves there last | the next start finishes the move |
 //! | `set-aside.part` becomes `set-aside` | the directory has no data |
+//!
+//! Older data thus ends up in `set-aside/set-aside`. It is never deleted to make room, because it
+//! may be the only copy of acknowledged writes.
 //!
 //! If an operator deletes the `REJOIN` in `set-aside`, core can open `set-aside` as a data
 //! directory.
@@ -24,19 +26,15 @@ use super::record::{Record, sync};
 use super::stage::Stage;
 use crate::disk::faults::io_fault;
 
-/// Manages `set-aside` in a data directory that this process has locked.
+/// The entries that contain keys and values.
+const DATA: [Name; 2] = [Name::State, Name::Log];
+
+/// Manages `set-aside` in a data directory.
 #[derive(Debug, Clone)]
 pub struct Aside {
     data_dir: PathBuf,
     /// The subdirectory `set-aside`.
     subdirectory: Stage,
-}
-
-/// Why and when the data in `set-aside` was put there.
-#[derive(Debug, Clone, Copy)]
-pub struct KeptData {
-    pub reason: Option<Rejoin>,
-    pub at: SystemTime,
 }
 
 impl Aside {
@@ -57,43 +55,62 @@ impl Aside {
         read_reason(&Record::of(&self.data_dir, Name::Rejoin))
     }
 
-    /// Moves the data to `set-aside`, and deletes any data that was set aside earlier. Call this
+    /// Moves the data to `set-aside`, together with any data that was set aside earlier. Call this
     /// again after a crash. Durable on return.
     pub fn set_aside(&self) -> Result<(), Fault> {
         let part = Stage::of(&self.data_dir, Name::SettingAside);
         self.subdirectory.refuse_foreign()?;
-        // Older data is deleted first, because a full disk may have no space for a new directory.
-        self.subdirectory.remove()?;
         // A snapshot that was being received is deleted, and not set aside.
         Stage::of(&self.data_dir, Name::Incoming).remove()?;
         // Once the data is gone, this marker keeps the member from bootstrapping a new cluster.
         Record::of(&self.data_dir, Name::Joining).mark()?;
         part.create()?;
         // This moves each entry of the member's data into `part`, and `REJOIN` last.
-        part.swap_out(Name::of_member())?;
+        part.swap_out([Name::SetAside].into_iter().chain(Name::of_member()))?;
         let renamed = fs::rename(part.path(), self.path());
         renamed.map_err(|error| io_fault(part.path(), "rename", &error))?;
         sync(&self.data_dir)
     }
 
-    /// Returns `None` if no data is set aside.
-    pub fn kept(&self) -> Option<KeptData> {
-        let record = self.subdirectory.record(Name::Rejoin);
-        let reason = read_reason(&record);
-        let at = record.written_at()?;
-        Some(KeptData { reason, at })
+    /// Why the newest data in `set-aside` was put there, if that is known.
+    pub fn reason(&self) -> Option<Rejoin> {
+        read_reason(&self.subdirectory.record(Name::Rejoin))
     }
 
-    /// Deletes the data that was set aside, but keeps the record of why and when. Returns whether
-    /// there was any such data.
-    pub fn free_space(&self) -> Result<bool, Fault> {
-        let large = [Name::State, Name::Log];
-        let is_there = large.iter().any(|name| self.subdirectory.has(*name));
-        self.subdirectory.discard(&large)?;
-        Ok(is_there)
+    /// When the oldest data in `set-aside` was put there. Returns `None` if there is no data.
+    pub fn kept_since(&self) -> Option<SystemTime> {
+        if let Some(since) = self.older().and_then(|older| older.kept_since()) {
+            return Some(since);
+        }
+        if !DATA.iter().any(|name| self.subdirectory.has(*name)) {
+            return None;
+        }
+        // An operator may have deleted the record, in order to open the data.
+        let recorded = self.subdirectory.record(Name::Rejoin).written_at();
+        recorded.or_else(|| self.path().metadata().ok()?.modified().ok())
     }
 
-    pub fn delete(&self) -> Result<(), Fault> {
+    /// The data that was set aside before the newest.
+    fn older(&self) -> Option<Self> {
+        self.subdirectory.has(Name::SetAside).then(|| Self::of(self.path()))
+    }
+
+    /// Deletes the newest data in `set-aside` if it was put there for this reason, and belongs to
+    /// this cluster. Older data is kept.
+    pub fn delete_if(&self, reason: Rejoin, cluster_id: u64) -> Result<(), Fault> {
+        if self.reason() != Some(reason) || super::cluster_id(self.path()) != Some(cluster_id) {
+            return Ok(());
+        }
+        self.delete_newest()
+    }
+
+    fn delete_newest(&self) -> Result<(), Fault> {
+        // The data goes first, so that no crash leaves it without the record of why it is there.
+        self.subdirectory.discard(&DATA)?;
+        if self.kept_since().is_some() { Ok(()) } else { self.delete_all() }
+    }
+
+    pub fn delete_all(&self) -> Result<(), Fault> {
         self.subdirectory.remove()
     }
 }
@@ -129,9 +146,27 @@ mod tests {
             assert_eq!(why_foreign(dir.path()).unwrap(), None);
             aside.set_aside().unwrap();
             assert!(present.iter().all(|name| aside.path().join(name).exists()), "{moved}");
-            assert_eq!(aside.kept().unwrap().reason, Some(Rejoin::Damaged));
+            assert_eq!(aside.reason(), Some(Rejoin::Damaged));
             assert_eq!((aside.requested(), part.exists()), (None, false));
             assert_eq!(Directory::take(dir.path()).unwrap().identity().unwrap(), None);
         }
+    }
+
+    #[test]
+    fn older_data_outlasts_newer_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let aside = Aside::of(dir.path());
+        for reason in [Rejoin::Removed, Rejoin::Left] {
+            fs::create_dir_all(dir.path().join("state").join(reason.name())).unwrap();
+            aside.request(reason).unwrap();
+            aside.set_aside().unwrap();
+        }
+        assert!(aside.path().join("state/left").exists());
+        aside.delete_newest().unwrap();
+        assert!(!aside.path().join("state").exists());
+        assert!(aside.path().join("set-aside/state/removed").exists());
+        assert!(aside.kept_since().is_some());
+        aside.delete_all().unwrap();
+        assert!(aside.kept_since().is_none() && !aside.path().exists());
     }
 }

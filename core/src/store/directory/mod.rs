@@ -15,7 +15,7 @@ mod locked;
 mod record;
 mod stage;
 
-pub use aside::{Aside, KeptData};
+pub use aside::Aside;
 pub use identity_file::{Identity, cluster_id, identity, identity_of_any_format};
 pub use incarnation::{Environment, Incarnation, read_incarnation};
 pub use locked::Directory;

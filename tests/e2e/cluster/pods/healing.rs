@@ -1,7 +1,10 @@
 //! Pods get over damaged data and a lost majority without a shell.
 
 use std::fs;
+use std::time::{Duration, SystemTime};
 
+use metastore_tests::backups::commands::{restore, text};
+use metastore_tests::backups::remote::report;
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
 
@@ -81,7 +84,7 @@ async fn the_named_survivor_recovers_once_and_the_others_join_it() {
     set.logs(1, "METASTORE_RECOVER_FROM has no effect").await;
     [0, 2].into_iter().for_each(|ordinal| set.kill(ordinal));
     // Time is the subject: a recovery would begin after five election timeouts without a leader.
-    tokio::time::sleep(std::time::Duration::from_secs(9)).await;
+    tokio::time::sleep(Duration::from_secs(9)).await;
     set.logs(1, "set it to store-1:2").await;
     set.scale(3).await;
     assert_eq!(set.settled(3).await, ids);
@@ -108,4 +111,54 @@ async fn a_second_loss_requires_a_new_value_also_if_the_first_was_removed() {
     recover_from(&set, 0, ":2").await;
     set.settled(3).await;
     assert_eq!(fs::read_to_string(set.volume(0).join("RECOVERED")).unwrap(), "2\n");
+}
+
+/// Waits until pod 0 reports that exactly these members have data set aside.
+async fn reports_set_aside(set: &StatefulSet, members: &[&str]) {
+    eventually(&format!("the findings name {members:?}"), LIMIT, async || {
+        let report = report(&set.pods[&0].sidecar).await;
+        let findings = report["findings"].as_array()?.iter();
+        let found =
+            findings.filter(|it| it["kind"] == "data_set_aside" && it["level"] == "warning");
+        found.filter_map(|it| it["member"].as_str()).eq(members.iter().copied()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_a_recovery_has_dropped_stay_until_an_operator_deletes_them() {
+    let mut set = StatefulSet::install(3).await;
+    set.client(0).range(metastore_tests::client::requests::key("count")).await.unwrap();
+    set.stop(&[0]).await;
+    set.client(1).set("dropped", "acknowledged").await;
+    set.kill(1);
+    set.lose_volume(2);
+    set.start(0);
+    recover_from(&set, 0, "").await;
+    set.logs(0, "the only one of its cluster now").await;
+    set.scale(3).await;
+    set.settled(3).await;
+    assert!(set.client(1).get("dropped").await.is_none());
+
+    // Neither a month nor a scale-down, which sets the pod's data aside again, deletes the copy.
+    let aside = set.volume(1).join("set-aside");
+    let record = fs::File::options().write(true).open(aside.join("REJOIN")).unwrap();
+    record.set_modified(SystemTime::now() - Duration::from_hours(30 * 24)).unwrap();
+    for replicas in [1, 3] {
+        set.scale(replicas).await;
+        set.settled(replicas).await;
+    }
+    let is_deleted = async || (!aside.join("state").exists()).then_some(());
+    eventually("the redundant data is deleted", LIMIT, is_deleted).await;
+    let restored = restore(text(&aside.join("set-aside")), &[], &[]).await;
+    assert_eq!(restored.core.client().value("dropped").await, "acknowledged");
+    reports_set_aside(&set, &["store-1"]).await;
+    assert!(set.core(1).metric::<u64>(SET_ASIDE).await.unwrap() > 0);
+
+    assert!(set.exec(0, &["delete-set-aside"]).await.succeeded().contains("contains no data"));
+    set.exec(1, &["delete-set-aside"]).await.succeeded();
+    assert!(!aside.exists());
+    reports_set_aside(&set, &[]).await;
+    assert_eq!(set.core(1).metric(SET_ASIDE).await, Some(0));
+    set.settled(3).await;
 }

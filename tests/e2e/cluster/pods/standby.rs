@@ -2,8 +2,11 @@
 
 use std::fs;
 
+use metastore_tests::backups::commands::{run, text};
 use metastore_tests::client::requests::key;
-use metastore_tests::member::Core;
+use metastore_tests::cluster::LIMIT;
+use metastore_tests::eventually::eventually;
+use metastore_tests::member::{Core, core_binary};
 
 use super::stateful_set::StatefulSet;
 
@@ -32,6 +35,9 @@ async fn pods_copy_their_source_and_are_promoted_once() {
     }
     fs::remove_file(set.volume(0).join("IDENTITY")).unwrap();
     fs::create_dir_all(set.volume(0).join("restoring/state")).unwrap();
+    let volume = set.volume(0);
+    let variables = [("METASTORE_DATA_DIR", text(&volume))];
+    run(&core_binary(), &["delete-set-aside"], &variables).await.assert_refused(69, &["promotion"]);
     (1..3).for_each(|ordinal| set.lose_volume(ordinal));
     set.scale(3).await;
     set.settled(3).await;
@@ -39,6 +45,9 @@ async fn pods_copy_their_source_and_are_promoted_once() {
     let header = promoted.header.unwrap();
     assert_eq!(promoted.kvs.len(), 1);
     assert!(header.cluster_id != standby.cluster_id && header.revision > 1_000_000_000);
+
+    let is_deleted = async || (!volume.join("set-aside").exists()).then_some(());
+    eventually("the standby's data is deleted", LIMIT, is_deleted).await;
 
     // Neither the used id nor that of the new primary has an effect.
     let primary = vec![("METASTORE_FOLLOW_PROMOTE", &*format!("{:x}", header.cluster_id).leak())];

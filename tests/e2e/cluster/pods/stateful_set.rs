@@ -6,6 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use metastore_messages::etcdserverpb as pb;
+use metastore_tests::backups::commands::{Ran, run};
 use metastore_tests::client::Client;
 use metastore_tests::client::requests::{key, put};
 use metastore_tests::cluster::LIMIT;
@@ -150,6 +151,13 @@ impl StatefulSet {
         let output = self.names.file(&format!("prestop-{ordinal}"));
         fs::write(&output, "").unwrap();
         Process::start_with(&core_binary(), &["prestop", "0", limit], &output, &variables)
+    }
+
+    /// Runs a command of core in a pod, as `kubectl exec` does.
+    pub(super) async fn exec(&self, ordinal: u32, arguments: &[&str]) -> Ran {
+        let variables = self.pods[&ordinal].variables.iter();
+        let variables: Vec<_> = variables.map(|(name, value)| (&**name, &**value)).collect();
+        run(&core_binary(), arguments, &variables).await
     }
 
     /// Stops these pods at the same time, each core before its sidecar. Returns their logs.

@@ -12,6 +12,7 @@
     reason = "a test fails by panicking, and says what it measured"
 )]
 
+mod hashes;
 mod interop;
 mod restore;
 mod round_trip;

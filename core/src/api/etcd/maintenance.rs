@@ -19,6 +19,7 @@ use crate::api::worker::context::{Context, ReplicaHandles};
 use crate::api::worker::header;
 use crate::api::{status, version};
 use crate::replica::{Role, Unfit};
+use crate::store::read::hash::HashRule;
 
 pub async fn status(call: Call, _request: pb::StatusRequest) -> Result<EncodedResponse, Status> {
     let context = &call.worker.context;
@@ -182,7 +183,8 @@ pub async fn hash(call: Call, _request: pb::HashRequest) -> Result<EncodedRespon
     let pool = &context.admission.read_pools.hashes;
     let header_for_revision = header::before_read(context);
     // The revision 0 stands for the newest one.
-    let (hashed, revision) = pool.read(call.record.deadline, move || reader.hash_kv(0)).await?;
+    let hashing = pool.read(call.record.deadline, move || reader.hash_kv(0, HashRule::Etcd));
+    let (hashed, revision) = hashing.await?;
     let header = Some(header_for_revision(revision));
     Ok(EncodedResponse::of(&pb::HashResponse { header, hash: hashed.hash }))
 }
@@ -193,7 +195,8 @@ pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<EncodedRe
     let requested_revision = request.revision;
     let pool = &context.admission.read_pools.hashes;
     let header_for_revision = header::before_read(context);
-    let hashing = pool.read(call.record.deadline, move || reader.hash_kv(requested_revision));
+    let hashing =
+        pool.read(call.record.deadline, move || reader.hash_kv(requested_revision, HashRule::Etcd));
     let (hashed, revision) = hashing.await?;
     Ok(EncodedResponse::of(&pb::HashKvResponse {
         header: Some(header_for_revision(revision)),

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::api::worker::context::Context;
+use crate::store::read::hash::HashRule;
 
 /// How often a call checks whether this member has the revision that is to be hashed.
 const REVISION_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,7 +33,7 @@ pub async fn hash_at(context: &Context, revision: i64) -> Result<pb::HashRespons
         // Users cannot be read at a revision, so they are hashed first. All members begin at about
         // the same time, but hashing the keys takes a different time on each.
         let users = reader.auth_digest()?;
-        let (keys, _newest_revision) = reader.hash_kv(revision)?;
+        let (keys, _newest_revision) = reader.hash_kv(revision, HashRule::Stable)?;
         Ok((users, keys))
     };
     let (users, keys) = context.admission.read_pools.hashes.read(None, compute).await?;

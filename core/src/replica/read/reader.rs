@@ -28,7 +28,7 @@ use metastore_domain::{Command, Fault, Overlay, Rejection, Version, View};
 use super::page_counts::PageCounts;
 use crate::replica::outputs::Hold;
 use crate::replica::status::MemberStatus;
-use crate::store::read::hash::{EtcdRows, KvHash};
+use crate::store::read::hash::{EtcdRows, HashRule, KvHash};
 use crate::store::snapshot::{Checkpoint, has_unfinished_change};
 use crate::store::{HistoryGuard, Rows, Store};
 
@@ -200,9 +200,9 @@ impl Reader {
         })
     }
 
-    /// Computes etcd's HashKV at `revision`, where 0 means the newest revision. Also returns the
+    /// Computes HashKV at `revision`, where 0 means the newest revision. Also returns the
     /// newest revision.
-    pub fn hash_kv(&self, revision: i64) -> Result<(KvHash, i64), Unreadable> {
+    pub fn hash_kv(&self, revision: i64, rule: HashRule) -> Result<(KvHash, i64), Unreadable> {
         let kept = self.keep();
         self.report_fault(self.store.at_one_moment(|rows| {
             let state = rows.state()?;
@@ -215,7 +215,7 @@ impl Reader {
             // From here on `etcd_rows` protects its rows, however long the hash takes, so the guard
             // is no longer needed.
             drop(kept);
-            Ok((etcd_rows.hash()?, state.revision))
+            Ok((etcd_rows.hash(rule)?, state.revision))
         }))
     }
 

@@ -16,6 +16,7 @@ use super::session::{Failure, Session};
 use crate::api::RequestError;
 use crate::api::standby::NEW_COPY;
 use crate::source::{ANY_KEY, PastRead};
+use crate::store::read::hash::HashRule;
 
 /// How often the leader polls for a compaction. Compactions produce no watch event.
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -181,12 +182,19 @@ impl HistoryTasks {
         if context.replica.status.compacted().max(0) != at_source.compacted.max(0) {
             return Ok(None);
         }
-        let reader = context.replica.reader.clone();
-        let deadline = None;
-        let hashing =
-            context.admission.read_pools.hashes.read(deadline, move || reader.hash_kv(revision));
-        let (at_standby, _newest) = hashing.await.map_err(RequestError::from)?;
-        let is_equal = at_standby.hash == at_source.hash;
+        let hash_by = async |rule| {
+            let reader = context.replica.reader.clone();
+            let deadline = None;
+            let pool = &context.admission.read_pools.hashes;
+            let hashing = pool.read(deadline, move || reader.hash_kv(revision, rule));
+            hashing.await.map(|(hash, _newest)| hash).map_err(RequestError::from)
+        };
+        let at_standby = hash_by(HashRule::Etcd).await?;
+        let mut is_equal = at_standby.hash == at_source.hash;
+        // A source that runs 0.4.0 uses the other rule, which matters only without live keys.
+        if !is_equal && !at_standby.has_live_keys {
+            is_equal = hash_by(HashRule::Stable).await?.hash == at_source.hash;
+        }
         // A difference is inconclusive if there is no live key: the hash then depends on which
         // compacted rows each side still contains.
         Ok((is_equal || at_standby.has_live_keys).then_some(Comparison { revision, is_equal }))

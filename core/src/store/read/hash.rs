@@ -11,6 +11,9 @@
 //! `etcdutl snapshot restore --bump-revision` leaves a row without a value, the *bump row*, which
 //! etcd hashes as a live key forever. A standby, which is a live copy of such an etcd cluster, must
 //! include that row to get the same hash.
+//!
+//! The hash that is stored in backups and compared between members differs from etcd's in one case;
+//! see [`HashRule`].
 
 use bytes::BytesMut;
 use metastore_domain::kv::version::{KEY_TAG, put_varint};
@@ -28,6 +31,17 @@ use crate::store::engine::{Cursor, Reads};
 
 /// The most checksums in memory. They take up to 48 MiB.
 const CHECKSUMS_MAX: usize = 1 << 20;
+
+/// Whether a hash includes the tombstones at the compacted revision. The two rules give different
+/// hashes only if no key is live at the revision that is hashed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HashRule {
+    /// They are never included, as in etcd. Clients get this hash.
+    Etcd,
+    /// They are included if no key is live. Manifests of backups contain this hash, and members of
+    /// different releases compare it, so it must never change.
+    Stable,
+}
 
 /// A hash, and which versions it includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +74,14 @@ pub(crate) struct EtcdRows<'r> {
     compacted: i64,
 }
 
+/// Which rows up to the compacted revision a pass hashes, besides the live versions.
+#[derive(Clone, Copy)]
+enum CompactedRows {
+    None,
+    Versions,
+    VersionsAndTombstones,
+}
+
 /// The result of one pass over all rows.
 struct Pass<'d> {
     runs: Runs<'d>,
@@ -67,10 +89,10 @@ struct Pass<'d> {
     has_found_live_key: bool,
 }
 
-/// Hashes the versions that can be read at `revision` or before. `revision` must be neither
-/// compacted nor in the future.
+/// Hashes the versions that can be read at `revision` or before, by [`HashRule::Stable`].
+/// `revision` must be neither compacted nor in the future.
 pub fn hash_kv(rows: &Rows<'_>, revision: i64, compacted: i64) -> Result<KvHash, Fault> {
-    EtcdRows::open(rows, revision, compacted)?.hash()
+    EtcdRows::open(rows, revision, compacted)?.hash(HashRule::Stable)
 }
 
 impl<'r> EtcdRows<'r> {
@@ -82,19 +104,19 @@ impl<'r> EtcdRows<'r> {
         Ok(Self { reads: rows.reads(), events, revision, compacted })
     }
 
-    pub(crate) fn hash(mut self) -> Result<KvHash, Fault> {
+    pub(crate) fn hash(mut self, rule: HashRule) -> Result<KvHash, Fault> {
         let disk = self.reads.directory().map(|directory| {
             // The sort must not cause the alarm NOSPACE, so it leaves twice the space that core
             // requires to be free.
             let keep_free = 2 * keep_free_bytes(volume_bytes(directory));
             ScratchDisk { directory, keep_free }
         });
-        self.hash_within(Room { checksums: CHECKSUMS_MAX, disk })
+        self.hash_within(Room { checksums: CHECKSUMS_MAX, disk }, rule)
     }
 
     /// Computes the hash in one or more passes over all rows. Each pass adds as many positions
     /// as it can sort within `room`.
-    fn hash_within(&mut self, room: Room<'_>) -> Result<KvHash, Fault> {
+    fn hash_within(&mut self, room: Room<'_>, rule: HashRule) -> Result<KvHash, Fault> {
         let revision = self.revision;
         let compacted = self.compacted;
         let end = Revision::start_of(revision + 1);
@@ -107,9 +129,13 @@ impl<'r> EtcdRows<'r> {
         while from < end {
             // If no key is live, etcd also hashes the versions up to the compacted revision that it
             // has not removed yet.
-            let includes_compacted = !has_live_keys;
+            let dead_rows = match rule {
+                _ if has_live_keys => CompactedRows::None,
+                HashRule::Etcd => CompactedRows::Versions,
+                HashRule::Stable => CompactedRows::VersionsAndTombstones,
+            };
             let Pass { runs, has_found_live_key } =
-                self.sort_checksums(room, from, includes_compacted, bump_row)?;
+                self.sort_checksums(room, from, dead_rows, bump_row)?;
             if has_live_keys && !has_found_live_key {
                 // The assumption was wrong, so the pass is repeated with the compacted versions.
                 has_live_keys = false;
@@ -131,7 +157,7 @@ impl<'r> EtcdRows<'r> {
         &mut self,
         room: Room<'d>,
         from: Revision,
-        includes_compacted: bool,
+        dead_rows: CompactedRows,
         bump_row: Option<RowChecksum>,
     ) -> Result<Pass<'d>, Fault> {
         let compacted = self.compacted;
@@ -150,8 +176,13 @@ impl<'r> EtcdRows<'r> {
             has_found_live_key |= etcd_row.is_live_at_revision && at < end;
             // The upper bound drops during the pass whenever `room` is exhausted.
             let is_in_pass = from <= at && at < runs.upper_bound();
+            let is_hashed_if_compacted = match dead_rows {
+                CompactedRows::None => false,
+                CompactedRows::Versions => !etcd_row.is_tombstone,
+                CompactedRows::VersionsAndTombstones => true,
+            };
             let is_hashed =
-                etcd_row.is_live_at_revision || includes_compacted || at.main > compacted;
+                etcd_row.is_live_at_revision || is_hashed_if_compacted || at.main > compacted;
             if is_in_pass && is_hashed {
                 runs.add(row_checksum(&etcd_row, &mut buffer));
             }
@@ -305,7 +336,7 @@ mod tests {
             let mut etcd_rows = EtcdRows::open(&Rows::new(&reads), revision, -1).unwrap();
             let disk = ScratchDisk { directory: directory.path(), keep_free: kept_free };
             let room = Room { checksums, disk: Some(disk) };
-            (etcd_rows.hash_within(room).unwrap().hash, reads.1.get())
+            (etcd_rows.hash_within(room, HashRule::Stable).unwrap().hash, reads.1.get())
         };
         for revision in [12, 30, 50] {
             let (expected, _) = hash(revision, CHECKSUMS_MAX, 0);
@@ -332,7 +363,8 @@ mod tests {
             let mut begun = EtcdRows::open(rows, 50, -1).unwrap();
             store.reclaim(50, Thoroughness::Thorough).unwrap();
             assert_ne!(hash_kv(rows, 50, -1).unwrap(), expected, "the snapshot has lost rows");
-            assert_eq!(begun.hash_within(Room { checksums: 10, disk: None }).unwrap(), expected);
+            let room = Room { checksums: 10, disk: None };
+            assert_eq!(begun.hash_within(room, HashRule::Stable).unwrap(), expected);
         });
     }
 }

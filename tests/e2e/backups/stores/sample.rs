@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use age::secrecy::ExposeSecret;
-use metastore_backups::MANIFEST_FORMAT_MAX;
+use metastore_backups::{Location, MANIFEST_FORMAT_MAX, Repository};
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::checkout;
 use metastore_tests::client::Client;
@@ -19,7 +19,7 @@ use metastore_tests::member::Core;
 
 use super::mock::{Fault, Mock};
 use super::remote::Remote;
-use crate::harness::{CHEAP_LOGINS, Contents, add_user, restore, temporary, text, verify};
+use crate::harness::{Bucket, CHEAP_LOGINS, Contents, add_user, restore, temporary, text, verify};
 
 const KINDS: [&str; 2] = ["plain", "encrypted"];
 
@@ -74,6 +74,43 @@ async fn the_sample_of_each_format_and_release_restores_and_verifies() {
             verify(text(&source), &identity).await.succeeded();
         }
     }
+}
+
+/// The backups are of a store without keys that is compacted at a delete. The hash in their
+/// manifest then differs from the one that clients get, and must be the same in every release.
+async fn assert_restores_with_both_hashes(backups: &Path) {
+    const HASH_OF_ETCD: u32 = 3_408_915_562;
+    const HASH_IN_MANIFESTS: u32 = 1_953_086_820;
+    assert_eq!(hash_in_manifest(backups), HASH_IN_MANIFESTS);
+    verify(text(backups), &[]).await.succeeded();
+    let restored = restore(text(backups), &[], &[]).await;
+    let found = Contents::of(&restored.core.client()).await;
+    assert_eq!((found.revision, found.keys.len(), found.hash), (5, 0, HASH_OF_ETCD));
+}
+
+#[tokio::test]
+async fn a_backup_of_a_store_that_is_compacted_at_a_delete_keeps_its_hash() {
+    let core = Core::start().await;
+    let client = core.client();
+    client.set("a", "1").await;
+    client.delete(delete("a")).await.unwrap();
+    client.set("b", "2").await;
+    client.compact_to(3).await;
+    client.delete(delete("b")).await.unwrap();
+    let bucket = Bucket::new();
+    let _sidecar = bucket.sidecar(&core, &[]).await;
+    bucket.has(5).await;
+    assert_restores_with_both_hashes(&bucket.path()).await;
+}
+
+fn hash_in_manifest(directory: &Path) -> u32 {
+    let repository = Repository::open(&Location::parse(text(directory)).unwrap()).unwrap();
+    let read = move || {
+        let archive = repository.only_archive().unwrap();
+        archive.manifest(&archive.backups().unwrap()[0]).unwrap().hash_kv
+    };
+    // The requests block, which the thread of a runtime must not do.
+    std::thread::spawn(read).join().unwrap()
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! A reference HashKV: etcd's rule over the whole history, with a bitwise CRC.
 
 use metastore_core::replica::Reader;
+use metastore_core::store::read::hash::HashRule;
 use metastore_tests::model::{Change, Model};
 use prost::Message;
 
@@ -8,7 +9,7 @@ use super::reads::rejected;
 use crate::finding::{Verdict, same};
 
 pub(crate) fn check(reader: &Reader, revision: i64, model: &Model) -> Verdict {
-    let got = rejected(reader.hash_kv(revision))?;
+    let got = rejected(reader.hash_kv(revision, HashRule::Etcd))?;
     let got = got.map(|(hash, now)| (hash.hash, hash.compacted, hash.revision, now));
     let query = metastore_domain::command::Range {
         revision,
@@ -21,25 +22,19 @@ pub(crate) fn check(reader: &Reader, revision: i64, model: &Model) -> Verdict {
 }
 
 /// etcd's `unsafeHashByRev`: of what was written up to the compacted revision only what is live at
-/// the hashed one counts; when nothing is live, everything that the compaction left does.
+/// the hashed one counts; when nothing is live, every version that the compaction left does.
 fn hash_kv(model: &Model, revision: i64) -> u32 {
     let keep = model.at(revision);
     let mut bytes = b"key".to_vec();
     for change in model.changes().iter().take_while(|change| change.main <= revision) {
         let is_old = change.main <= model.compacted;
-        let counts =
-            !is_old || if keep.is_empty() { is_left(model, change) } else { is_in(keep, change) };
+        let counts = !is_old
+            || is_in(if keep.is_empty() { model.at(model.compacted) } else { keep }, change);
         if counts {
             append(&mut bytes, change);
         }
     }
     crc32c(&bytes)
-}
-
-/// Whether a compaction leaves it: live at the compacted revision, or a tombstone written at it.
-fn is_left(model: &Model, change: &Change) -> bool {
-    let is_last_tombstone = change.written.is_none() && change.main == model.compacted;
-    is_last_tombstone || is_in(model.at(model.compacted), change)
 }
 
 fn is_in(state: &metastore_tests::model::State, change: &Change) -> bool {

@@ -83,8 +83,8 @@ impl Input {
 /// Makes the sidecar listen on all addresses, unless its address is set. kubelet sends its probes
 /// to the pod's address.
 fn open_default_sidecar_address(settings: &mut Settings) {
-    let is_default = |it: &&mut Effective| {
-        it.variable.name == "METASTORE_SIDECAR_LISTEN" && it.source == ValueSource::Default
+    let is_default = |value: &&mut Effective| {
+        value.variable.name == "METASTORE_SIDECAR_LISTEN" && value.source == ValueSource::Default
     };
     if let Some(effective) = settings.effective.iter_mut().find(is_default) {
         settings.sidecar.listen.set_ip(Ipv6Addr::UNSPECIFIED.into());

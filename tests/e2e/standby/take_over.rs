@@ -171,7 +171,9 @@ async fn a_dead_member_and_a_missing_right_are_refused_in_words() {
     standby.kill();
     standby.set("METASTORE_FOLLOW_USER", "reader");
     standby.set("METASTORE_FOLLOW_PASSWORD", "reader");
-    standby.restart().await;
+    standby.launch_again();
+    // The member cannot copy the users, so it never becomes ready.
+    logged(&standby, "denies the permission").await;
     check(&standby).await.assert(69, "give a user with the role root");
     let refused = Ended::of(take_over(&standby, &site, id)).await;
     assert!(refused.code != Some(0) && refused.output.contains("the role root"), "{refused:?}");

@@ -227,6 +227,11 @@ async fn serves_nothing_without_the_users(site: &Site, url: &str) {
     logged(&standby, "cannot connect to the source").await;
     assert_refused(&standby.client(), NO_USERS).await;
 
+    serves_while_its_password_works(standby, url).await;
+}
+
+/// Gives root's password to a standby that lacks the users, and then changes it at the source.
+async fn serves_while_its_password_works(mut standby: Core, url: &str) {
     standby.kill();
     standby.set("METASTORE_FOLLOW", url);
     standby.set("METASTORE_FOLLOW_USER", ROOT[0]);
@@ -243,7 +248,7 @@ async fn serves_nothing_without_the_users(site: &Site, url: &str) {
         password: "another".into(),
         ..Default::default()
     };
-    as_root(&source).await.user_change_password(change).await.unwrap();
+    as_root(&Client::new(url)).await.user_change_password(change).await.unwrap();
     until_refused(&root, NO_USERS).await;
 }
 

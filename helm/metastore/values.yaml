@@ -52,6 +52,9 @@ allowEvenReplicaCount: false
 autoRejoin: ""
 # -- The name of the surviving pod from which to recover after a majority is permanently lost. That pod becomes the only member, and the other pods join it. Each value works once; a second recovery from the same pod requires `POD:2`. Read docs/operations/recovery.md#when-most-volumes-are-lost first. Takes effect without a restart. (METASTORE_RECOVER_FROM)
 recoverFrom: ""
+# -- Lets pods that have lost all volumes begin with an empty store. Set it to the id of the lost cluster, which the waiting pods log, in quotes. The new store has another id, so the value works only once. Takes effect without a restart. (METASTORE_FRESH_START)
+# @schema {"type": "string", "pattern": "^[0-9a-fA-F]{0,16}$", "title": "the hexadecimal cluster id that the waiting pods log, in quotes or with --set-string"}
+freshStart: ""
 
 auth:
   # -- Empty: clients need root's generated password, and members use mutual TLS. If true, clients use TLS too. If false, all three are off. The other values under `auth` override this one. The chart refuses a default that would lock out the clients or members of an existing release; see docs/operations/chart-security.md.
@@ -340,7 +343,7 @@ follow:
     certKeyFilename: ""
 
 rbac:
-  # -- Whether the chart creates a Role that lets the sidecar read its own StatefulSet. The sidecar then adds and removes members when the StatefulSet is scaled. If false, you must add and remove members with `etcdctl`, and there is no rollout controller.
+  # -- Whether the chart creates a Role that lets the sidecar read its own StatefulSet, and record the cluster id in one ConfigMap. The sidecar then adds and removes members when the StatefulSet is scaled. If false, you must add and remove members with `etcdctl`, and there is neither a rollout controller nor a record.
   create: true
 
 pdb:
@@ -376,7 +379,7 @@ logLevel: ""
 logFormat: ""
 # -- Gives clusters with the same URLs different ids. Set it before the first start. (METASTORE_INITIAL_CLUSTER_TOKEN; `metastore-cluster`)
 initialClusterToken: ""
-# -- Whether core may create a new cluster if its volume is empty (`new`) or not (`existing`). Set `existing` after the install, so that lost or unmounted volumes cannot result in a new, empty cluster. (METASTORE_INITIAL_CLUSTER_STATE; `new`)
+# -- Whether core may create a new cluster if its volume is empty (`new`) or not (`existing`). With `new`, the record of the cluster id and the backups still prevent an empty store in place of a lost one. (METASTORE_INITIAL_CLUSTER_STATE; `new`)
 # @schema {"enum": ["", "new", "existing"]}
 initialClusterState: ""
 # -- The unit of `autoCompactionRetention`, as in etcd: time (`periodic`) or revisions (`revision`). Takes effect without a restart. (METASTORE_AUTO_COMPACTION_MODE; `periodic`)

@@ -25,6 +25,7 @@ const STORE: &str = "metastore/store/v1/auth.proto";
 const SOURCE: &str = "metastore/source/v1/source.proto";
 const PEER: &str = "metastore/peer/v1/peer.proto";
 const ADMIN: &str = "metastore/admin/v1/admin.proto";
+const FIRST_START: &str = "metastore/admin/v1/first_start.proto";
 const TAKE_OVER: &str = "metastore/admin/v1/take_over.proto";
 const UNDO: &str = "metastore/admin/v1/undo.proto";
 /// The messages that contain a password or a token. `src/secrets.rs` implements `Debug` for them.
@@ -52,7 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The peer protocol uses the messages of `facts.proto`, which it imports. They are generated
     // below, in the module `admin`.
     generate([PEER], configure().extern_path(".metastore.admin.v1", "crate::admin"))?;
-    generate([ADMIN, TAKE_OVER, UNDO], configure())
+    generate([ADMIN, FIRST_START, TAKE_OVER, UNDO], configure())
 }
 
 /// Writes the descriptors of etcd's API, without comments. Core converts messages to and from JSON

@@ -9,6 +9,7 @@
 //!  core ◄── admin ◄─┬─ health::observer ──► Observation ─┬─► health::evaluate ──► Verdict
 //!                   ├─ metrics::core                     ├─► disk, compaction, backup
 //!                   ├─ compaction::scheduler             ├─► findings ──► report
+//!                   ├─ earlier_store                     ├─► earlier_store
 //!                   └─ reload::core_settings             └─► reload::core_settings
 //!
 //!  clients ──► server ──► server::state (the newest result of each task)
@@ -27,6 +28,7 @@ pub mod health;
 pub mod backup;
 pub mod compaction;
 pub mod disk;
+pub mod earlier_store;
 pub mod findings;
 pub mod kubernetes;
 pub mod metrics;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use metastore_settings::{
-    CompactionSettings, DiskSettings, HealthSettings, HttpSettings, Settings,
+    CompactionSettings, DiskSettings, FreshStart, HealthSettings, HttpSettings, Settings,
 };
 
 /// The reloadable settings, and a few fixed values that the server needs. Tasks read the newest
@@ -20,6 +20,7 @@ pub struct Tunable {
     pub health: HealthSettings,
     pub disk: DiskSettings,
     pub compaction: CompactionSettings,
+    pub fresh_start: Option<FreshStart>,
 }
 
 impl From<&Settings> for Tunable {
@@ -32,6 +33,7 @@ impl From<&Settings> for Tunable {
             health: sidecar.health.clone(),
             disk: sidecar.disk.clone(),
             compaction: sidecar.compaction.clone(),
+            fresh_start: sidecar.fresh_start,
         }
     }
 }

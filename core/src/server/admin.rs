@@ -9,6 +9,7 @@ use std::sync::Arc;
 use metastore_domain::Fault;
 use metastore_messages::admin::admin_server::AdminServer;
 use metastore_messages::admin::backups_server::BackupsServer;
+use metastore_messages::admin::first_start_server::FirstStartServer;
 use metastore_messages::admin::take_over_server::TakeOverServer;
 use metastore_messages::admin::undo_server::UndoServer;
 use metastore_messages::admin::usage_server::UsageServer;
@@ -121,6 +122,7 @@ async fn serve(
     let server = tonic::transport::Server::builder()
         .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
         .add_service(BackupsServer::new(BackupsService::new(service.clone())))
+        .add_service(FirstStartServer::new(service.clone()))
         .add_service(UsageServer::new(service.clone()))
         .add_service(TakeOverServer::new(service.clone()))
         // An undo request is as large as the value that it puts back. The service checks that size

@@ -7,6 +7,7 @@ use std::time::Duration;
 use metastore_settings::Settings;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
@@ -58,7 +59,7 @@ pub(super) async fn bind_late(service: &PeerService, settings: &Settings) {
     }
 }
 
-/// Runs the gRPC server for other members on `sockets`.
+/// Runs the gRPC server for other members on `sockets`. Dropping the future closes them.
 pub(super) async fn serve(service: PeerService, sockets: Vec<Bound>) {
     let (sender, accepted) = mpsc::channel(ACCEPTED_MAX);
     let intake = Intake { pending: Arc::default(), sender };
@@ -68,11 +69,12 @@ pub(super) async fn serve(service: PeerService, sockets: Vec<Bound>) {
     // These guards keep the files of Unix sockets for as long as this task runs. The process exits
     // without waiting for the task.
     let mut files = Vec::new();
+    let mut acceptors = JoinSet::new();
     for mut socket in sockets {
         if let Some(file) = socket.take_file() {
             files.push(file);
         }
-        start_accepting(socket, handshakes.as_ref(), &intake);
+        start_accepting(socket, handshakes.as_ref(), &intake, &mut acceptors);
     }
 
     let server = Server::builder()
@@ -93,7 +95,12 @@ pub(super) async fn serve(service: PeerService, sockets: Vec<Bound>) {
 
 /// Starts the task that accepts the connections of one socket, or logs why that is impossible.
 /// `handshakes` is `None` if this member cannot serve TLS.
-fn start_accepting(socket: Bound, handshakes: Option<&Arc<Handshakes>>, intake: &Intake) {
+fn start_accepting(
+    socket: Bound,
+    handshakes: Option<&Arc<Handshakes>>,
+    intake: &Intake,
+    acceptors: &mut JoinSet<()>,
+) {
     let has_plain = socket.has_plain;
     let handshakes = if socket.has_tls { handshakes.cloned() } else { None };
     if handshakes.is_none() && !has_plain {
@@ -108,7 +115,9 @@ fn start_accepting(socket: Bound, handshakes: Option<&Arc<Handshakes>>, intake: 
     let _entered = runtime.enter();
     let intake = intake.clone();
     match socket.into_listener() {
-        Ok(listener) => drop(runtime.spawn(accept(listener, intake, handshakes, has_plain))),
+        Ok(listener) => {
+            acceptors.spawn_on(accept(listener, intake, handshakes, has_plain), &runtime);
+        }
         Err(error) => tracing::error!(%error, "cannot listen for other members"),
     }
 }

@@ -16,6 +16,7 @@ replicaCount: 1
 allowEvenReplicaCount: false
 autoRejoin: ""
 recoverFrom: ""
+freshStart: ""
 auth.enabled: ""
 auth.generateWithoutCluster: false
 auth.rbac.create: ""

@@ -29,10 +29,12 @@ variables:
   METASTORE_INITIAL_CLUSTER: {chart: the members are the pods of the StatefulSet; set replicaCount instead}
   METASTORE_INITIAL_CLUSTER_TOKEN: {value: initialClusterToken, into: start}
   METASTORE_INITIAL_CLUSTER_STATE: {value: initialClusterState, into: start}
+  METASTORE_FRESH_START: {value: freshStart, into: run}
   METASTORE_FORCE_NEW_CLUSTER: {chart: every pod would become a cluster of its own; set recoverFrom instead}
   METASTORE_STATEFUL_SET: {chart: it is the name of the StatefulSet}
   METASTORE_REPLICAS: {chart: it is replicaCount}
   METASTORE_MANAGE_MEMBERS: {chart: it is rbac.create}
+  METASTORE_CLUSTER_CONFIG_MAP: {chart: the chart creates that ConfigMap if rbac.create and persistence.enabled are true}
   METASTORE_SERVICE_ACCOUNT_DIR: {chart: the token is mounted at the default path}
   METASTORE_KUBERNETES_URL: {chart: the sidecar uses the address that Kubernetes gives every pod, extra: true}
   METASTORE_AUTO_REJOIN: {value: autoRejoin, into: start}

@@ -10,6 +10,12 @@ rules:
     resources: [statefulsets]
     resourceNames: [{{ $name | quote }}]
     verbs: [get, list, watch]
+  {{- with include "metastore.clusterConfigMap" . }}
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ quote . }}]
+    verbs: [get, patch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

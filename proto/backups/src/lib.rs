@@ -33,4 +33,5 @@ pub use store::prune::Pruned;
 pub use store::repository::Repository;
 pub use store::restore::{Outcome, Restore, Target};
 pub use store::retry::Retry;
+pub use store::search::OwnBackups;
 pub use store::upload::Upload;

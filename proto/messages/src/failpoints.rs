@@ -17,6 +17,15 @@ use rustix::process::{Signal, getpid, kill_process};
 /// The environment variable that names the directory. If it is not set, everything is off.
 pub const DIRECTORY: &str = "FAILPOINTS_DIRECTORY";
 
+/// If this environment variable is set, a first start does not listen for other members. The cores
+/// of tests that run side by side would otherwise share the default peer port.
+pub const IGNORE_CALLS: &str = "FAILPOINTS_IGNORE_CALLS";
+
+/// Whether [`IGNORE_CALLS`] is set. Core calls it.
+pub fn ignores_calls() -> bool {
+    cfg!(debug_assertions) && std::env::var_os(IGNORE_CALLS).is_some()
+}
+
 /// The content of a file that arms a crash. For a pause, the file contains the duration in
 /// microseconds.
 const CRASH: &str = "crash";

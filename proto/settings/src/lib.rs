@@ -72,7 +72,7 @@ pub use settings::quotas::{PrefixQuota, QuotaSettings};
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::restore::RestoreSettings;
 pub use settings::sidecar::{
-    CompactionChoice, CompactionSettings, DiskSettings, HealthSettings, SidecarSettings,
+    CompactionChoice, CompactionSettings, DiskSettings, FreshStart, HealthSettings, SidecarSettings,
 };
 pub use settings::tls::{PortTlsSettings, TlsFile, TlsSettings};
 pub use settings::traces::TraceSettings;

@@ -14,9 +14,10 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use metastore_messages::FROM_COMMAND;
 use metastore_messages::admin::admin_client::AdminClient;
+use metastore_messages::admin::first_start_client::FirstStartClient;
 use metastore_messages::admin::{
-    CompactRequest, ConfigureRequest, ConfigureResponse, MetricsRequest, ObserveRequest,
-    ObserveResponse, RemoveMemberRequest, ScaleRequest, ScaleResponse, Setting,
+    CompactRequest, ConfigureRequest, ConfigureResponse, MetricsRequest, ObjectRequest,
+    ObserveRequest, ObserveResponse, RemoveMemberRequest, ScaleRequest, ScaleResponse, Setting,
 };
 use metastore_messages::cause::{nothing_listens, root};
 use metastore_messages::socket_path;
@@ -150,6 +151,14 @@ impl SocketCore {
     /// on the members.
     pub async fn scale(&self, request: ScaleRequest) -> Result<ScaleResponse, CoreError> {
         within(IN_MEMORY_DEADLINE, self.client.clone().scale(request)).await
+    }
+
+    /// Tells core why it must not create an empty store; an empty text allows one. Returns whether
+    /// core wants a search for an earlier store.
+    pub async fn object(&self, objection: String) -> Result<bool, CoreError> {
+        let mut client = FirstStartClient::new(self.channel());
+        let response = within(IN_MEMORY_DEADLINE, client.object(ObjectRequest { objection })).await;
+        response.map(|it| it.wants_evidence)
     }
 
     pub async fn remove_member(&self, id: u64) -> Result<(), CoreError> {

@@ -47,7 +47,7 @@ pub(crate) fn failed(error: impl std::error::Error + 'static) -> ApiError {
     ApiError::Failed(root(&error).to_string())
 }
 
-/// The API group of pods.
+/// The API group of pods and ConfigMaps.
 pub(crate) const CORE_GROUP: &str = "api/v1";
 /// The API group of StatefulSets.
 pub(crate) const APPS_GROUP: &str = "apis/apps/v1";
@@ -90,12 +90,14 @@ impl Api {
         let namespace = self.read_account_file("namespace")?;
         let path = format!("/{group}/namespaces/{namespace}/{resource}");
         let url = Url::parse(&self.url).and_then(|server| server.join(&path)).map_err(failed)?;
+        let is_patch = method == Method::PATCH;
+        let media_type = if is_patch { "application/merge-patch+json" } else { "application/json" };
         let request = self
             .client(&url)?
             .request(method, url)
             .bearer_auth(self.read_account_file("token")?)
             .header(header::ACCEPT, "application/json")
-            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::CONTENT_TYPE, media_type)
             .body(json);
         let sent = timeout(HEAD_TIMEOUT, request.send()).await.map_err(|_late| timed_out())?;
         let response = sent.map_err(request_error)?;

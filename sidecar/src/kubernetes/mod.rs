@@ -1,7 +1,9 @@
 //! The parts of the sidecar's program that are specific to Kubernetes: checking the sidecar's own
-//! pod, following the StatefulSet's number of replicas, and replacing outdated pods.
+//! pod, following the StatefulSet's number of replicas, recording the cluster id, and replacing
+//! outdated pods.
 
 pub(crate) mod api;
+pub(crate) mod record;
 pub(crate) mod stateful_set;
 
 pub mod pod;

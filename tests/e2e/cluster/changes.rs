@@ -35,7 +35,7 @@ pub(crate) async fn one_that_expects_another(is_learner: bool) -> (Vec<String>, 
 
 /// Adds the next member of the list through the first one, and starts it. The second member votes
 /// at once, and later ones begin as learners.
-async fn add_next(members: &mut Members) {
+pub(crate) async fn add_next(members: &mut Members) {
     let client = members.client(0);
     let index = members.cores.len();
     let peer_ur_ls = vec![url(&members.list[index])];

@@ -29,6 +29,7 @@ mod incidents;
 mod leadership;
 mod log;
 mod long_delete;
+mod lost_volume;
 mod network;
 mod pods;
 mod processes;

@@ -49,6 +49,7 @@ OF_KIND = {
 OF_NAME = {
     "replicaCount": 3,
     "recoverFrom": "store-metastore-0",
+    "freshStart": "7a",
     "backup.url": "s3://seven",
     "backup.recipients": ["age1seven"],
     "backup.s3.endpoint": "https://seven.example",

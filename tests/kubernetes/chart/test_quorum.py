@@ -109,10 +109,12 @@ def test_pods_prefer_different_nodes_and_zones():
     assert spread["whenUnsatisfiable"] == "ScheduleAnyway"
 
 
-def test_only_the_sidecar_has_a_token_and_it_reads_one_object():
+def test_only_the_sidecar_has_a_token_and_its_rights_name_their_objects():
     chart = release({**THREE, "serviceAccount": {"name": "mine"}})
     reads = {"apiGroups": ["apps"], "resources": ["statefulsets"], "verbs": ["get", "list", "watch"]}
-    assert chart.one("Role", NAME)["rules"] == [{**reads, "resourceNames": [NAME]}]
+    records = {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get", "patch"]}
+    rules = [{**reads, "resourceNames": [NAME]}, {**records, "resourceNames": [f"{NAME}-cluster"]}]
+    assert chart.one("Role", NAME)["rules"] == rules
     assert chart.one("RoleBinding", NAME)["subjects"] == [
         {"kind": "ServiceAccount", "name": "mine", "namespace": "shop"}
     ]
@@ -121,6 +123,17 @@ def test_only_the_sidecar_has_a_token_and_it_reads_one_object():
         assert (token in [it["name"] for it in chart.container(container)["volumeMounts"]]) == has_it
     assert chart.variables()["METASTORE_MANAGE_MEMBERS"] == "true"
     assert "--set replicaCount=5" in notes(chart)
+
+
+def test_the_record_has_no_data_of_the_chart_and_exists_only_with_volumes():
+    chart = release({"freshStart": "7a"})
+    assert "data" not in chart.one("ConfigMap", "-cluster")
+    assert chart.variables("sidecar")["METASTORE_CLUSTER_CONFIG_MAP"] == f"{NAME}-cluster"
+    assert "METASTORE_FRESH_START=7a" in chart.one("ConfigMap", "-run")["data"]["run.env"]
+    without_volumes = release({"persistence": {"enabled": False}})
+    assert "METASTORE_FRESH_START=always" in without_volumes.one("ConfigMap", "-run")["data"]["run.env"]
+    for other in (without_volumes, release({"rbac": {"create": False}})):
+        assert f"{NAME}-cluster" not in rendered(other)
 
 
 def test_without_the_role_there_is_no_token_and_notes_have_the_steps():

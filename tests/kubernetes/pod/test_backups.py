@@ -61,15 +61,12 @@ def test_lose_all_volumes(at: Release) -> None:
     time.sleep(2.5 * LOG_INTERVAL_SECONDS)
     first, load, at.load = at.cluster_id, at.load, None
 
-    with at.step("all volumes are lost under load; the pods form an empty cluster"):
-        # No write of the load may reach the empty cluster, which the restore discards.
-        with faults.unschedulable(at, 0, 1, 2):
-            at.wipe(0, 1, 2)
-            load.stop()
-        lost_at, at.cluster_id = max(load.last_acknowledged), None
-    there = at.stored_writes(0, load)
-    assert at.cluster_id != first and not there & load.acknowledged()
-    until_backed_up(at)
+    with faults.unschedulable(at, 0, 1, 2):
+        at.wipe(0, 1, 2)
+        load.stop()
+    lost_at = max(load.last_acknowledged)
+    until(lambda: all(f"freshStart to {first:x}" in at.pod(it).logs("core") for it in range(3)), "the pods wait")
+    assert not any((at.disk(it) / "data" / "IDENTITY").exists() for it in range(3)), "a pod has made data"
 
     with at.step("the manual's steps with `restore.*`"):
         restore(at, first, "first")

@@ -6,6 +6,7 @@
 mod backups;
 mod checkpoints;
 mod compaction;
+mod first_start;
 pub mod observe;
 mod pod;
 mod reports;

@@ -24,6 +24,16 @@ impl LatestCall {
         self.0.send_replace(call);
     }
 
+    /// Returns the peer URLs of a member once one has called.
+    pub async fn caller(&self) -> Vec<String> {
+        let mut calls = self.0.subscribe();
+        match calls.wait_for(|it| matches!(it, Call::From(_))).await.as_deref() {
+            Ok(Call::From(urls)) => urls.clone(),
+            // Waiting fails only without a sender, and `self` is one.
+            _ => Vec::new(),
+        }
+    }
+
     /// Returns when a call has arrived at one of the URLs `own`, or from a member at one of
     /// `others`.
     pub async fn wait_for(&self, own: &[String], others: &[String]) {

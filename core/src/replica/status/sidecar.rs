@@ -1,5 +1,6 @@
 //! Tracks whether core has a sidecar, the companion program that normally schedules compactions.
-//! Core may compact history by itself only while no sidecar is present.
+//! Core may compact history by itself only while no sidecar is present. Before a first start, the
+//! sidecar also reports whether it has found an earlier store.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,6 +19,8 @@ pub struct Sidecar {
     /// read from a clock, so that a pause of core is not included.
     silent_seconds: AtomicU64,
     has_sent_settings: AtomicBool,
+    wants_evidence: AtomicBool,
+    objection: Mutex<Option<String>>,
 }
 
 impl Sidecar {
@@ -28,6 +31,23 @@ impl Sidecar {
 
     pub fn note_settings(&self) {
         self.has_sent_settings.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets whether the sidecar is to look for an earlier store.
+    pub fn want_evidence(&self, is_wanted: bool) {
+        self.wants_evidence.store(is_wanted, Ordering::Relaxed);
+    }
+
+    /// Records why the sidecar allows no empty store. Returns whether it is to keep looking.
+    pub fn note_objection(&self, objection: String) -> bool {
+        *self.objection.lock() = Some(objection);
+        self.wants_evidence.load(Ordering::Relaxed)
+    }
+
+    /// The sidecar's last objection to an empty store. It is empty if the sidecar allows one, and
+    /// `None` if no sidecar has reported.
+    pub fn objection(&self) -> Option<String> {
+        self.objection.lock().clone()
     }
 
     /// To be called each second.

@@ -113,8 +113,8 @@ fn prepare(opening: &Opening, is_damaged: bool) -> Result<(), Fault> {
     }
     if settings.pod.is_some() {
         directory.record(Name::RestoreToken).remove()?;
-        directory.record(Name::Joining).remove()?;
     }
+    directory.record(Name::Joining).remove()?;
     if let Some(median) = write_probe::probe(directory.path())? {
         status.update(|state| {
             state.probed_sync_us = u64::try_from(median.as_micros()).unwrap_or(u64::MAX);

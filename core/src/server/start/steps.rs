@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::cluster::siblings::Replicas;
-use metastore_domain::cluster::start::{self, Data, Disk, Facts, StartProgress, StartStep};
+use metastore_domain::cluster::start::{self, Data, Disk, Facts, StartProgress, StartStep, Wait};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::peer::Introduction;
 use tokio::time::{Instant, sleep};
 
 use super::restores::Attempts;
-use super::{explain, facts, local_steps, waits};
+use super::{evidence, explain, facts, local_steps, waits};
 use crate::replica::{Phase, Waiting};
 use crate::server::cluster::bootstrap::{self, Responses};
 use crate::server::cluster::{join, repair, restored, resync};
@@ -44,6 +44,9 @@ pub(crate) struct Start {
     peers: Option<PeerThread>,
     /// The last responses of the listed members.
     responses: Responses,
+    /// Why the sidecar allows no empty store, as it has said last.
+    objection: Waiting,
+    began_at: Instant,
     restore_attempts: Attempts,
     /// The reason for waiting that was logged last.
     logged_reason: String,
@@ -60,6 +63,8 @@ impl Start {
             progress: StartProgress::default(),
             peers: None,
             responses: Responses::default(),
+            objection: Waiting::default(),
+            began_at: Instant::now(),
             restore_attempts: Attempts::default(),
             logged_reason: String::new(),
             must_keep_damaged_data: false,
@@ -73,6 +78,7 @@ impl Start {
             let facts = self.gather_facts().await?;
             let step = start::next(&facts);
             tracing::debug!(%step, "the start takes a step");
+            let may_repeat = step.restores() || matches!(step, StartStep::Join(_));
             match step {
                 StartStep::Open => break self.opening.blocking(open::open).await?,
                 StartStep::Create(list) => {
@@ -83,8 +89,8 @@ impl Start {
                         .await?;
                 }
                 // If the previous step has changed no fact, the loop would never end. A failed
-                // restore is the exception: it is repeated after a pause.
-                _ if previous_facts.as_ref() == Some(&facts) && !step.restores() => {
+                // restore or join is the exception: it is repeated after a pause.
+                _ if previous_facts.as_ref() == Some(&facts) && !may_repeat => {
                     return Err(Fault::unusable(format!(
                         "core could not {step}; check the files in METASTORE_DATA_DIR"
                     )));
@@ -94,6 +100,7 @@ impl Start {
             self.progress.note(&step);
             previous_facts = Some(facts);
         };
+        self.opening.status.sidecar.want_evidence(false);
         let peers = self.peers.take().ok_or_else(|| Fault::system("the peer port is not open"))?;
         Ok((opened, peers))
     }
@@ -114,8 +121,16 @@ impl Start {
         let Opening { settings, directory, status, .. } = opening;
         match step {
             StartStep::Refuse(refusal) => return Err(explain::fault(settings, *refusal)),
+            StartStep::Wait(Wait::EarlierStore) => self.wait(self.objection.clone()).await,
             StartStep::Wait(why) => {
                 self.wait(waits::describe(settings, facts, &self.responses, why)).await;
+            }
+            StartStep::AwaitCalls => evidence::await_calls(opening).await?,
+            StartStep::AskSidecar => {
+                let elapsed = self.began_at.elapsed();
+                let objection = evidence::sidecar_objection(settings, status, elapsed);
+                self.progress.may_begin_empty = Some(objection.is_none());
+                self.objection = objection.unwrap_or_default();
             }
             StartStep::Listen => self.listen(&facts.disk).await?,
             StartStep::AskForQuorum => {
@@ -133,7 +148,7 @@ impl Start {
                 self.responses = responses;
             }
             StartStep::Agree(list) => self.responses.store_agreement(directory, list)?,
-            StartStep::Join(ordinals) => self.join(ordinals).await,
+            StartStep::Join(ordinals) => self.join(ordinals).await?,
             StartStep::Restore | StartStep::Copy | StartStep::Promote => {
                 match self.restore_attempts.reason_for_pause() {
                     Some(waiting) => self.wait(waiting).await,
@@ -186,7 +201,7 @@ impl Start {
         // member has called this one at those URLs, so the peer port must be open.
         let awaits_call = settings.has_stored_peer_urls() && needs_snapshot;
         let listen = &settings.listen;
-        let has_peers = self.first_members.members.len() > 1 || awaits_call;
+        let has_peers = self.first_members.members.len() > 1 || awaits_call || disk.is_joining;
         // A lone member on a host binds no peer URL here.
         let urls = if has_peers || settings.pod.is_some() { &listen.peer_urls[..] } else { &[] };
         let bind = || sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS", listen);
@@ -225,19 +240,28 @@ impl Start {
     }
 
     /// Tries once to join the cluster through the pods with these `ordinals`. If there are none, it
-    /// tries the listed members that have data. After a failure, it pauses.
-    async fn join(&mut self, ordinals: &[u32]) {
+    /// tries the listed members that have data, or else the member that has called this one. After
+    /// a failure, it pauses.
+    async fn join(&mut self, ordinals: &[u32]) -> Result<(), Fault> {
+        // The leader calls back, and recognizes this member by its introduction.
+        self.introduce()?;
+        self.opening.status.sidecar.want_evidence(false);
         let settings = Arc::clone(&self.opening.settings);
         // The pod's settings, if the join goes through its siblings.
         let through_siblings = if ordinals.is_empty() { None } else { settings.pod.as_ref() };
+        let is_through_caller = through_siblings.is_none() && self.responses.with_data.is_empty();
         let urls = match through_siblings {
             Some(pod) => ordinals.iter().map(|ordinal| pod.url_of(*ordinal)).collect(),
+            None if is_through_caller => evidence::caller_urls(&self.opening.directory),
             None => self.responses.with_data.clone(),
         };
         let Err(error) = join::join(&self.opening, &self.first_members, &urls).await else {
-            return;
+            return Ok(());
         };
         let mut why = format!("this member cannot join the cluster: {error}");
+        if is_through_caller {
+            why = format!("{why}; {}", evidence::caller_remedy(&self.opening.directory));
+        }
         if let Some(pod) = through_siblings
             && let Some((replicas, _)) = &self.progress.siblings
         {
@@ -247,6 +271,7 @@ impl Start {
             rejoin::free_space(Aside::of(&settings.member.data_dir)).await;
         }
         self.wait(why.into()).await;
+        Ok(())
     }
 
     /// Shows on the status page what the start waits for, logs the reason if it has changed, and

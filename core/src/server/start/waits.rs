@@ -35,6 +35,8 @@ pub(super) fn describe(
         (Wait::Bootstrap(reason), pod) => responses.explain(reason, pod.is_some()).into(),
         (Wait::BesideEtcd, _) => beside_etcd(settings).into(),
         (Wait::OnlyJoins, _) => only_joins(settings),
+        // The sidecar describes this one, so `Start::perform` does not ask for it here.
+        (Wait::EarlierStore, _) => Waiting::default(),
         (Wait::Copy, _) => first_copy_under_way(settings, facts),
 
         // These are the waits of a pod.

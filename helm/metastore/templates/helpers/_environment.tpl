@@ -89,7 +89,10 @@ override them, and nothing in `envFrom` can override `env`. The name depends on 
 {{/* The file that the sidecar reads again by itself. */}}
 {{- define "metastore.run" -}}
 # The sidecar reads this file again when it has changed, and gives core its part.
-{{- range $name, $text := include "metastore.set" (list . "run") | fromYaml }}
+{{- $set := include "metastore.set" (list . "run") | fromYaml }}
+{{- /* Without volumes, a store that has backups begins empty by design. */}}
+{{- if not .Values.persistence.enabled }}{{ $_ := set $set "METASTORE_FRESH_START" "always" }}{{ end }}
+{{- range $name, $text := $set }}
 {{ $name }}={{ include "metastore.word" $text }}
 {{- end }}
 {{- end }}
@@ -134,6 +137,10 @@ env:
 {{- else }}
   - name: METASTORE_ENV_FILE
     value: /etc/metastore/run.env
+{{- with include "metastore.clusterConfigMap" $root }}
+  - name: METASTORE_CLUSTER_CONFIG_MAP
+    value: {{ quote . }}
+{{- end }}
 {{- if include "metastore.waitSeconds" $root }}
 {{- /* It replaces a variable of the user that has this name. */}}
 {{- range $extra }}{{ if eq .name "POD_REVISION" }}{{ $extra = without $extra . }}{{ end }}{{ end }}

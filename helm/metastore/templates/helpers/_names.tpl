@@ -88,3 +88,8 @@ imagePullSecrets:
   {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* The ConfigMap in which the sidecars record the cluster id. Empty: there is none. */}}
+{{- define "metastore.clusterConfigMap" -}}
+{{- if and .Values.rbac.create .Values.persistence.enabled }}{{ include "metastore.fullname" . }}-cluster{{ end -}}
+{{- end }}

@@ -13,7 +13,7 @@ mod redact;
 pub(super) mod repository;
 pub(super) mod restore;
 pub(super) mod retry;
-mod search;
+pub(super) mod search;
 mod transport;
 mod trust;
 pub(super) mod upload;

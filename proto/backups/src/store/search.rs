@@ -5,6 +5,8 @@
 //! one archive, or an archive followed by the id of a *timeline* (one history of that cluster).
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::archive::Archive;
 use super::location::Location;
@@ -19,7 +21,41 @@ const RENAMED_DIRECTORIES_MAX: usize = 64;
 /// At most this many manifests of an archive are read to learn its cluster id.
 const MANIFESTS_MAX: usize = 64;
 
+/// The backups that a member has made for some cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnBackups {
+    pub cluster_id: u64,
+    /// The time of that cluster's last backup.
+    pub last_ms: i64,
+}
+
 impl Repository {
+    /// Of the clusters in which a member with a name that passes `is_own` has made a backup,
+    /// returns the one with the newest backup. A directory that cannot be read is an error only if
+    /// no such cluster is found. `limit` applies to the first request.
+    pub fn own_backups(
+        &self,
+        limit: Duration,
+        is_own: impl Fn(&str) -> bool,
+    ) -> Result<Option<OwnBackups>> {
+        let directories = self.run_with_timeout(limit, |this| this.objects.directories())?;
+        let mut newest: Option<OwnBackups> = None;
+        let mut failure = None;
+        for cluster_id in directories.iter().filter_map(|name| parse_cluster_id(name)) {
+            match last_own_backup_ms(&self.archive(cluster_id), &is_own) {
+                Ok(Some(last_ms)) if newest.as_ref().is_none_or(|it| it.last_ms < last_ms) => {
+                    newest = Some(OwnBackups { cluster_id, last_ms });
+                }
+                Ok(_) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        match failure {
+            Some(error) if newest.is_none() => Err(error),
+            _ => Ok(newest),
+        }
+    }
+
     /// Returns the archives of all clusters below the prefix, including directories that an
     /// operator has renamed. If the location is itself an archive or one of its timelines, returns
     /// only that archive.
@@ -183,6 +219,25 @@ impl Repository {
             ))),
         }
     }
+}
+
+/// The time of the archive's last backup, if the name of one of its uploaders passes `is_own`.
+fn last_own_backup_ms(archive: &Archive, is_own: impl Fn(&str) -> bool) -> Result<Option<i64>> {
+    let backups = archive.backups()?;
+    let mut uploaders = BTreeSet::new();
+    let newest_of_each = backups.iter().rev().filter(|backup| uploaders.insert(backup.member));
+    for backup in newest_of_each.take(MANIFESTS_MAX) {
+        let may_be_own = match archive.manifest(backup) {
+            Ok(manifest) => is_own(&manifest.member_name),
+            // The uploader is unknown, and may be this member.
+            Err(error) if error.kind == ErrorKind::Damaged => true,
+            Err(error) => return Err(error),
+        };
+        if may_be_own {
+            return Ok(backups.iter().map(|backup| backup.unix_ms).max());
+        }
+    }
+    Ok(None)
 }
 
 /// Whether `renamed` is only a copy: `others` includes a directory that is named after the same

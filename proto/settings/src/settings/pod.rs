@@ -17,6 +17,8 @@ pub struct PodSettings {
     pub replicas: u32,
     /// Whether pods join and leave the cluster when the StatefulSet is scaled.
     pub manage_members: bool,
+    /// The ConfigMap that records the cluster id. It is set only together with `manage_members`.
+    pub cluster_config_map: Option<String>,
     pub kubernetes_url: Option<String>,
     pub service_account_dir: PathBuf,
     pub leave_timeout: Duration,
@@ -59,6 +61,7 @@ impl PodSettings {
             url: UrlPattern::default(),
             replicas: fields.replicas.take(errors, parse::count(0..=u32::MAX)),
             manage_members: fields.manage_members.take(errors, parse::boolean),
+            cluster_config_map: fields.cluster_config_map.take_optional(errors, parse_object_name),
             kubernetes_url: kubernetes_urls.and_then(|urls| urls.into_iter().next()),
             service_account_dir: fields.service_account_dir.take(errors, parse::text).into(),
             leave_timeout: fields.leave_timeout.take(errors, parse::duration),
@@ -66,6 +69,11 @@ impl PodSettings {
             recover_from: None,
             restore: RestoreSettings::parse(fields, errors),
         };
+        if pod.cluster_config_map.is_some() && !pod.manage_members {
+            let reason = "the sidecar does not use the Kubernetes API";
+            let remedy = "set METASTORE_MANAGE_MEMBERS to true, or remove it";
+            errors.push(fields.cluster_config_map.finding(reason, remedy));
+        }
         let Some(stateful_set) = fields.stateful_set.take_optional(errors, parse::name) else {
             if pod.manage_members {
                 let field = &fields.manage_members;
@@ -163,6 +171,16 @@ fn url_pattern(name: &str, peer_urls: &[String]) -> Option<UrlPattern> {
         return None;
     }
     Some(UrlPattern { before: format!("{}://", urls::scheme(url)), after: after.to_owned() })
+}
+
+/// Parses the name of a Kubernetes object, which becomes part of a URL.
+fn parse_object_name(text: &str) -> parse::Parsed<String> {
+    let is_alphanumeric = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
+    let is_allowed = |it: char| is_alphanumeric(it) || it == '-' || it == '.';
+    if text.starts_with(is_alphanumeric) && text.chars().all(is_allowed) {
+        return Ok(text.to_owned());
+    }
+    Err(parse::refusal("not the name of an object", "use lower-case letters, digits, - and ."))
 }
 
 /// Parses METASTORE_RECOVER_FROM into a pod's name and the number of the recovery: `POD` is the

@@ -22,6 +22,26 @@ pub struct SidecarSettings {
     pub health: HealthSettings,
     pub disk: DiskSettings,
     pub compaction: CompactionSettings,
+    pub fresh_start: Option<FreshStart>,
+}
+
+/// The operator's permission to create an empty store in place of an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FreshStart {
+    /// It applies only to the cluster with this id.
+    After(u64),
+    Always,
+}
+
+impl FreshStart {
+    fn parse(text: &str) -> parse::Parsed<Self> {
+        if text.eq_ignore_ascii_case("always") {
+            return Ok(Self::Always);
+        }
+        let remedy = "write the id of the earlier cluster, which the waiting member logs";
+        let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0);
+        id.map(Self::After).ok_or_else(|| parse::refusal("not a hexadecimal cluster id", remedy))
+    }
 }
 
 /// When a probe fails.
@@ -95,6 +115,7 @@ impl SidecarSettings {
                 .take(errors, parse::duration_at_least(Duration::from_millis(10))),
             health: HealthSettings::parse(fields, errors),
             disk: DiskSettings::parse(fields, capacity_bytes, errors),
+            fresh_start: fields.fresh_start.take_optional(errors, FreshStart::parse),
             compaction: CompactionSettings::parse(fields, errors),
         }
     }

@@ -26,6 +26,7 @@ pub(super) const RELOADABLE: &[&str] = &[
     "METASTORE_LOG_LEVEL",
     "METASTORE_DISK_CAPACITY_BYTES",
     "METASTORE_RECOVER_FROM",
+    "METASTORE_FRESH_START",
     "METASTORE_LEADER_PRIORITY",
     "METASTORE_AUTO_MOVE_LEADER",
     "METASTORE_QUOTA_BACKEND_BYTES",
@@ -163,6 +164,11 @@ variables! {
     "What core does if the data directory is empty. With `new`, core joins the cluster of the listed members if that \
     cluster already exists, and otherwise bootstraps it with them. With `existing`, it never bootstraps a cluster."
 
+    fresh_start "METASTORE_FRESH_START" Sidecar Text = ""
+    "Allows members without data to create an empty store, although backups or the chart's record show an earlier \
+    cluster. The value is the id of that cluster, which the waiting members log, so it works only once. `always` is \
+    for a store whose data need not survive a restart."
+
     discovery_srv "METASTORE_DISCOVERY_SRV" Core Text = ""
     "A DNS domain whose SRV records `_etcd-server-ssl._tcp` and `_etcd-server._tcp` list the members, instead of \
     METASTORE_INITIAL_CLUSTER. Core looks them up only while it has no data."
@@ -278,6 +284,11 @@ variables! {
 
     manage_members "METASTORE_MANAGE_MEMBERS" Both Bool = "false"
     "Whether the sidecar watches the StatefulSet, so that pods join and leave the cluster when it is scaled."
+
+    cluster_config_map "METASTORE_CLUSTER_CONFIG_MAP" Sidecar Text = ""
+    "The name of a ConfigMap in which the sidecar records the cluster id. Pods without data then create no empty \
+    store while it contains an id. This requires METASTORE_MANAGE_MEMBERS, and the rights to get and patch that \
+    ConfigMap. Default: no record."
 
     kubernetes_url "METASTORE_KUBERNETES_URL" Sidecar Urls = ""
     "The URL of the Kubernetes API server. Default: from KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT."

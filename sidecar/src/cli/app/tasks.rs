@@ -21,6 +21,7 @@ use crate::cli::app::grace::shutdown_grace;
 use crate::cli::app::telemetry::Verbosity;
 use crate::compaction::{CompactionMetrics, CompactionState, Scheduler};
 use crate::disk::{DiskMetrics, DiskState, DiskWatch};
+use crate::earlier_store::EarlierStoreWatch;
 use crate::health::{Observation, Observer};
 use crate::kubernetes::pod::{PodState, PodWatch};
 use crate::kubernetes::scaling::{Reconciler, ScalingMetrics};
@@ -104,6 +105,7 @@ fn spawn(
     let settings_findings = spawner.spawn_core_settings(&settings_for_core);
     let scaling_findings = spawner.spawn_scaling(settings.pod.as_ref());
     let pod = spawner.spawn_pod_watch(&settings);
+    spawner.spawn_earlier_store_watch(&settings);
     spawner.spawn_process_metrics();
 
     let reloads = ReloadMetrics::default();
@@ -285,6 +287,15 @@ impl Spawner {
             spawn_supervised(&mut self.tasks, "pod", move || watch.clone().run());
         }
         state
+    }
+
+    fn spawn_earlier_store_watch(&mut self, settings: &Settings) {
+        let watch = EarlierStoreWatch {
+            settings: Arc::new(settings.clone()),
+            observed: self.observed.clone(),
+            tunable: self.tunable.clone(),
+        };
+        spawn_supervised(&mut self.tasks, "earlier store", move || watch.clone().run());
     }
 
     fn spawn_process_metrics(&mut self) {

@@ -1,12 +1,13 @@
-//! A Kubernetes API server that serves the watch of one StatefulSet, without TLS.
+//! A Kubernetes API server that serves the watch of one StatefulSet and one ConfigMap, without TLS.
 
-use serde_json::json;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(super) const TOKEN: &str = "a token";
+pub(super) const CONFIG_MAP: &str = "store-cluster";
 const WATCH: &str =
     "GET /apis/apps/v1/namespaces/ns/statefulsets?fieldSelector=metadata.name%3Dstore&watch=true";
 
@@ -16,6 +17,8 @@ pub(super) struct FakeApi {
     pub replicas: watch::Sender<Option<u32>>,
     /// Of the template.
     pub revision: watch::Sender<&'static str>,
+    /// The ConfigMap.
+    pub record: watch::Sender<Value>,
     _server: JoinSet<()>,
 }
 
@@ -25,13 +28,15 @@ impl FakeApi {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (replicas, current) = watch::channel(Some(0));
         let (revision, revisions) = watch::channel("first");
+        let record = watch::Sender::new(json!({}));
+        let served = record.clone();
         let mut server = JoinSet::new();
         server.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve(stream, current.clone(), revisions.clone()));
+                tokio::spawn(serve(stream, current.clone(), revisions.clone(), served.clone()));
             }
         });
-        Self { url, replicas, revision, _server: server }
+        Self { url, replicas, revision, record, _server: server }
     }
 }
 
@@ -39,11 +44,23 @@ async fn serve(
     mut stream: TcpStream,
     mut replicas: watch::Receiver<Option<u32>>,
     mut revision: watch::Receiver<&'static str>,
+    record: watch::Sender<Value>,
 ) -> Option<()> {
     let mut head = String::new();
     let mut reader = BufReader::new(&mut stream);
     while reader.read_line(&mut head).await.ok()? > 2 {}
-    if !head.starts_with(WATCH) || !head.contains(&format!("Bearer {TOKEN}\r\n")) {
+    let has_token = head.contains(&format!("Bearer {TOKEN}\r\n"));
+    if has_token && head.contains(&format!(" /api/v1/namespaces/ns/configmaps/{CONFIG_MAP} ")) {
+        if head.starts_with("PATCH ") && head.contains("application/merge-patch+json") {
+            let length = head.lines().find_map(|it| it.strip_prefix("content-length: "))?;
+            let mut patch = vec![0; length.parse().ok()?];
+            reader.read_exact(&mut patch).await.ok()?;
+            record.send_replace(serde_json::from_slice(&patch).ok()?);
+        }
+        let response = format!("HTTP/1.1 200 OK\r\n\r\n{}", *record.borrow());
+        return stream.write_all(response.as_bytes()).await.ok();
+    }
+    if !head.starts_with(WATCH) || !has_token {
         return stream.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n").await.ok();
     }
     let mut before = "HTTP/1.1 200 OK\r\n\r\n";

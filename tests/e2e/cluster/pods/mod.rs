@@ -5,6 +5,7 @@ mod addresses;
 mod copies;
 mod fake_api;
 mod healing;
+mod record;
 mod restoring;
 mod rollouts;
 mod scaling;

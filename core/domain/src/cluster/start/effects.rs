@@ -17,6 +17,7 @@ impl StartProgress {
     pub fn note(&mut self, step: &StartStep) {
         match step {
             StartStep::Guard => self.has_tried_guard = true,
+            StartStep::AwaitCalls => self.has_awaited_calls = true,
             StartStep::Listen => self.is_listening = true,
             StartStep::CheckCluster => self.has_checked_cluster = true,
             StartStep::Repair => self.has_tried_repair = true,
@@ -48,6 +49,7 @@ impl StartProgress {
     fn forget_responses(&mut self) {
         self.siblings = None;
         self.listed = None;
+        self.may_begin_empty = None;
     }
 }
 
@@ -108,8 +110,9 @@ impl Facts {
             // Steps that make the directory ready for use.
             StartStep::Migrate => disk.data = Data::Member,
             StartStep::Guard => disk.has_guard = true,
-            // A pod that has its data no longer needs the marker `JOINING`.
-            StartStep::Prepare if self.options.pod.is_some() => disk.is_joining = false,
+            // A member that has its data no longer needs the marker `JOINING`.
+            StartStep::Prepare => disk.is_joining = false,
+            StartStep::AskSidecar => self.progress.may_begin_empty = Some(true),
 
             // The other steps change none of the facts about the disk.
             _ => {}

@@ -59,7 +59,7 @@ pub struct Disk {
     pub forced: u32,
     /// The state of `RECOVER`, a pod's own request for a forced recovery.
     pub request: RecoveryRequest,
-    /// `JOINING` exists: a cluster is known to exist, so this pod must not create one.
+    /// `JOINING` exists: a cluster is known to exist, so this member must not create one.
     pub is_joining: bool,
     /// The reason in `REJOIN`, which requests that the data be moved into `set-aside/`.
     pub rejoin: Option<Rejoin>,
@@ -185,6 +185,8 @@ pub struct Pod {
 pub struct StartProgress {
     /// It has tried to create the guard file ([`Disk::has_guard`]).
     pub has_tried_guard: bool,
+    /// It has listened for calls from the members of an earlier cluster.
+    pub has_awaited_calls: bool,
     /// It has opened the peer port, if it needs one.
     pub is_listening: bool,
     /// It has verified that no other pod leads a different cluster.
@@ -202,6 +204,9 @@ pub struct StartProgress {
     pub siblings: Option<(Replicas, Siblings)>,
     /// The responses of the members that would bootstrap together, or `None` until they are asked.
     pub listed: Option<Listed>,
+    /// Whether the sidecar allows an empty store, or `None` until it is asked. It allows none while
+    /// it finds backups or a record of an earlier store, or is still looking for them.
+    pub may_begin_empty: Option<bool>,
 }
 
 /// The responses of the members that are listed for a new cluster, as

@@ -4,14 +4,14 @@
 //! The *listed* members are those that would create a cluster together. They first *agree* durably
 //! on who takes part, and then each of them creates the cluster. This is the *bootstrap*.
 
-use super::facts::{Facts, Listed, Pod, ToPromote};
+use super::facts::{Facts, Listed, Pod, StartProgress, ToPromote};
 use super::step::{Refusal, StartStep, Wait};
 use crate::cluster::bootstrap::{self, BootstrapStep};
 use crate::cluster::siblings::{self, DiscoveryStep};
 
 /// The step that creates a cluster whose only member is this one.
 const CREATE_ALONE: StartStep = StartStep::Create(Vec::new());
-/// The step that joins through the listed members that have data, instead of through certain pods.
+/// The step that joins through the members that are listed or have called, instead of certain pods.
 const JOIN_LISTED: StartStep = StartStep::Join(Vec::new());
 
 /// The next step of a member that has no data.
@@ -34,15 +34,26 @@ pub(super) fn without_data(facts: &Facts) -> StartStep {
 }
 
 /// The next step of a member that has no data and no other members to ask.
-fn alone(Facts { disk, options, .. }: &Facts) -> StartStep {
+fn alone(Facts { disk, options, progress }: &Facts) -> StartStep {
     if disk.has_etcd_data {
         StartStep::Refuse(Refusal::BesideEtcd)
+    } else if disk.is_joining {
+        JOIN_LISTED
     } else if options.only_joins {
         StartStep::Refuse(Refusal::OnlyJoins)
     } else if options.follows {
         StartStep::Copy
     } else {
-        CREATE_ALONE
+        unless_earlier_store(progress, CREATE_ALONE)
+    }
+}
+
+/// Returns `step`, which leads to an empty store, once the sidecar has found no earlier store.
+fn unless_earlier_store(progress: &StartProgress, step: StartStep) -> StartStep {
+    match progress.may_begin_empty {
+        None => StartStep::AskSidecar,
+        Some(false) => StartStep::Wait(Wait::EarlierStore),
+        Some(true) => step,
     }
 }
 
@@ -51,6 +62,10 @@ fn with_listed(Facts { disk, options, progress }: &Facts) -> StartStep {
     let Some(Listed { own, members }) = &progress.listed else {
         return StartStep::AskBootstrapState;
     };
+    // A member has called this host, so a cluster exists, even if no listed member knows it.
+    if disk.is_joining && disk.agreed.is_empty() {
+        return JOIN_LISTED;
+    }
     let step = match bootstrap::next(*own, members) {
         BootstrapStep::Wait(reason) => return StartStep::Wait(Wait::Bootstrap(reason)),
         BootstrapStep::Join => return JOIN_LISTED,
@@ -75,7 +90,7 @@ fn with_listed(Facts { disk, options, progress }: &Facts) -> StartStep {
         let is_first_host = *own == 0 && options.pod.is_none();
         if is_first_host { StartStep::Copy } else { StartStep::Wait(Wait::Copy) }
     } else {
-        step
+        unless_earlier_store(progress, step)
     }
 }
 

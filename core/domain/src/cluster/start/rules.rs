@@ -93,7 +93,14 @@ fn guard_against_etcd(Facts { disk, progress, .. }: &Facts) -> Option<StartStep>
     (is_due && !progress.has_tried_guard).then_some(StartStep::Guard)
 }
 
-fn open_peer_port(Facts { progress, .. }: &Facts) -> Option<StartStep> {
+/// Opens the peer port. A host that could begin a cluster first listens for calls, because its
+/// settings need not list the members that were added later. A pod asks all other pods instead.
+fn open_peer_port(Facts { disk, options, progress }: &Facts) -> Option<StartStep> {
+    let is_new = disk.data == Data::None && disk.agreed.is_empty();
+    let could_begin = is_new && options.pod.is_none() && !options.only_joins;
+    if could_begin && !progress.has_awaited_calls {
+        return Some(StartStep::AwaitCalls);
+    }
     (!progress.is_listening).then_some(StartStep::Listen)
 }
 

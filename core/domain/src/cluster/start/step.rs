@@ -28,6 +28,8 @@ pub enum StartStep {
     Migrate,
     /// Creates the file that keeps etcd from starting on this directory.
     Guard,
+    /// Listens briefly for members that call this one, and writes `JOINING` if one does.
+    AwaitCalls,
     /// Opens the peer port, if there are other members.
     Listen,
     /// Deletes `restoring/`, which an interrupted restore has left.
@@ -43,6 +45,8 @@ pub enum StartStep {
     AskWhoHasData,
     /// Asks the listed members for the state of their bootstrap.
     AskBootstrapState,
+    /// Asks whether the sidecar has found backups or a record of an earlier store.
+    AskSidecar,
     /// Turns restored data into a new cluster.
     NameMembers,
     /// Durably agrees to bootstrap a cluster with these incarnations.
@@ -50,7 +54,7 @@ pub enum StartStep {
     /// Writes `JOINING`, so that this pod never creates a cluster.
     MarkJoining,
     /// Joins through the pods with these ordinals. If the list is empty, joins through the listed
-    /// members that have data.
+    /// members that have data, or else through the member that has called this one.
     Join(Vec<u32>),
     /// Restores the data that METASTORE_RESTORE_FROM names.
     Restore,
@@ -95,6 +99,8 @@ pub enum Wait {
     BesideEtcd,
     /// No cluster exists yet, and the settings do not allow creating one.
     OnlyJoins,
+    /// The sidecar has found evidence of an earlier store, or is still looking for it.
+    EarlierStore,
     /// No pod of the cluster that this pod was joining responds.
     KnownCluster,
     /// These siblings have data.
@@ -149,6 +155,7 @@ impl fmt::Display for StartStep {
             Self::FinishCreation => "delete CREATING: the data is complete",
             Self::Migrate => "migrate the data: it has an older storage format",
             Self::Guard => "create the file member: etcd must not start on this directory",
+            Self::AwaitCalls => "listen for members of an earlier cluster, and join any that calls",
             Self::Listen => "open the peer port, if there are other members",
             Self::DiscardRestore => "delete restoring/: the restore was interrupted",
             Self::RecordForce => "record METASTORE_FORCE_NEW_CLUSTER as used: a value works once",
@@ -158,6 +165,7 @@ impl fmt::Display for StartStep {
             Self::AskBootstrapState => {
                 "ask the listed members, to join or bootstrap: there is no data"
             }
+            Self::AskSidecar => "wait while the sidecar finds evidence of an earlier store",
             Self::NameMembers => "make a new cluster of the data: it was restored",
             Self::Agree(_) => "agree on the first members: none of them has data",
             Self::MarkJoining => "record that a cluster exists: another pod has data",

@@ -64,6 +64,14 @@ fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
         StartStep::Create(_) if options.follows && run.other_has_data != Some(true) => {
             Err("a standby begins empty")
         }
+        StartStep::Create(_) | StartStep::Agree(_)
+            if run.other_has_data != Some(true) && run.progress.may_begin_empty != Some(true) =>
+        {
+            Err("an empty store replaces an earlier one")
+        }
+        StartStep::Agree(_) if disk.is_joining && run.other_has_data != Some(true) => {
+            Err("a new cluster beside data")
+        }
         StartStep::Copy if !options.follows => Err("there is no source"),
         StartStep::BeginPromotion => require(
             !world.is_wrong && !world.is_copy && !disk.has_snapshot,
@@ -75,7 +83,7 @@ fn check(run: &Run, step: &StartStep) -> Result<(), &'static str> {
                 || disk.is_restoring
                 || disk.is_setting_aside
                 || has_others && run.other_has_data != Some(false) && !is_partner
-                || options.pod.is_some() && disk.is_joining;
+                || disk.is_joining;
             let hides =
                 (disk.has_etcd_data || options.only_joins) && run.other_has_data != Some(true);
             let is_hiding = *step != StartStep::Restore && (hides || disk.has_snapshot);
@@ -209,6 +217,9 @@ fn answers(run: &Run, step: &StartStep) -> Option<Vec<Run>> {
         StartStep::AskForQuorum => {
             [true, false].map(|has| with(None, &|it| it.others_have_quorum = Some(has))).into()
         }
+        StartStep::AskSidecar => [true, false]
+            .map(|may| with(run.other_has_data, &|it| it.may_begin_empty = Some(may)))
+            .into(),
         StartStep::AskWhoHasData => [
             (None, 2, Sibling::Starting),
             (None, 2, Sibling::Absent),
@@ -374,6 +385,12 @@ fn follow(
             }
             // The answers after a wait are those that a new process gets.
             StartStep::Wait(_) | StartStep::Refuse(_) => {}
+            StartStep::AwaitCalls => {
+                let mut called = next.clone();
+                called.world.disk.is_joining = true;
+                found(called.world.clone());
+                runs.extend([called, next]);
+            }
             StartStep::Repair => {
                 // No member may send a snapshot.
                 runs.push(Run { world: world.clone(), ..next.clone() });

@@ -257,7 +257,11 @@ fn core_variables(data: &Path, port: u16, more: &[(&str, &str)]) -> Vec<(String,
         ("METASTORE_BALLAST_BYTES", "1MiB"),
     ];
     let given = |name: &str| more.iter().any(|(other, _)| *other == name);
-    let defaults = defaults.iter().filter(|(name, _)| !given(name));
+    // Cores without a peer URL of their own would hear calls that are meant for another test.
+    let is_peer_url = |name: &str| name.ends_with("PEER_URLS") || name.ends_with("INITIAL_CLUSTER");
+    let has_peer_url = more.iter().any(|(name, _)| is_peer_url(name));
+    let ignores_calls = (!has_peer_url).then_some((failpoints::IGNORE_CALLS, "1"));
+    let defaults = defaults.iter().chain(&ignores_calls).filter(|(name, _)| !given(name));
     defaults.chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 

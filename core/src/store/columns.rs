@@ -129,3 +129,5 @@ pub const META_STANDBY: &[u8] = b"standby";
 pub const META_TAKE_OVER: &[u8] = b"take-over";
 /// `meta`: the newest hand-over to a standby (`role.rs`). It is missing before the first.
 pub const META_HAND_OVER: &[u8] = b"hand-over";
+/// `meta`: where a restore has taken the data from (`provenance.rs`), 1 byte.
+pub const META_PROVENANCE: &[u8] = b"provenance";

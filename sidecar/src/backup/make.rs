@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use metastore_backups::{
-    Archive, BackupName, Damage, Entry, Error, ErrorKind, Id, Manifest, Reading, Result, Upload,
-    hex, next_timeline,
+    Archive, BackupName, Damage, Entry, Error, ErrorKind, Id, Manifest, Reading, Repository,
+    Result, Upload, hex, next_timeline,
 };
-use metastore_messages::admin::HeldCheckpoint;
+use metastore_messages::admin::{HeldCheckpoint, Provenance};
 use metastore_settings::BackupSettings;
 
 use super::head::Head;
@@ -66,13 +66,22 @@ struct Placement {
 impl Job<'_> {
     pub fn run(self) -> Outcome {
         let mut uploaded_bytes = 0;
+        if let Err(error) = self.refuse_accidental_plain_text() {
+            return Outcome { manifest: Err(error), uploaded_bytes };
+        }
+        let mut needs_new_directory = false;
         loop {
+            let uses_new_directory = needs_new_directory;
             let body_bytes_max = self.archive.body_bytes_max();
             // The upload begins before core is asked for a checkpoint, so core does no work while
             // the object store is down.
             let made = match Upload::begin(self.archive, &self.settings.recipients, self.holder) {
                 Ok(mut upload) => {
+                    if uses_new_directory {
+                        upload.use_new_directory(self.holder);
+                    }
                     let made = self.store_backup(&mut upload);
+                    needs_new_directory |= upload.needs_new_directory();
                     uploaded_bytes += upload.uploaded_bytes();
                     made
                 }
@@ -80,11 +89,44 @@ impl Job<'_> {
             };
             // The size limit shrinks when a proxy refuses a piece as too large. The backup is then
             // repeated with smaller pieces.
-            let may_retry = made.is_err() && self.archive.body_bytes_max() != body_bytes_max;
+            let has_limit_shrunk = self.archive.body_bytes_max() != body_bytes_max;
+            // It is also repeated, once, if the bucket refuses to replace an encrypted piece.
+            let may_retry =
+                made.is_err() && (has_limit_shrunk || needs_new_directory != uses_new_directory);
             if !may_retry {
                 return Outcome { manifest: made, uploaded_bytes };
             }
         }
+    }
+
+    /// Refuses the first backup of a restored cluster if no recipients are set, and the data was or
+    /// may have been encrypted before. A restore changes the cluster id, so [`Head::accepts`],
+    /// which decides about all later backups, does not see the earlier ones.
+    fn refuse_accidental_plain_text(&self) -> Result<()> {
+        if self.settings.recipients.is_chosen() || !self.head.backups.is_empty() {
+            return Ok(());
+        }
+        let provenance = self.member.read_log(BEYOND_THE_LOG, Consistency::Local)?.provenance();
+        if provenance == Provenance::Unspecified || !self.archive.backups()?.is_empty() {
+            return Ok(());
+        }
+        let evidence = if provenance == Provenance::Encrypted {
+            "this cluster was restored from encrypted backups"
+        } else if let Some(repository) = Repository::around(self.archive)
+            && repository.has_encrypted_cluster()?
+        {
+            "this cluster was restored from a copy of a store, METASTORE_BACKUP_URL contains \
+             encrypted backups"
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(
+            ErrorKind::Usage,
+            format!(
+                "{evidence}, and METASTORE_BACKUP_RECIPIENTS is not set here, so nothing is stored \
+                 from here: set it to the public keys, or to `none` to turn encryption off"
+            ),
+        ))
     }
 
     fn store_backup(&self, upload: &mut Upload) -> Result<Manifest> {

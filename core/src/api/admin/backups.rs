@@ -17,6 +17,7 @@ use super::service::AdminService;
 use crate::api::worker::context::Context;
 use crate::clock;
 use crate::replica::{DatedEntry, Input, LogBatch, LogRead, Phase};
+use crate::store::Provenance;
 
 /// How long `read_log` waits for a ReadIndex. After that, it returns the entries that are applied
 /// locally, because the sidecar must be able to back them up even without a quorum.
@@ -66,6 +67,14 @@ fn to_wire(entry: DatedEntry) -> pb::LogEntry {
     pb::LogEntry { index, term, revision, unix_ms, payload }
 }
 
+fn provenance_to_wire(provenance: Provenance) -> pb::Provenance {
+    match provenance {
+        Provenance::Plain => pb::Provenance::Unspecified,
+        Provenance::Encrypted => pb::Provenance::Encrypted,
+        Provenance::Unknown => pb::Provenance::Unknown,
+    }
+}
+
 #[tonic::async_trait]
 impl Backups for BackupsService {
     type HoldCheckpointStream = ReceiverStream<Result<pb::HeldCheckpoint, Status>>;
@@ -99,9 +108,11 @@ impl Backups for BackupsService {
         // `date` adds a revision and a time to each entry. It reads from the disk, so it must not
         // run on the admin thread.
         let reader = context.replica.reader.clone();
-        let dated = tokio::task::spawn_blocking(move || reader.date(entries));
-        let entries =
-            dated.await.map_err(stopping_error)?.map_err(|fault| unreadable_error(&fault))?;
+        let read = tokio::task::spawn_blocking(move || {
+            Ok::<_, Fault>((reader.date(entries)?, reader.provenance()?))
+        });
+        let (entries, provenance) =
+            read.await.map_err(stopping_error)?.map_err(|fault| unreadable_error(&fault))?;
         Ok(Response::new(pb::ReadLogResponse {
             entries: entries.into_iter().map(to_wire).collect(),
             is_gone: from_index < first_index,
@@ -111,6 +122,7 @@ impl Backups for BackupsService {
             first_index,
             revision,
             is_linearized: Some(is_linearized),
+            provenance: provenance_to_wire(provenance).into(),
         }))
     }
 

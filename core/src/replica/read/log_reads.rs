@@ -9,6 +9,7 @@ use metastore_domain::Fault;
 
 use super::reader::Reader;
 use crate::raft::{Committed, payload};
+use crate::store::Provenance;
 use crate::store::snapshot::entry_revisions;
 
 /// The consensus thread's response to a [`LogRead`].
@@ -63,5 +64,10 @@ impl Reader {
             DatedEntry { index, term, revision, unix_ms: payload::time_of_day(&payload), payload }
         });
         Ok(dated.collect())
+    }
+
+    /// Where a restore has taken the data from. This reads from the disk.
+    pub fn provenance(&self) -> Result<Provenance, Fault> {
+        Provenance::read(self.store.engine().newest())
     }
 }

@@ -24,6 +24,9 @@ pub struct Fetched {
     pub revision: i64,
     /// The time of that entry, or of the backup if no entry follows it; at most the time asked for.
     pub unix_ms: i64,
+    /// Whether the state was read from an encrypted object, or the cluster has turned encryption on
+    /// since.
+    pub is_encrypted: bool,
     /// Warnings about damaged objects for which other objects were used, and about other histories
     /// in the object store.
     pub warnings: Vec<String>,
@@ -64,7 +67,11 @@ pub fn fetch(
             state,
             progress,
         };
-        fetch.run(until, Goal::Restore(command), observer)
+        let mut fetched = fetch.run(until, Goal::Restore(command), observer)?;
+        if !fetched.is_encrypted {
+            fetched.is_encrypted = retry.run(|| archive.ends_encrypted()).map_err(fault)?;
+        }
+        Ok(fetched)
     })
 }
 
@@ -136,6 +143,7 @@ impl Fetch<'_> {
             index,
             revision,
             unix_ms: last_ms.unwrap_or(outcome.backup.unix_ms).min(asked_ms),
+            is_encrypted: identities.has_decrypted(),
             warnings: outcome.warnings,
         })
     }

@@ -16,6 +16,7 @@ use crate::restore::backup::{self, BackupSource, Mode};
 use crate::restore::progress::Progress;
 use crate::restore::request::RestoreSource;
 use crate::restore::scratch::{Scratch, unreadable};
+use crate::store::Provenance;
 use crate::store::directory::Name;
 use crate::store::snapshot::has_unfinished_change;
 
@@ -200,7 +201,11 @@ fn load_kind(
             let cluster_id = Some(fetched.cluster_id);
             let unix_ms = Some(fetched.unix_ms);
             let origin = Origin { cluster_id, unix_ms, ..OriginKind::Backup.into() };
-            Ok(Loaded { store: scratch.open_store()?, origin, warnings: fetched.warnings })
+            let store = scratch.open_store()?;
+            let provenance =
+                if fetched.is_encrypted { Provenance::Encrypted } else { Provenance::Plain };
+            store.engine().write(&provenance.to_batch())?;
+            Ok(Loaded { store, origin, warnings: fetched.warnings })
         }
         Kind::File(path) => snapshot::load(&path, reading, scratch),
         Kind::Object => {

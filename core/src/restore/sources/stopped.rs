@@ -20,10 +20,10 @@ use crate::replica::Replay;
 use crate::restore::memory::StateSize;
 use crate::restore::progress::Stage;
 use crate::restore::scratch::{Scratch, open_stopped, unreadable};
-use crate::store::Store;
 use crate::store::columns::{FORMAT, FORMAT_COMPRESSED_LOG};
 use crate::store::directory::{self, Identity, Name};
 use crate::store::snapshot::{Incoming, origin};
+use crate::store::{Provenance, Store};
 
 /// The log is read and applied in batches of this many bytes.
 const READ_BYTES: u64 = 16 << 20;
@@ -60,6 +60,10 @@ pub(super) fn load(path: &Path, scratch: Scratch<'_>) -> Result<Loaded, Fault> {
     let empty_ballast = Arc::new(Ballast::new(scratch.path, 0));
     let mut log = FileLog::open(&log_copy, empty_ballast)?;
     let uncertain = replay_log(&store, &mut log, member_id)?;
+    // A directory does not show whether its own cluster's backups were encrypted.
+    if Provenance::read(store.engine().newest())? == Provenance::Plain {
+        store.engine().write(&Provenance::Unknown.to_batch())?;
+    }
 
     let mut warnings = Vec::new();
     if uncertain > 0 {

@@ -62,6 +62,8 @@ pub const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 pub const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 /// `meta`: a version such as `3.7.0`. etcd 3.4 and 3.5 have none.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
+/// `meta`: the byte 1, if the data was restored from encrypted backups. etcd ignores this row.
+pub const WAS_ENCRYPTED: &[u8] = b"metastoreWasEncrypted";
 /// `auth`: one byte, 0 or 1.
 pub const AUTH_ENABLED: &[u8] = b"authEnabled";
 /// `auth`: the auth revision (8).

@@ -6,12 +6,15 @@ use std::fs::File;
 use std::io::{BufReader, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::digest;
 use super::names::Id;
 use crate::error::{Error, ErrorKind, Result};
 
 const PRIVATE_KEY_PREFIX: &str = "age-secret-key-";
+/// The bits in which the ids of one set of keys may differ ([`Recipients::other_id`]).
+const VARIABLE_BITS: u64 = (1 << 24) - 1;
 
 /// Hides each private key in a message. An operator may pass a key where a path is expected, and an
 /// error message would then repeat the key.
@@ -62,8 +65,27 @@ impl Recipients {
         self.id
     }
 
+    /// Another id of the same keys, under which all pieces can be stored again if a bucket forbids
+    /// overwriting them. `seed` chooses among the ids. The set must not be empty.
+    pub(crate) fn other_id(&self, seed: u64) -> Id {
+        Id(self.id.0 ^ (seed & VARIABLE_BITS).max(1))
+    }
+
+    /// Whether `id` identifies these keys: it is [`Self::id`], or one that was derived from it.
+    pub fn has_id(&self, id: Id) -> bool {
+        if self.is_empty() || id == Id::NO_RECIPIENTS {
+            return id == self.id;
+        }
+        id.0 & !VARIABLE_BITS == self.id.0 & !VARIABLE_BITS
+    }
+
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
+    }
+
+    /// Whether the operator has set keys or `none`. Otherwise the setting may have been forgotten.
+    pub fn is_chosen(&self) -> bool {
+        !self.is_empty() || self.is_turned_off
     }
 
     /// Whether a sidecar with these keys may upload after a backup that was encrypted to the set
@@ -71,7 +93,7 @@ impl Recipients {
     /// a forgotten setting cannot turn encryption off.
     pub fn may_follow(&self, stored: Id) -> bool {
         let was_plaintext = stored == Id::NO_RECIPIENTS;
-        !self.is_empty() || self.is_turned_off || was_plaintext
+        self.is_chosen() || was_plaintext
     }
 
     /// Returns `plain` as an age file, or unchanged if there are no keys.
@@ -116,7 +138,10 @@ impl fmt::Debug for Recipients {
 
 /// Private keys. The default has none, and reads only what is not encrypted.
 #[derive(Default)]
-pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
+pub struct Identities {
+    keys: Vec<Box<dyn age::Identity + Send + Sync>>,
+    has_decrypted: AtomicBool,
+}
 
 impl Identities {
     /// Reads a file as `age-keygen` writes it. It may have several keys.
@@ -135,19 +160,24 @@ impl Identities {
         if keys.is_empty() {
             return Err(failed(&"the file has no key"));
         }
-        Ok(Self(keys))
+        Ok(Self { keys, ..Self::default() })
+    }
+
+    /// Whether these keys have decrypted any object.
+    pub fn has_decrypted(&self) -> bool {
+        self.has_decrypted.load(Ordering::Relaxed)
     }
 
     /// Decrypts an age file. `object` names the file in error messages.
     pub(crate) fn decrypt(&self, object: &str, encrypted: &[u8]) -> Result<Vec<u8>> {
         let remedy = "name its private key with --identity or METASTORE_BACKUP_IDENTITY_FILE";
-        if self.0.is_empty() {
+        if self.keys.is_empty() {
             return Err(Error::new(
                 ErrorKind::Encrypted,
                 format!("{object} is encrypted: {remedy}"),
             ));
         }
-        let keys = self.0.iter().map(|key| key.as_ref() as &dyn age::Identity);
+        let keys = self.keys.iter().map(|key| key.as_ref() as &dyn age::Identity);
         let reader = age::Decryptor::new_buffered(encrypted).and_then(|it| it.decrypt(keys));
         let mut reader = reader.map_err(|error| match error {
             age::DecryptError::NoMatchingKeys => {
@@ -161,13 +191,14 @@ impl Identities {
         })?;
         let mut plain = Vec::with_capacity(encrypted.len());
         reader.read_to_end(&mut plain).map_err(|error| Error::damaged(object, error))?;
+        self.has_decrypted.store(true, Ordering::Relaxed);
         Ok(plain)
     }
 }
 
 impl fmt::Debug for Identities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identities({} keys)", self.0.len())
+        write!(f, "Identities({} keys)", self.keys.len())
     }
 }
 
@@ -176,7 +207,8 @@ impl fmt::Debug for Identities {
 #[expect(deprecated, reason = "classic keys are quick in a debug build")]
 pub(crate) fn generate() -> (Recipients, Identities) {
     let key = age::x25519::Identity::generate();
-    (Recipients::parse(&key.to_public().to_string()).unwrap(), Identities(vec![Box::new(key)]))
+    let recipients = Recipients::parse(&key.to_public().to_string()).unwrap();
+    (recipients, Identities { keys: vec![Box::new(key)], ..Identities::default() })
 }
 
 #[cfg(test)]
@@ -207,6 +239,19 @@ mod tests {
         assert_eq!(id(format!("{a}, {b}")), id(format!("{b}\n{a} {a}")));
         assert_ne!(id(format!("{a},{b}")), id(a.to_string()));
         assert_eq!(id(String::new()), Id(0));
+    }
+
+    #[test]
+    fn another_id_identifies_only_the_same_keys() {
+        let (recipients, _) = generate();
+        let (strangers, _) = generate();
+        let plain = Recipients::default();
+        for id in [0, 1, u64::MAX].map(|seed| recipients.other_id(seed)) {
+            assert!(id != recipients.id() && recipients.has_id(id));
+            assert!(!strangers.has_id(id) && !plain.has_id(id));
+        }
+        assert!(plain.has_id(Id::NO_RECIPIENTS) && !plain.has_id(Id(1)));
+        assert!(!recipients.has_id(Id::NO_RECIPIENTS));
     }
 
     #[test]

@@ -94,6 +94,13 @@ impl Archive {
         Ok(backups)
     }
 
+    /// Whether the cluster's newest backup is encrypted, even if the location names an older
+    /// timeline.
+    pub fn ends_encrypted(&self) -> Result<bool> {
+        let backups = self.objects.list(BACKUPS, None, |it| BackupName::parse(&it.name))?;
+        Ok(backups.iter().max().is_some_and(|it| it.recipients != Id::NO_RECIPIENTS))
+    }
+
     /// Lists all backups and the whole log.
     pub fn catalog(&self) -> Result<Catalog> {
         self.catalog_with(&mut || Ok(()))

@@ -154,24 +154,6 @@ fn remedy_suffix(
     }
 }
 
-/// Whether a stored object appears to have the content `new`. Two encryptions of the same data
-/// differ, even in the size of their headers, so encrypted objects count as equal if their sizes
-/// are close.
-fn appears_equal(stored: &[u8], new: &[u8]) -> bool {
-    // The header of the encryption format `age` begins with this text.
-    const AGE_MAGIC: &[u8] = b"age-encryption.org/";
-    // The text is at offset 0 in a piece, but follows a short header in a segment.
-    const SEARCHED_OFFSETS: usize = 32;
-    const SIZE_TOLERANCE: usize = 512;
-    let is_encrypted = |bytes: &[u8]| {
-        bytes.windows(AGE_MAGIC.len()).take(SEARCHED_OFFSETS).any(|it| it == AGE_MAGIC)
-    };
-    stored == new
-        || (is_encrypted(stored)
-            && is_encrypted(new)
-            && stored.len().abs_diff(new.len()) < SIZE_TOLERANCE)
-}
-
 /// Creates a directory that only its owner can access, because backups contain all the data.
 fn create_private(directory: &std::path::Path) -> Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
@@ -404,8 +386,9 @@ impl Objects {
     }
 
     /// Writes an object whose name determines its content. If the bucket refuses to overwrite the
-    /// object but already has the same content, this succeeds: the response to an earlier attempt
-    /// may have been lost.
+    /// object but already has the same bytes, this succeeds: the response to an earlier attempt may
+    /// have been lost. If it has other bytes, the error is [`ErrorKind::Damaged`]. That includes
+    /// another encryption of the same data, which only the private key could tell from damage.
     pub(super) fn put_immutable(&self, name: &str, parts: Vec<Bytes>) -> Pending<()> {
         self.write(name, parts, OnRefusedOverwrite::AcceptSameContent)
     }
@@ -430,7 +413,7 @@ impl Objects {
                 && on_refused == OnRefusedOverwrite::AcceptSameContent
                 && let Ok(stored) = this.client.read(&path).await
             {
-                if appears_equal(&stored, &Bytes::from(payload)) {
+                if stored == Bytes::from(payload) {
                     return Ok(());
                 }
                 let why = "the bucket does not allow replacing it: set a new prefix";

@@ -9,10 +9,10 @@ use super::archive::Archive;
 use super::lock::Lock;
 use super::objects::Pending;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::digest::{hex, sha256};
+use crate::format::digest::{hex, sha256, short_hash};
 use crate::format::documents::{Manifest, PIECE_BYTES, StoredFile};
 use crate::format::keys::Recipients;
-use crate::format::names::{FILES, Id, PieceKey, piece_path};
+use crate::format::names::{BackupName, FILES, Id, PieceKey, piece_path};
 
 /// The number of concurrent requests. Together with the piece that is being read and its encrypted
 /// copy, an upload buffers five pieces, or 40 MiB.
@@ -25,6 +25,10 @@ const UPLOADERS_MAX: usize = 4;
 pub struct Upload {
     archive: Archive,
     recipients: Recipients,
+    /// The id of the recipients that names the directory of the pieces.
+    directory: Id,
+    /// The bucket has refused to replace an encrypted piece.
+    needs_new_directory: bool,
     /// The stored size of each piece that is in the object store, or on its way.
     stored_sizes: BTreeMap<PieceKey, u64>,
     /// The SST files (tables) of earlier backups, by the hash of their last bytes.
@@ -45,16 +49,20 @@ impl Upload {
                 format!("old backups in {} are being deleted: try again", archive.location());
             Error::new(ErrorKind::Unavailable, message)
         })?;
-        let directory = format!("{FILES}/{}", recipients.id());
+        let backups = archive.backups()?;
+        let last_id = backups.iter().map(|it| it.recipients).rfind(|id| recipients.has_id(*id));
+        let directory = last_id.unwrap_or(recipients.id());
         let mut stored_sizes = BTreeMap::new();
-        archive.objects.visit(&directory, None, |piece| {
+        archive.objects.visit(&format!("{FILES}/{directory}"), None, |piece| {
             stored_sizes.insert(PieceKey::of(&piece.name), piece.bytes);
             lock.renew()
         })?;
-        let known_tables = read_known_tables(archive, recipients.id())?;
+        let known_tables = read_known_tables(archive, &backups, directory);
         Ok(Self {
             archive: archive.clone(),
             recipients: recipients.clone(),
+            directory,
+            needs_new_directory: false,
             stored_sizes,
             known_tables,
             in_flight: VecDeque::new(),
@@ -69,6 +77,21 @@ impl Upload {
     pub fn reuse_nothing(&mut self) {
         self.stored_sizes.clear();
         self.known_tables.clear();
+    }
+
+    /// Whether this upload has failed because the bucket refuses to replace an encrypted piece.
+    /// That piece may be damaged, so the next attempt must call [`Self::use_new_directory`].
+    pub fn needs_new_directory(&self) -> bool {
+        self.needs_new_directory
+    }
+
+    /// Makes this encrypted upload send every piece to a new directory, which later backups then
+    /// use too. Call it before any file is added. `holder` is that of [`Self::begin`].
+    pub fn use_new_directory(&mut self, holder: Id) {
+        let now_ms = self.archive.clocks().now().unix_ms;
+        let seed = short_hash(&[&holder.0.to_be_bytes(), &now_ms.to_be_bytes()]);
+        self.directory = self.recipients.other_id(seed);
+        self.reuse_nothing();
     }
 
     /// Keeps the upload's lock. Call it every few seconds while no file is added.
@@ -97,7 +120,7 @@ impl Upload {
 
     /// Whether a piece of this size is stored. Encryption makes the stored object larger.
     fn has_piece(&self, hash: &str, bytes: u64) -> bool {
-        let stored = self.stored_sizes.get(&PieceKey::new(self.recipients.id(), hash));
+        let stored = self.stored_sizes.get(&PieceKey::new(self.directory, hash));
         stored.is_some_and(|&it| if self.recipients.is_empty() { it == bytes } else { it > bytes })
     }
 
@@ -134,7 +157,7 @@ impl Upload {
         self.lock.renew()?;
         let hash = hex(&sha256(&[&piece]));
         if !self.has_piece(&hash, piece.len() as u64) {
-            let path = piece_path(self.recipients.id(), &hash);
+            let path = piece_path(self.directory, &hash);
             let piece = self.recipients.encrypt(piece)?;
             let bytes = piece.len() as u64;
             self.wait_until_in_flight_at_most(PIECES_IN_FLIGHT - 1)?;
@@ -149,7 +172,11 @@ impl Upload {
         while self.in_flight.len() > in_flight_max {
             let Some((request, bytes)) = self.in_flight.pop_front() else { break };
             // The renewals show other members that this one still uploads.
-            request.wait_with(|| self.lock.renew())?;
+            if let Err(error) = request.wait_with(|| self.lock.renew()) {
+                self.needs_new_directory =
+                    error.kind == ErrorKind::Damaged && !self.recipients.is_empty();
+                return Err(error);
+            }
             self.uploaded_bytes += bytes;
             self.lock.renew()?;
         }
@@ -165,7 +192,7 @@ impl Upload {
     pub fn finish(&mut self, mut manifest: Manifest) -> Result<Manifest> {
         self.flush()?;
         manifest.cluster_id = Id(self.archive.cluster_id);
-        manifest.name.recipients = self.recipients.id();
+        manifest.name.recipients = self.directory;
         manifest.files = std::mem::take(&mut self.files);
         self.lock.renew()?;
         let bytes = manifest.encode();
@@ -179,8 +206,11 @@ impl Upload {
 /// Returns the tables in the last backup of each of the most recent uploaders. An unreadable
 /// manifest is skipped: its tables are then read and hashed again, but their stored pieces are
 /// still reused.
-fn read_known_tables(archive: &Archive, recipients: Id) -> Result<HashMap<String, StoredFile>> {
-    let backups = archive.backups()?;
+fn read_known_tables(
+    archive: &Archive,
+    backups: &[BackupName],
+    recipients: Id,
+) -> HashMap<String, StoredFile> {
     let mut uploaders = HashSet::new();
     let mut tables = HashMap::new();
     for backup in backups.iter().rev().filter(|it| it.recipients == recipients) {
@@ -196,5 +226,5 @@ fn read_known_tables(archive: &Archive, recipients: Id) -> Result<HashMap<String
             tables.insert(table.end_hash.clone(), table);
         }
     }
-    Ok(tables)
+    tables
 }

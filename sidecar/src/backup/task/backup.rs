@@ -104,7 +104,7 @@ impl Task {
         // sidecars without keys store nothing.
         let may_change_keys =
             self.head().author() == Some(own.id) || last.recipients == Id::NO_RECIPIENTS;
-        let have_keys_changed = last.recipients != settings.recipients.id();
+        let have_keys_changed = !settings.recipients.has_id(last.recipients);
         age(last.unix_ms, now_ms) >= settings.interval || (may_change_keys && have_keys_changed)
     }
 

@@ -14,7 +14,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::mock::{Fault, Mock};
 use super::remote::{Remote, warning};
-use crate::harness::{Contents, LIMIT, temporary, text};
+use crate::harness::{Contents, LIMIT, identity, temporary, text};
 
 /// Three backups, the log and two verifications work.
 #[expect(clippy::cognitive_complexity, reason = "a straight story: each await counts")]
@@ -51,6 +51,35 @@ async fn a_bucket_with_object_lock_gets_checksums() {
 #[tokio::test]
 async fn a_bucket_need_not_overwrite_or_delete() {
     assert_works_with(Fault::Immutable).await;
+}
+
+#[tokio::test]
+async fn a_full_backup_that_succeeds_can_be_restored_although_a_damaged_piece_stays() {
+    let mock = Mock::start();
+    let core = Core::start().await;
+    let keys = temporary();
+    let (public, private) = identity(keys.path(), "key");
+    let remote = Remote::s3(&mock.address, &[("METASTORE_BACKUP_RECIPIENTS", &public)]);
+    let verify = async || remote.attempt("verify", &remote.url, &["--identity", &private]).await;
+    mock.set(Fault::Immutable);
+    core.client().set("key", "value").await;
+    remote.command(&core, &["backup"]).await.succeeded();
+    mock.names("/files/").iter().for_each(|piece| mock.flip_a_bit(piece));
+    remote.command(&core, &["backup", "--full"]).await.succeeded();
+    verify().await.succeeded();
+
+    // Later backups reuse the new pieces, and not the damaged ones.
+    let full = remote.catalog().await.backups().last().copied().unwrap();
+    core.client().set("key", "newer").await;
+    remote.command(&core, &["backup"]).await.succeeded();
+    assert_eq!(remote.catalog().await.backups().last().unwrap().recipients, full.recipients);
+    verify().await.succeeded();
+
+    // A piece in plain text has only one name.
+    let plain = Remote::s3(&mock.address, &[("METASTORE_BACKUP_RECIPIENTS", "none")]);
+    plain.command(&core, &["backup"]).await.succeeded();
+    mock.names("/files/0000000000000000/").iter().for_each(|piece| mock.flip_a_bit(piece));
+    plain.command(&core, &["backup", "--full"]).await.assert_refused(65, &["set a new prefix"]);
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use super::{members, users};
 use crate::store::codec::decode_number;
 use crate::store::etcd::layout::{
     BUCKET_LEASE, BUCKET_META, CONSISTENT_INDEX, FINISHED_COMPACTION, Lease, SCHEDULED_COMPACTION,
-    STORAGE_VERSION,
+    STORAGE_VERSION, WAS_ENCRYPTED,
 };
 
 /// The newest minor version of etcd 3 whose files are known.
@@ -37,6 +37,8 @@ pub struct Contents {
     pub members: BTreeSet<u64>,
     /// The database states a storage version, which means that etcd 3.6 or later has written it.
     pub has_storage_version: bool,
+    /// metastore has written the database from data that was restored from encrypted backups.
+    pub was_encrypted: bool,
     pub leases: Leases,
     /// Users and roles.
     pub auth: Vec<auth::Row>,
@@ -86,6 +88,7 @@ impl Contents {
                 let (at, _) = decode_position(&row.value).ok_or_else(damaged)?;
                 self.compacted = self.compacted.max(at.main);
             }
+            WAS_ENCRYPTED => self.was_encrypted = true,
             STORAGE_VERSION => {
                 self.has_storage_version = true;
                 let (major, minor) = parse_major_minor(&row.value).ok_or_else(damaged)?;

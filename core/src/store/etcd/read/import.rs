@@ -19,7 +19,7 @@ use super::contents::Contents;
 use crate::store::codec::encode_position;
 use crate::store::read::counts;
 use crate::store::read::prefetch::KEYS_MAX;
-use crate::store::{Applied, Batch, Column, Rows, Store};
+use crate::store::{Applied, Batch, Column, Provenance, Rows, Store};
 
 /// A group ends at [`KEYS_MAX`] changes, or when their bbolt pages add up to this size. A change
 /// keeps its whole page in memory until its group is converted into mutations.
@@ -37,7 +37,9 @@ pub fn import(
     store: &Store,
     progress: &dyn Fn(u64),
 ) -> Result<(), Fault> {
-    store.initialise(&mut Batch::default())?;
+    let provenance =
+        if contents.was_encrypted { Provenance::Encrypted } else { Provenance::Unknown };
+    store.initialise(&mut provenance.to_batch())?;
     let events_from = if keeps_history { contents.compacted } else { NO_EVENTS };
     let compacted = if keeps_history { contents.compacted } else { contents.revision };
     std::thread::scope(|threads| {

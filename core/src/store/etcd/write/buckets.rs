@@ -21,15 +21,25 @@ use crate::store::codec::{damaged_row, decode_lease};
 use crate::store::columns::Column;
 use crate::store::engine::Reads;
 use crate::store::etcd::layout::{self, revision_key};
+use crate::store::provenance::Provenance;
 use crate::store::read::users::visit_rows;
 use crate::store::state::StateRow;
 
-pub(super) fn meta(state: &StateRow, tree: &mut Tree<'_, '_>) -> Result<(), WriteError> {
+pub(super) fn meta(
+    reads: &dyn Reads,
+    state: &StateRow,
+    tree: &mut Tree<'_, '_>,
+) -> Result<(), WriteError> {
     tree.add(layout::CONSISTENT_INDEX, &state.applied_index.to_be_bytes())?;
-    if state.compacted >= 0 {
-        let compacted = revision_key(Revision::new(state.compacted, 0));
-        tree.add(layout::FINISHED_COMPACTION, &compacted)?;
-        tree.add(layout::SCHEDULED_COMPACTION, &compacted)?;
+    let compacted = (state.compacted >= 0).then(|| revision_key(Revision::new(state.compacted, 0)));
+    if let Some(compacted) = &compacted {
+        tree.add(layout::FINISHED_COMPACTION, compacted)?;
+    }
+    if Provenance::read(reads)? == Provenance::Encrypted {
+        tree.add(layout::WAS_ENCRYPTED, &[1])?;
+    }
+    if let Some(compacted) = &compacted {
+        tree.add(layout::SCHEDULED_COMPACTION, compacted)?;
     }
     tree.add(layout::TERM, &state.applied_term.max(1).to_be_bytes())
 }

@@ -122,7 +122,7 @@ impl<'r> SnapshotFile<'r> {
                 layout::BUCKET_ROLES => buckets::roles(reads, &mut tree)?,
                 layout::BUCKET_USERS => buckets::users(reads, &mut tree)?,
                 layout::BUCKET_LEASE => buckets::leases(reads, &mut tree)?,
-                layout::BUCKET_META => buckets::meta(&self.state, &mut tree)?,
+                layout::BUCKET_META => buckets::meta(reads, &self.state, &mut tree)?,
                 layout::BUCKET_KEY => {
                     rows = keys::add_all(reads, &self.runs, &mut tree, check)?;
                 }

@@ -14,7 +14,6 @@ use metastore_domain::cluster::start::Rejoin;
 use tokio::time::{Instant, sleep};
 
 use super::discovery::survey;
-pub(crate) use super::set_aside::advise_deletion as free_space;
 use crate::server::open::Opening;
 use crate::store::directory::{self, Aside};
 use crate::store::snapshot::Checkpoint;

@@ -23,7 +23,7 @@ use crate::server::limits;
 use crate::server::net::{sockets, srv};
 use crate::server::open::{self, FirstMembers, Opened, Opening};
 use crate::server::peers::{self, PeerThread};
-use crate::server::pod::{discovery, rejoin};
+use crate::server::pod::{discovery, rejoin, set_aside};
 use crate::store::directory::{Aside, Incarnation};
 
 /// The pause before a member on a host asks the others again.
@@ -46,7 +46,6 @@ pub(crate) struct Start {
     responses: Responses,
     /// Why the sidecar allows no empty store, as it has said last.
     objection: Waiting,
-    began_at: Instant,
     restore_attempts: Attempts,
     /// The reason for waiting that was logged last.
     logged_reason: String,
@@ -64,7 +63,6 @@ impl Start {
             peers: None,
             responses: Responses::default(),
             objection: Waiting::default(),
-            began_at: Instant::now(),
             restore_attempts: Attempts::default(),
             logged_reason: String::new(),
             must_keep_damaged_data: false,
@@ -127,8 +125,7 @@ impl Start {
             }
             StartStep::AwaitCalls => evidence::await_calls(opening).await?,
             StartStep::AskSidecar => {
-                let elapsed = self.began_at.elapsed();
-                let objection = evidence::sidecar_objection(settings, status, elapsed);
+                let objection = evidence::sidecar_objection(settings, status);
                 self.progress.may_begin_empty = Some(objection.is_none());
                 self.objection = objection.unwrap_or_default();
             }
@@ -268,7 +265,7 @@ impl Start {
             why = discovery::prefix_replicas_cause(why, pod, replicas);
         }
         if settings.pod.is_some() && error.lacks_space {
-            rejoin::free_space(Aside::of(&settings.member.data_dir)).await;
+            set_aside::advise_deletion(Aside::of(&settings.member.data_dir)).await;
         }
         self.wait(why.into()).await;
         Ok(())

@@ -8,17 +8,29 @@ use crate::settings::auth::{ALLOW_NONE_AUTHENTICATION, ALLOW_UNAUTHENTICATED};
 use crate::value::{ListenHost, ListenUrl};
 
 const LISTEN: &str = "METASTORE_LISTEN_CLIENT_URLS";
-const CREDENTIALS: &str = "set METASTORE_ROOT_PASSWORD or METASTORE_ROOT_PASSWORD_FILE, or require \
-                           client certificates on https:// URLs";
 
 impl Settings {
     /// Returns an error if a client needs no credential, although the operator has forbidden that,
     /// or although only an image's default lets other hosts connect. An operator who writes the
     /// listen URLs chooses who may connect, as with etcd.
     pub fn missing_credential(&self) -> Option<ConfigError> {
-        if self.auth.root_password.is_some() {
+        // A standby has the users of its source, so a root password of its own protects nothing.
+        let is_standby = !self.follow.urls.is_empty();
+        let has_users = if is_standby {
+            self.follow.login.is_some()
+        } else {
+            self.auth.root_password.is_some()
+        };
+        if has_users {
             return None;
         }
+        let variables = if is_standby {
+            "METASTORE_FOLLOW_USER and its password"
+        } else {
+            "METASTORE_ROOT_PASSWORD or METASTORE_ROOT_PASSWORD_FILE"
+        };
+        let credentials =
+            format!("set {variables}, or require client certificates on https:// URLs");
         let is_open = |url: &ListenUrl| !(url.has_tls() && self.tls.client.requires_certificates());
         if self.auth.allow_unauthenticated == Some(true) {
             return None;
@@ -27,7 +39,7 @@ impl Settings {
         if self.effective.iter().any(|it| it.name() == ALLOW_NONE_AUTHENTICATION) {
             let reason = "clients would need no password or certificate";
             let is_broken = self.listen.for_clients().iter().any(is_open);
-            return is_broken.then(|| self.finding(ALLOW_UNAUTHENTICATED, reason, CREDENTIALS));
+            return is_broken.then(|| self.finding(ALLOW_UNAUTHENTICATED, reason, credentials));
         }
 
         let mut effective = self.effective.iter();
@@ -39,7 +51,7 @@ impl Settings {
         (is_default && self.listen.client_urls.iter().any(is_exposed)).then(|| {
             let reason = "every host could read and write all keys at this default address";
             let remedy =
-                format!("{CREDENTIALS}; to serve every caller, set {ALLOW_UNAUTHENTICATED}=true");
+                format!("{credentials}; to serve every caller, set {ALLOW_UNAUTHENTICATED}=true");
             self.finding(LISTEN, reason, remedy)
         })
     }
@@ -54,9 +66,15 @@ mod tests {
         let image = "METASTORE_DEFAULT_LISTEN_CLIENT_URLS=http://0.0.0.0:1";
         let tls = "METASTORE_CERT_FILE=a METASTORE_KEY_FILE=b";
         let ca = "METASTORE_TRUSTED_CA_FILE=c";
+        let standby = "METASTORE_FOLLOW=http://source:1";
         let no = "ALLOW_NONE_AUTHENTICATION=no";
         for (line, is_refused) in [
             (format!("{image} {tls} {ca}"), true),
+            (format!("{image} {standby} METASTORE_ROOT_PASSWORD=a"), true),
+            (
+                format!("{image} {standby} METASTORE_FOLLOW_USER=a METASTORE_FOLLOW_PASSWORD=b"),
+                false,
+            ),
             (format!("{image} {LISTEN}=http://0.0.0.0:1"), false),
             (format!("{image} ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:1"), false),
             ("METASTORE_DEFAULT_LISTEN_CLIENT_URLS=http://localhost:1".to_owned(), false),

@@ -18,7 +18,7 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn search(settings: &Arc<Settings>, record: Option<&Record>) -> Evidence {
     if let Some(record) = record {
         let name = &record.name;
-        match record.read().await {
+        match record.read_or_repair().await {
             Ok(None) => {}
             Ok(Some(cluster_id)) => {
                 let source = format!("the ConfigMap {name} records the cluster {cluster_id:x}");

@@ -18,11 +18,12 @@ class BackedUp(Store):
         core = Path(os.environ["METASTORE_CORE_BIN"])
         self.sidecar = core.with_name("metastore-sidecar")
         self.backups = (directory / "backups").as_uri()
-        backups = {"BACKUP_URL": self.backups, "BACKUP_LOG_INTERVAL": "1s"}
-        super().__init__(Member, core, directory / "member", store_keys(directory / "keys"), settings | backups)
+        super().__init__(Member, core, directory / "member", store_keys(directory / "keys"), settings)
         self.sidecars = [self.start_sidecar(it) for it in self.all]
 
     def start_sidecar(self, member: Member) -> subprocess.Popen[bytes]:
+        # With these settings, core's first start would wait for the sidecar.
+        member.environment |= {"METASTORE_BACKUP_URL": self.backups, "METASTORE_BACKUP_LOG_INTERVAL": "1s"}
         member.environment["METASTORE_SIDECAR_LISTEN"] = f"127.0.0.1:{free_port()}"
         with member.log.open("ab") as log:
             return subprocess.Popen(

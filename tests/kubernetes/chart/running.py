@@ -71,7 +71,6 @@ def exported_series(core: Path, sidecar: Path, directory: Path, awaited: set[str
         peers = {"METASTORE_PEER_AUTO_TLS": "true", "METASTORE_INITIAL_CLUSTER": f"leader={leader_peer}"}
         features = {
             "METASTORE_METRICS": "extensive",
-            "METASTORE_BACKUP_URL": f"file://{directory}/backups",
             "METASTORE_RATE_LIMITS": "Put=1000",
             "METASTORE_PREFIX_QUOTAS": "/jobs/=1MiB/10keys",
             "METASTORE_USAGE_INTERVAL": "1s",
@@ -87,8 +86,9 @@ def exported_series(core: Path, sidecar: Path, directory: Path, awaited: set[str
             "METASTORE_INITIAL_ADVERTISE_PEER_URLS": f"http://store-0.localhost:{free_port()}",
             "METASTORE_SERVICE_ACCOUNT_DIR": str(directory),
         }
+        backups = {"METASTORE_BACKUP_URL": f"file://{directory}/backups"}
         urls = [
-            processes.sidecar(sidecar, "sidecar", leader.variables),
+            processes.sidecar(sidecar, "sidecar", leader.variables | backups),
             processes.sidecar(sidecar, "lone-sidecar", lone),
             processes.core(core, "standby", following).url,
         ]

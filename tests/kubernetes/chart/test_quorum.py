@@ -131,7 +131,7 @@ def test_the_record_has_no_data_of_the_chart_and_exists_only_with_volumes():
     assert chart.variables("sidecar")["METASTORE_CLUSTER_CONFIG_MAP"] == f"{NAME}-cluster"
     assert "METASTORE_FRESH_START=7a" in chart.one("ConfigMap", "-run")["data"]["run.env"]
     without_volumes = release({"persistence": {"enabled": False}})
-    assert "METASTORE_FRESH_START=always" in without_volumes.one("ConfigMap", "-run")["data"]["run.env"]
+    assert without_volumes.variables("sidecar")["METASTORE_FRESH_START"] == "always"
     for other in (without_volumes, release({"rbac": {"create": False}})):
         assert f"{NAME}-cluster" not in rendered(other)
 

@@ -25,8 +25,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many of a caller's peer URLs are kept.
 const CALLER_URLS_MAX: usize = 4;
 const URL_BYTES_MAX: usize = 1024;
-/// A host with a backup URL may run without a sidecar, so it waits only this long for one.
-const SIDECAR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Opens the peer port until a member calls, or the time is over. The caller's peer URLs are
 /// stored in `JOINING`, so that this member never creates a cluster, even if the caller stops.
@@ -80,22 +78,16 @@ pub(super) fn caller_remedy(directory: &Directory) -> String {
     )
 }
 
-/// Returns why no empty store may be created now, or `None` if one may. `elapsed` is the time since
-/// the start began.
-pub(super) fn sidecar_objection(
-    settings: &Settings,
-    status: &MemberStatus,
-    elapsed: Duration,
-) -> Option<Waiting> {
+/// Returns why no empty store may be created now, or `None` if one may.
+pub(super) fn sidecar_objection(settings: &Settings, status: &MemberStatus) -> Option<Waiting> {
     status.sidecar.want_evidence(true);
-    // A pod whose sidecar reads the StatefulSet cannot start without that sidecar anyway.
-    let needs_sidecar = settings.pod.as_ref().is_some_and(|pod| pod.manage_members);
+    let may_have_record = settings.pod.as_ref().is_some_and(|pod| pod.manage_members);
     let has_backups = settings.backup.url.is_some();
     let objection = match status.sidecar.objection() {
         Some(objection) if objection.is_empty() => return None,
         Some(objection) => escape_unprintable(&objection),
-        None if needs_sidecar || has_backups && elapsed < SIDECAR_TIMEOUT => {
-            "waits for the sidecar to look for an earlier store".to_owned()
+        None if may_have_record || has_backups => {
+            "waits for the sidecar to look for an earlier store; start the sidecar".to_owned()
         }
         None => return None,
     };

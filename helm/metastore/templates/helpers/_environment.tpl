@@ -89,10 +89,7 @@ override them, and nothing in `envFrom` can override `env`. The name depends on 
 {{/* The file that the sidecar reads again by itself. */}}
 {{- define "metastore.run" -}}
 # The sidecar reads this file again when it has changed, and gives core its part.
-{{- $set := include "metastore.set" (list . "run") | fromYaml }}
-{{- /* Without volumes, a store that has backups begins empty by design. */}}
-{{- if not .Values.persistence.enabled }}{{ $_ := set $set "METASTORE_FRESH_START" "always" }}{{ end }}
-{{- range $name, $text := $set }}
+{{- range $name, $text := include "metastore.set" (list . "run") | fromYaml }}
 {{ $name }}={{ include "metastore.word" $text }}
 {{- end }}
 {{- end }}
@@ -137,6 +134,11 @@ env:
 {{- else }}
   - name: METASTORE_ENV_FILE
     value: /etc/metastore/run.env
+{{- /* Without volumes, a store that has backups begins empty by design. */}}
+{{- if not $root.Values.persistence.enabled }}
+  - name: METASTORE_FRESH_START
+    value: always
+{{- end }}
 {{- with include "metastore.clusterConfigMap" $root }}
   - name: METASTORE_CLUSTER_CONFIG_MAP
     value: {{ quote . }}

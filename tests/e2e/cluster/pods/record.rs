@@ -26,9 +26,13 @@ async fn recorded(
 async fn until_recorded(set: &StatefulSet) -> String {
     let status = set.client(0).status(pb::StatusRequest {}).await.unwrap();
     let id = format!("{:x}", status.header.unwrap().cluster_id);
+    until_record_has(set, &id).await;
+    id
+}
+
+async fn until_record_has(set: &StatefulSet, id: &str) {
     let is_recorded = async || (set.api.record.borrow()["data"]["clusterId"] == id).then_some(());
     eventually("the id is recorded", LIMIT, is_recorded).await;
-    id
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,6 +75,13 @@ async fn a_replaced_record_is_written_again_and_an_unreadable_one_allows_no_empt
     let (mut set, id) = recorded(1, &[]).await;
     set.api.record.send_replace(serde_json::json!({}));
     assert_eq!(until_recorded(&set).await, id);
+
+    set.lose_volume(0);
+    set.scale(1).await;
+    set.logs(0, &format!("records the cluster {id}")).await;
+    set.api.record.send_replace(serde_json::json!({}));
+    until_record_has(&set, &id).await;
+    assert!(!set.volume(0).join("IDENTITY").exists());
 
     set.lose_volume(0);
     set.variables = vec![("METASTORE_CLUSTER_CONFIG_MAP", "forbidden")];

@@ -28,6 +28,9 @@ def apply(namespace: Namespace, manifests: str) -> dict[str, dict]:
     for it in stored.get("items", [stored]):
         metadata = it.pop("metadata")
         it.pop("status", None)
+        if it["kind"] == "ConfigMap" and metadata["name"].endswith("-cluster"):
+            # The sidecars record the cluster id.
+            it.pop("data", None)
         # The entry has the time of the last apply that changed something.
         it["applied"] = [entry for entry in metadata["managedFields"] if entry["manager"] == MANAGER]
         objects[f"{it['kind']}/{metadata['name']}"] = it

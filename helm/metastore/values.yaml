@@ -424,7 +424,7 @@ tracing:
 # -- Environment variables for both containers. They override those in `extraEnvVarsCM` and `extraEnvVarsSecret`. If the chart has a value for a setting, it refuses that setting's `METASTORE_` variable here. It translates the setting's `ETCD_` variable into that value, unless the value is already set.
 # @schema variables
 extraEnvVars: []
-# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the chart's value for that setting, even if that value is one that can change without a restart. Changing the ConfigMap does not restart the pods. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`, `METASTORE_STATEFUL_SET`, `METASTORE_REPLICAS`, `METASTORE_MANAGE_MEMBERS`.
+# -- The name of a ConfigMap with more variables of both containers. A `METASTORE_` variable in it overrides the chart's value for that setting, even if that value is one that can change without a restart. Changing the ConfigMap does not restart the pods. It cannot override the pod's own variables: `METASTORE_NAME`, `METASTORE_ENV_FILE`, `METASTORE_ADVERTISE_CLIENT_URLS`, `METASTORE_INITIAL_ADVERTISE_PEER_URLS`, `METASTORE_STATEFUL_SET`, `METASTORE_REPLICAS`, `METASTORE_MANAGE_MEMBERS`, `METASTORE_CLUSTER_CONFIG_MAP`.
 extraEnvVarsCM: ""
 # -- The name of a Secret with more variables of both containers. It works as `extraEnvVarsCM`, and overrides it.
 extraEnvVarsSecret: ""

@@ -5,7 +5,7 @@ use crate::finding::Warning;
 use crate::settings::Settings;
 use crate::table::Fields;
 use crate::value::parse::shown;
-use crate::value::{ListenHost, ListenUrl, urls};
+use crate::value::{ListenUrl, urls};
 
 pub(super) fn even_number_of_members(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let count = settings.member.cluster.len();
@@ -63,7 +63,7 @@ pub(super) fn advertises_wildcard_to_peers(
 
 pub(super) fn advertises_only_localhost(fields: &Fields, settings: &Settings) -> Option<Warning> {
     let field = &fields.advertise_client_urls;
-    let serves_other_hosts = settings.listen.client_urls.iter().any(is_public);
+    let serves_other_hosts = settings.listen.client_urls.iter().any(ListenUrl::is_public);
     let advertised = &settings.member.advertise_client_urls;
     let is_unreachable =
         field.is_given() && serves_other_hosts && advertised.iter().all(|it| urls::is_local(it));
@@ -73,12 +73,8 @@ pub(super) fn advertises_only_localhost(fields: &Fields, settings: &Settings) ->
     })
 }
 
-fn is_public(url: &ListenUrl) -> bool {
-    matches!(url.host, ListenHost::Ip(ip) if !ip.is_loopback())
-}
-
 fn is_public_and_plain(url: &ListenUrl) -> bool {
-    is_public(url) && !url.has_tls()
+    url.is_public() && !url.has_tls()
 }
 
 pub(super) fn public_without_tls(fields: &Fields, settings: &Settings) -> Option<Warning> {

@@ -5,7 +5,7 @@ use crate::effective::ValueSource;
 use crate::finding::ConfigError;
 use crate::settings::Settings;
 use crate::settings::auth::{ALLOW_NONE_AUTHENTICATION, ALLOW_UNAUTHENTICATED};
-use crate::value::{ListenHost, ListenUrl};
+use crate::value::ListenUrl;
 
 const LISTEN: &str = "METASTORE_LISTEN_CLIENT_URLS";
 
@@ -21,7 +21,7 @@ impl Settings {
         } else {
             self.auth.root_password.is_some()
         };
-        if has_users {
+        if has_users || self.auth.allow_unauthenticated == Some(true) {
             return None;
         }
         let variables = if is_standby {
@@ -32,9 +32,6 @@ impl Settings {
         let credentials =
             format!("set {variables}, or require client certificates on https:// URLs");
         let is_open = |url: &ListenUrl| !(url.has_tls() && self.tls.client.requires_certificates());
-        if self.auth.allow_unauthenticated == Some(true) {
-            return None;
-        }
         // Under its own name, `false` is only the default. Bitnami's name forbids more.
         if self.effective.iter().any(|it| it.name() == ALLOW_NONE_AUTHENTICATION) {
             let reason = "clients would need no password or certificate";
@@ -45,9 +42,7 @@ impl Settings {
         let mut effective = self.effective.iter();
         let is_default = effective
             .any(|it| it.variable.name == LISTEN && it.source == ValueSource::Installation);
-        let is_exposed = |url: &ListenUrl| {
-            is_open(url) && matches!(url.host, ListenHost::Ip(ip) if !ip.is_loopback())
-        };
+        let is_exposed = |url: &ListenUrl| is_open(url) && url.is_public();
         (is_default && self.listen.client_urls.iter().any(is_exposed)).then(|| {
             let reason = "every host could read and write all keys at this default address";
             let remedy =

@@ -74,8 +74,7 @@ fn parse_promote(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<u64> 
     let field = &fields.follow_promote;
     let id = field.take_optional(errors, |text| {
         let remedy = "write the standby's own cluster id, as `metastore-sidecar status` prints it";
-        let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0);
-        id.ok_or_else(|| refusal("not a hexadecimal cluster id", remedy))
+        parse::cluster_id(text, remedy)
     })?;
     if !fields.stateful_set.is_given() {
         let reason = "only a pod of a StatefulSet promotes itself";

@@ -4,7 +4,7 @@
 use super::auth::ALLOW_UNAUTHENTICATED;
 use super::sections::Settings;
 use crate::finding::Finding;
-use crate::value::{ListenHost, ListenUrl};
+use crate::value::ListenUrl;
 
 impl Settings {
     /// Whether this member, as a standby without users, serves other hosts only if they present a
@@ -13,17 +13,18 @@ impl Settings {
     /// Bitnami's name of the permission does not lift that. Setups of that image contain it as a
     /// matter of course, also if they require certificates.
     pub fn guards_source(&self) -> bool {
+        if self.follow.tls.client_cert_file.is_none() {
+            return false;
+        }
         let has_own_name = self.effective.iter().any(|it| it.name() == ALLOW_UNAUTHENTICATED);
-        let is_allowed = has_own_name && self.auth.allow_unauthenticated == Some(true);
-        self.follow.tls.client_cert_file.is_some() && !is_allowed
+        !(has_own_name && self.auth.allow_unauthenticated == Some(true))
     }
 
     /// Whether this member presents a certificate to the source, and other hosts can connect to it
     /// without one. A certificate from any of the system's CAs does not count: anybody can get one.
     pub fn listens_more_openly_than_source(&self) -> bool {
         let is_open = |url: &ListenUrl| {
-            let is_public = matches!(url.host, ListenHost::Ip(ip) if !ip.is_loopback());
-            is_public && !(url.has_tls() && self.tls.client.trusted_ca_file.is_some())
+            url.is_public() && !(url.has_tls() && self.tls.client.trusted_ca_file.is_some())
         };
         self.follow.tls.client_cert_file.is_some() && self.listen.for_clients().iter().any(is_open)
     }

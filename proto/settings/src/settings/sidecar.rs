@@ -39,8 +39,7 @@ impl FreshStart {
             return Ok(Self::Always);
         }
         let remedy = "write the id of the earlier cluster, which the waiting member logs";
-        let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0);
-        id.map(Self::After).ok_or_else(|| parse::refusal("not a hexadecimal cluster id", remedy))
+        parse::cluster_id(text, remedy).map(Self::After)
     }
 }
 

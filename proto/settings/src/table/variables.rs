@@ -492,7 +492,8 @@ variables! {
     "A file that contains the root password, as an alternative to `METASTORE_ROOT_PASSWORD`."
 
     allow_unauthenticated "METASTORE_ALLOW_UNAUTHENTICATED" Core Bool = "false"
-    "Whether a standby that presents a certificate to a source without users serves other hosts without a credential. \
+    "Whether core serves other hosts without a credential at the image's default address, and as a standby that \
+    presents a certificate to a source without users. \
     Bitnami's ALLOW_NONE_AUTHENTICATION is another name of this setting, but it never opens a standby."
 
     // Diagnostics.

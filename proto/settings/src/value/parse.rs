@@ -19,6 +19,12 @@ pub(crate) fn refusal(reason: impl Into<String>, remedy: impl Into<String>) -> R
     Refusal { reason: reason.into(), remedy: remedy.into() }
 }
 
+/// Parses a cluster id. `remedy` says where the operator finds the right one.
+pub(crate) fn cluster_id(text: &str, remedy: &str) -> Parsed<u64> {
+    let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0);
+    id.ok_or_else(|| refusal("not a hexadecimal cluster id", remedy))
+}
+
 /// The longest duration, a hundred years. Adding a longer one to a point in time might overflow.
 const LONGEST: Duration = Duration::from_secs(876_000 * 3600);
 

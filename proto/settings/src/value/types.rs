@@ -31,6 +31,11 @@ impl ListenUrl {
         self.text.starts_with("https://") || self.text.starts_with("unixs://")
     }
 
+    /// Whether other hosts can connect.
+    pub(crate) fn is_public(&self) -> bool {
+        matches!(self.host, ListenHost::Ip(ip) if !ip.is_loopback())
+    }
+
     /// The file of a Unix socket. As in etcd, `unix://name:1` is the file `name:1` in the working
     /// directory.
     pub fn socket_path(&self) -> Option<&Path> {

@@ -17,6 +17,7 @@ use super::archive::Archive;
 use super::location::Location;
 use super::objects::Objects;
 use super::retry::Retry;
+use super::search::parse_cluster_id;
 use crate::clock::Clocks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::digest::{hex, sha256};
@@ -131,7 +132,7 @@ impl Repository {
             Err(error) if error.kind == ErrorKind::Refused => return Ok(false),
             listed => listed?,
         };
-        for id in directories.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()) {
+        for id in directories.iter().filter_map(|name| parse_cluster_id(name)) {
             match self.archive(id).ends_encrypted() {
                 Ok(true) => return Ok(true),
                 Err(error) if is_remote && error.kind != ErrorKind::Refused => return Err(error),

@@ -128,11 +128,9 @@ impl Repository {
         let archives = self.archives()?;
         if let Some(archive) = archives.first()
             && id_in_name(archive.location()) == Some(archive.cluster_id)
+            && let Some(prefix) = Self::around(archive)
         {
-            let cluster_directory = Self { objects: archive.objects.clone() };
-            if let Some(parent) = cluster_directory.parent() {
-                return Ok(parent);
-            }
+            return Ok(prefix);
         }
         Ok(self.clone())
     }
@@ -254,6 +252,6 @@ fn id_in_name(directory: &Location) -> Option<u64> {
 }
 
 /// Accepts only the form that [`Repository::archive`] writes: lower case, without leading zeros.
-fn parse_cluster_id(name: &str) -> Option<u64> {
+pub(super) fn parse_cluster_id(name: &str) -> Option<u64> {
     u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:x}") == name)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metastore_domain::cluster::siblings::Replicas;
-use metastore_domain::cluster::start::{self, Data, Disk, Facts, StartProgress, StartStep, Wait};
+use metastore_domain::cluster::start::{self, Data, Disk, Facts, StartProgress, StartStep};
 use metastore_domain::{Fault, FaultKind};
 use metastore_messages::peer::Introduction;
 use tokio::time::{Instant, sleep};
@@ -119,9 +119,10 @@ impl Start {
         let Opening { settings, directory, status, .. } = opening;
         match step {
             StartStep::Refuse(refusal) => return Err(explain::fault(settings, *refusal)),
-            StartStep::Wait(Wait::EarlierStore) => self.wait(self.objection.clone()).await,
             StartStep::Wait(why) => {
-                self.wait(waits::describe(settings, facts, &self.responses, why)).await;
+                let waiting =
+                    waits::describe(settings, facts, &self.responses, &self.objection, why);
+                self.wait(waiting).await;
             }
             StartStep::AwaitCalls => evidence::await_calls(opening).await?,
             StartStep::AskSidecar => {

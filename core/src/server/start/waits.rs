@@ -19,11 +19,12 @@ use crate::server::pod::discovery::{describe_pods, prefix_replicas_cause};
 const RESTORED: &str = "this pod was restored, and all others must run without data";
 
 /// Describes `wait`. `responses` come from the cluster's first members, which the settings or DNS
-/// list.
+/// list. `objection` says why the sidecar allows no empty store.
 pub(super) fn describe(
     settings: &Settings,
     facts: &Facts,
     responses: &Responses,
+    objection: &Waiting,
     wait: &Wait,
 ) -> Waiting {
     // The siblings are the other pods, or on a host the other listed members.
@@ -35,8 +36,7 @@ pub(super) fn describe(
         (Wait::Bootstrap(reason), pod) => responses.explain(reason, pod.is_some()).into(),
         (Wait::BesideEtcd, _) => beside_etcd(settings).into(),
         (Wait::OnlyJoins, _) => only_joins(settings),
-        // The sidecar describes this one, so `Start::perform` does not ask for it here.
-        (Wait::EarlierStore, _) => Waiting::default(),
+        (Wait::EarlierStore, _) => objection.clone(),
         (Wait::Copy, _) => first_copy_under_way(settings, facts),
 
         // These are the waits of a pod.
@@ -166,7 +166,7 @@ mod tests {
             options: facts::start_options(&settings, true),
             progress: StartProgress::default(),
         };
-        describe(&settings, &facts, &Responses::default(), why)
+        describe(&settings, &facts, &Responses::default(), &Waiting::default(), why)
     }
 
     #[test]

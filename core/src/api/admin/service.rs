@@ -74,7 +74,8 @@ impl AdminService {
         report.queues.get_or_insert_default().leases = Some(context.replica.leases.count() as u64);
         report.quotas = context.public_quotas();
         report.standby = context.standby_report();
-        report.keeps_all_history = context.settings().sidecar.compaction.keeps_all_history();
+        let compaction = context.settings().sidecar.compaction.clone();
+        report.keeps_all_history = compaction.keeps_all_history();
         report.warnings.extend(wrong_peer_url(context));
         report.warnings.extend(reports::unknown_priority_names(context));
         report.warnings.extend(context.peer_port_warning().map(str::to_owned));

@@ -17,7 +17,6 @@ use super::archive::Archive;
 use super::location::Location;
 use super::objects::Objects;
 use super::retry::Retry;
-use super::search::parse_cluster_id;
 use crate::clock::Clocks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::digest::{hex, sha256};
@@ -122,24 +121,6 @@ impl Repository {
     /// The prefix that contains the directory of a cluster.
     pub fn around(archive: &Archive) -> Option<Self> {
         Self { objects: archive.objects.clone() }.parent()
-    }
-
-    /// Whether the newest backup of any cluster below the prefix is encrypted. A directory that
-    /// this process may not list belongs to someone else, and is skipped.
-    pub fn has_encrypted_cluster(&self) -> Result<bool> {
-        let is_remote = self.location().directory().is_none();
-        let directories = match self.objects.directories() {
-            Err(error) if error.kind == ErrorKind::Refused => return Ok(false),
-            listed => listed?,
-        };
-        for id in directories.iter().filter_map(|name| parse_cluster_id(name)) {
-            match self.archive(id).ends_encrypted() {
-                Ok(true) => return Ok(true),
-                Err(error) if is_remote && error.kind != ErrorKind::Refused => return Err(error),
-                Ok(false) | Err(_) => {}
-            }
-        }
-        Ok(false)
     }
 
     /// Reads the record that a restore has used this value of METASTORE_RESTORE_TOKEN. Returns

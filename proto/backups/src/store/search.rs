@@ -56,6 +56,24 @@ impl Repository {
         }
     }
 
+    /// Whether the newest backup of any cluster below the prefix is encrypted. A directory that
+    /// this process may not list belongs to someone else, and is skipped.
+    pub fn has_encrypted_cluster(&self) -> Result<bool> {
+        let is_remote = self.location().directory().is_none();
+        let directories = match self.objects.directories() {
+            Err(error) if error.kind == ErrorKind::Refused => return Ok(false),
+            listed => listed?,
+        };
+        for id in directories.iter().filter_map(|name| parse_cluster_id(name)) {
+            match self.archive(id).ends_encrypted() {
+                Ok(true) => return Ok(true),
+                Err(error) if is_remote && error.kind != ErrorKind::Refused => return Err(error),
+                Ok(false) | Err(_) => {}
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the archives of all clusters below the prefix, including directories that an
     /// operator has renamed. If the location is itself an archive or one of its timelines, returns
     /// only that archive.
@@ -252,6 +270,6 @@ fn id_in_name(directory: &Location) -> Option<u64> {
 }
 
 /// Accepts only the form that [`Repository::archive`] writes: lower case, without leading zeros.
-pub(super) fn parse_cluster_id(name: &str) -> Option<u64> {
+fn parse_cluster_id(name: &str) -> Option<u64> {
     u64::from_str_radix(name, 16).ok().filter(|id| format!("{id:x}") == name)
 }

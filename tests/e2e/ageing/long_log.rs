@@ -127,8 +127,10 @@ async fn restore_to_a_time() {
 }
 
 async fn with_one_key(remote: &Remote) -> (Core, Sidecar) {
-    let core = Core::start_with(&remote.variables(&[])).await;
+    // With a backup URL, a first start waits for the sidecar.
+    let mut core = Core::launch(&remote.variables(&[]));
     let sidecar = remote.sidecar(&core, &[]).await;
+    core.ready().await;
     remote.has(1).await;
     remote.has(core.client().set("key", "old").await).await;
     (core, sidecar)

@@ -219,7 +219,7 @@ test-backups: build ## Run the long tests of backups: ROUNDS (30) random moments
 test-upgrade: build $(before) ## Upgrade three members under load from the last release, or from the core that BEFORE names (needs root).
 	@. .ci/env; \
 	export $(call binaries,optimised/debug) METASTORE_TESTS_BEFORE="$(before)"; \
-	cargo test --workspace --locked --test cluster -- --nocapture --ignored upgrade:: older_release; \
+	cargo test --workspace --locked --test cluster --test standby -- --nocapture --ignored upgrade:: older_release; \
 	cargo test --workspace --locked --test memory -- --nocapture --ignored --test-threads 1 upgrade::
 
 test-migration: build ## Kill core ROUNDS (30) times while it migrates old data, and cut its power as often (needs root).

@@ -11,7 +11,7 @@ use metastore_tests::data::Values;
 use metastore_tests::etcd::observed::{as_root, login};
 use metastore_tests::etcd::site::{Site, text};
 use metastore_tests::eventually::{eventually, throughout};
-use metastore_tests::member::{Core, Sidecar};
+use metastore_tests::member::{Core, Sidecar, released_binary};
 use metastore_tests::operator::{ROOT, enable_auth, logged};
 use pb::auth_client::AuthClient;
 use tokio::task::JoinSet;
@@ -91,6 +91,27 @@ async fn following_changes_nothing_at_the_source() {
     eventually("no poll renews the lease", LIMIT, async || (left().await < 3596).then_some(()))
         .await;
     assert_eq!((hash(&source).await, members().await), before);
+}
+
+/// 0.4.0's hash differs from etcd's if no key is live, and the store is compacted at a delete.
+#[tokio::test]
+#[ignore = "it needs the last release, which `make test-upgrade` builds"]
+async fn a_standby_accepts_the_hash_of_an_older_release() {
+    let Some(site) = Site::new() else { return };
+    let data = tempfile::tempdir().unwrap();
+    let mut source = Core::launch_program(&released_binary(), data.path(), &[]);
+    source.ready().await;
+    let standby = standby_of(&site, &source.url(), &[OFTEN]).await;
+    let client = source.client();
+    client.set("a", "1").await;
+    client.delete(delete("a")).await.unwrap();
+    reaches(&standby, client.set("b", "2").await).await;
+    client.compact_to(3).await;
+    shows(&standby, "etcd_debugging_mvcc_compact_revision", 3).await;
+    client.delete(delete("b")).await.unwrap();
+    shows(&standby, "metastore_standby_compared_revision", 5).await;
+    shows(&standby, "metastore_standby_hashes_agree", 1).await;
+    assert_ne!(hash(&client).await, hash(&standby.client()).await);
 }
 
 #[tokio::test]

@@ -103,6 +103,14 @@ async fn a_backup_of_a_store_that_is_compacted_at_a_delete_keeps_its_hash() {
     assert_restores_with_both_hashes(&bucket.path()).await;
 }
 
+#[tokio::test]
+async fn the_same_backup_by_0_4_0_restores_and_verifies() {
+    let dir = temporary();
+    let sample = root().join("45409309/backup/compacted-at-a-delete.tar.gz");
+    tar(&["-xzf", text(&sample), "-C", text(dir.path())]);
+    assert_restores_with_both_hashes(dir.path()).await;
+}
+
 fn hash_in_manifest(directory: &Path) -> u32 {
     let repository = Repository::open(&Location::parse(text(directory)).unwrap()).unwrap();
     let read = move || {

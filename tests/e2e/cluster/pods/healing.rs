@@ -7,6 +7,8 @@ use metastore_tests::backups::commands::{restore, text};
 use metastore_tests::backups::remote::report;
 use metastore_tests::cluster::LIMIT;
 use metastore_tests::eventually::eventually;
+use metastore_tests::filler;
+use metastore_tests::volume::Volume;
 
 use super::stateful_set::StatefulSet;
 
@@ -161,4 +163,21 @@ async fn writes_that_a_recovery_has_dropped_stay_until_an_operator_deletes_them(
     reports_set_aside(&set, &[]).await;
     assert_eq!(set.core(1).metric(SET_ASIDE).await, Some(0));
     set.settled(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_that_lacks_the_space_to_join_keeps_the_data_that_it_has_set_aside() {
+    let Some(volume) = Volume::new(512, "a join beside data that was set aside") else { return };
+    let mut set = StatefulSet::install(1).await;
+    let data = volume.path().join("data");
+    let kept = data.join("set-aside/state");
+    fs::create_dir_all(&kept).unwrap();
+    std::os::unix::fs::symlink(&data, set.volume(1)).unwrap();
+    filler::fill_at_once(&kept, 100 << 20);
+    set.scale(2).await;
+    set.logs(1, "this pod lacks the space to join").await;
+    assert_eq!(fs::read_dir(&kept).unwrap().count(), 1);
+
+    set.exec(1, &["delete-set-aside"]).await.succeeded();
+    set.settled(2).await;
 }

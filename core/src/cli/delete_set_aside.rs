@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use metastore_core::store::directory::{Aside, Name};
+use metastore_core::store::directory::{Aside, Name, lock};
 use metastore_domain::Fault;
 use metastore_domain::cluster::start::Rejoin;
 
@@ -27,6 +27,9 @@ pub(crate) fn execute() -> ExitCode {
                  until the pod is ready, or read core's log"
             )));
         }
+        // An operator may be reading the data with another core.
+        let opened = aside.copies().filter(|copy| copy.join(Name::Lock).exists());
+        let _locks = opened.map(|copy| lock(&copy)).collect::<Result<Vec<_>, _>>()?;
         aside.delete_all()?;
         print_line(&format!("deleted {path}"));
         Ok(())

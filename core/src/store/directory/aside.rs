@@ -15,6 +15,7 @@
 //! directory.
 
 use std::fs;
+use std::iter::successors;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -112,6 +113,11 @@ impl Aside {
 
     pub fn delete_all(&self) -> Result<(), Fault> {
         self.subdirectory.remove()
+    }
+
+    /// The directories that an operator may have opened: `set-aside`, and the older ones in it.
+    pub fn copies(&self) -> impl Iterator<Item = PathBuf> {
+        successors(Some(self.clone()), Self::older).map(|it| it.path().to_owned())
     }
 }
 

@@ -27,6 +27,30 @@ pub struct Directory {
     _lock: File,
 }
 
+/// Locks a data directory until the returned file is dropped.
+pub fn lock(path: &Path) -> Result<File, Fault> {
+    let lock_path = path.join(Name::Lock);
+    let lock = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&lock_path)
+        .map_err(|error| io_fault(&lock_path, "write", &error))?;
+    match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+        Err(Errno::WOULDBLOCK) => {
+            let path = path.display();
+            return Err(Fault::in_use(format!(
+                "{path}: another process uses this data directory; stop it, or set \
+                     METASTORE_DATA_DIR to another directory"
+            )));
+        }
+        // Any other error is fatal too. On a network file system without locks, two processes
+        // could write the same data.
+        locked => locked.map_err(|error| io_fault(&lock_path, "lock", &error.into()))?,
+    }
+    Ok(lock)
+}
+
 impl Directory {
     /// Creates the directory if it does not exist, and locks it. If it contains another program's
     /// files, this fails without writing anything.
@@ -37,26 +61,7 @@ impl Directory {
         {
             return Err(Fault::corrupt(format!("{}: {foreign}", path.display())));
         }
-        let lock_path = path.join(Name::Lock);
-        let lock = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&lock_path)
-            .map_err(|error| io_fault(&lock_path, "write", &error))?;
-        match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Err(Errno::WOULDBLOCK) => {
-                let path = path.display();
-                return Err(Fault::in_use(format!(
-                    "{path}: another process uses this data directory; stop it, or set \
-                     METASTORE_DATA_DIR to another directory"
-                )));
-            }
-            // Any other error is fatal too. On a network file system without locks, two processes
-            // could write the same data.
-            locked => locked.map_err(|error| io_fault(&lock_path, "lock", &error.into()))?,
-        }
-        Ok(Self { path: path.to_path_buf(), _lock: lock })
+        Ok(Self { path: path.to_path_buf(), _lock: lock(path)? })
     }
 
     pub fn path(&self) -> &Path {

@@ -18,7 +18,7 @@ mod stage;
 pub use aside::Aside;
 pub use identity_file::{Identity, cluster_id, identity, identity_of_any_format};
 pub use incarnation::{Environment, Incarnation, read_incarnation};
-pub use locked::Directory;
+pub use locked::{Directory, lock};
 pub use metastore_messages::data_dir::Name;
 pub use record::Record;
 pub(crate) use record::sync;

@@ -157,6 +157,10 @@ async fn writes_that_a_recovery_has_dropped_stay_until_an_operator_deletes_them(
     reports_set_aside(&set, &["store-1"]).await;
     assert!(set.core(1).metric::<u64>(SET_ASIDE).await.unwrap() > 0);
 
+    let reader = fs::File::create(aside.join("set-aside/LOCK")).unwrap();
+    reader.lock().unwrap();
+    set.exec(1, &["delete-set-aside"]).await.assert_refused(69, &["another process uses"]);
+    drop(reader);
     assert!(set.exec(0, &["delete-set-aside"]).await.succeeded().contains("contains no data"));
     set.exec(1, &["delete-set-aside"]).await.succeeded();
     assert!(!aside.exists());

@@ -12,7 +12,7 @@
 //! | `/`, `/report.json`, `/configuration` | for people; see `page` |
 //!
 //! All take GET and HEAD, and `/metrics` any method. `/metrics` and the paths for people answer
-//! with 429 if a client asks too often (`guard.rs`), and with 403 to a foreign web page
+//! with 429 if a client asks too often (`guard.rs`). All answer a foreign web page with 403
 //! (`web_pages.rs`).
 
 use axum::Router;
@@ -37,9 +37,10 @@ pub(crate) const PARAMETERS_MAX: usize = 64;
 pub fn router(state: AppState, guard: &Guard) -> Router {
     let reports = page::routes().merge(probes::metrics_route());
     let refuse_pages = from_fn_with_state(state.clone(), web_pages::refuse_foreign);
-    let guarded = guard.protect(reports.layer(refuse_pages));
+    let guarded = guard.protect(reports);
     probes::routes()
         .merge(guarded)
+        .layer(refuse_pages)
         .fallback(redirect_or_not_found)
         .layer(from_fn(refuse_long_target))
         .layer(map_response(add_headers))

@@ -1,5 +1,5 @@
-//! Keeps foreign web pages from reading the status page and the metrics through a browser on this
-//! host. Both can contain key prefixes, and listening on localhost would not protect them.
+//! Keeps foreign web pages from reading the status port through a browser on this host. Its
+//! responses can contain key prefixes, and listening on localhost would not protect them.
 
 use std::net::SocketAddr;
 

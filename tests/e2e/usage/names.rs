@@ -84,6 +84,9 @@ async fn a_page_whose_name_resolves_to_the_sidecar_reads_no_report() {
             assert_eq!(caller.request("GET", path, "").await.status, status, "{path} {headers:?}");
         }
     }
+    let headers = ["Host: a.test:2381", "User-Agent: Mozilla/5.0"];
+    let mut page = Gateway::connect(&sidecar.address()).await.with(&headers);
+    assert_eq!(page.request("GET", "/health", "").await.status, 403);
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Limits the size of messages on the peer port.
+//! Limits the size of messages on the peer port, and refuses web pages.
 //!
 //! A frame of the `Packets` stream may contain a whole client request. Each member has its own
 //! `METASTORE_MAX_REQUEST_BYTES`, which may change at run time, and a member that refused an entry
@@ -14,6 +14,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use http::header::ORIGIN;
 use http::{Request, Response};
 use http_body::Frame;
 use metastore_messages::peer::peers_server::{PeersServer, SERVICE_NAME};
@@ -48,6 +49,11 @@ impl Service<Request<Body>> for LimitedService {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        // A web page can reach a port with TLS, and every POST of a browser names its origin.
+        if request.headers().contains_key(ORIGIN) {
+            let refusal = Status::permission_denied("a web page cannot call this port");
+            return Box::pin(std::future::ready(Ok(refusal.into_http())));
+        }
         let is_packets = request.uri().path().ends_with("/Packets");
         let limit = if is_packets { FRAME_BYTES_MAX } else { SMALL_BYTES_MAX };
         record_dialed_address(&mut request);

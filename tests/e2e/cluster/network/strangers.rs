@@ -50,6 +50,10 @@ async fn strangers_are_refused_and_harm_nothing() {
     assert!(refused(vec![hello(1, 7, 1)]).await.contains("belongs to the cluster"));
     let id = members.client(0).status(Default::default()).await.unwrap().header.unwrap().cluster_id;
     assert!(refused(vec![hello(1, id, 1)]).await.starts_with("this is the member"));
+    let mut of_page = tonic::Request::new(pb::Introduction::default());
+    of_page.metadata_mut().insert("origin", "https://page.example".parse().unwrap());
+    let refusal = connect(url).await.meet(of_page).await.unwrap_err();
+    assert_eq!(refusal.message(), "a web page cannot call this port");
     let files = PeersClient::new(channel)
         .files(pb::FilesRequest { cluster_id: id, member_id: 1, ..Default::default() })
         .await;

@@ -55,7 +55,7 @@ pub(crate) struct Given {
     pub(crate) suspicious: Vec<Finding>,
     /// The names under which root's password, or its file, is set to nothing.
     empty_root_passwords: BTreeSet<String>,
-    is_in_kubernetes: bool,
+    pub is_in_kubernetes: bool,
 }
 
 /// The result of [`Given::merge`].
@@ -73,7 +73,8 @@ impl Given {
         let mut given = Self::default();
         for (name, text) in vars {
             let name = name.to_string_lossy().into_owned();
-            given.is_in_kubernetes |= name == "KUBERNETES_SERVICE_HOST";
+            // kubelet sets this variable in every container.
+            given.is_in_kubernetes |= name == "KUBERNETES_SERVICE_HOST" && !text.is_empty();
             if let Some(finding) = suspects::of_spelling(&name) {
                 given.suspicious.push(finding);
             }

@@ -57,10 +57,8 @@ impl Input {
     /// `read_file` reads the settings file and the YAML file. An empty value counts as not set.
     /// Passwords and the values of unknown settings are never part of a finding.
     pub fn review(self, read_file: impl Fn(&Path) -> io::Result<String>) -> Review {
-        // kubelet sets this variable in every container.
-        let is_in_pod = (self.vars.iter())
-            .any(|(name, text)| name == "KUBERNETES_SERVICE_HOST" && !text.is_empty());
         let mut given = Given::of_process(self.vars);
+        let is_in_pod = given.is_in_kubernetes;
         match self.lines {
             Some(lines) => given.add_lines(lines),
             None => given.read_settings_file(&read_file),

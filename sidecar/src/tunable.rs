@@ -33,7 +33,7 @@ impl From<&Settings> for Tunable {
             health: sidecar.health.clone(),
             disk: sidecar.disk.clone(),
             compaction: sidecar.compaction.clone(),
-            fresh_start: sidecar.fresh_start,
+            fresh_start: settings.member.fresh_start,
         }
     }
 }

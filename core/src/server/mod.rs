@@ -75,6 +75,7 @@ mod cluster;
 mod consensus;
 mod events;
 mod freed_memory;
+mod in_use;
 mod limits;
 mod log_commands;
 mod maintenance;

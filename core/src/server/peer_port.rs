@@ -1,9 +1,11 @@
 //! Serves the port for other members: accepts their connections, performs the TLS handshakes, and
 //! passes the connections to the gRPC server. The thread `peers` starts this (`peers.rs`).
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_domain::Fault;
 use metastore_settings::Settings;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -12,6 +14,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
+use super::in_use::retry_while_in_use;
 use super::net::PENDING_RESETS_MAX;
 use super::net::handshake::{Established, Handshakes};
 use super::net::listener::ACCEPT_RETRY_PAUSE;
@@ -31,14 +34,15 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a member may take to answer a ping. It may be waiting for its disk.
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 
+pub(super) fn bind(settings: &Settings) -> Result<Vec<Bound>, Fault> {
+    sockets::bind(&settings.listen.peer_urls, "METASTORE_LISTEN_PEER_URLS", &settings.listen)
+}
+
 /// Binds the peer port when a single member gets its first peer. Retries until it succeeds.
 pub(super) async fn bind_late(service: &PeerService, settings: &Settings) {
     loop {
-        match sockets::bind(
-            &settings.listen.peer_urls,
-            "METASTORE_LISTEN_PEER_URLS",
-            &settings.listen,
-        ) {
+        // A new store may still be listening for an earlier cluster (`start/second_store.rs`).
+        match retry_while_in_use(|| bind(settings)).await {
             Ok(sockets) => {
                 tokio::spawn(serve(service.clone(), sockets));
                 if settings.tls.peer.serves_plain {
@@ -59,7 +63,8 @@ pub(super) async fn bind_late(service: &PeerService, settings: &Settings) {
     }
 }
 
-/// Runs the gRPC server for other members on `sockets`. Dropping the future closes them.
+/// Runs the gRPC server for other members on `sockets`. Dropping the future closes them, and
+/// asks the callers to disconnect.
 pub(super) async fn serve(service: PeerService, sockets: Vec<Bound>) {
     let (sender, accepted) = mpsc::channel(ACCEPTED_MAX);
     let intake = Intake { pending: Arc::default(), sender };
@@ -87,7 +92,8 @@ pub(super) async fn serve(service: PeerService, sockets: Vec<Bound>) {
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .add_service(LimitedService(service))
-        .serve_with_incoming(ReceiverStream::new(accepted));
+        // Without a signal, tonic's connections would outlast this future.
+        .serve_with_incoming_shutdown(ReceiverStream::new(accepted), pending());
     if let Err(error) = server.await {
         tracing::error!(%error, "the service for other members ended");
     }

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::cluster::leaving::{self, End};
 use super::cluster::publishing::prepare_to_serve;
 use super::cluster::{bootstrap, leadership, root};
+use super::in_use::retry_while_in_use;
 use super::maintenance::quota;
 use super::net::listener::{self, Acceptor, BoundSockets};
 use super::net::{serving, systemd, tls};
@@ -23,7 +24,8 @@ use super::pod::{leave, recover, set_aside, token};
 use super::running::Running;
 use super::signals::{Hangups, Signals};
 use super::standby::{access, unwritten};
-use super::start::steps::{Start, retry_while_in_use};
+use super::start::second_store;
+use super::start::steps::Start;
 use super::{admin, limits, threads};
 use crate::api::admin::compact_without_sidecar;
 use crate::api::admin::observe::Process;
@@ -138,6 +140,7 @@ async fn start_and_serve(
     let listen_for_clients = || listen(for_clients);
     let ended = tokio::select! {
         fault = leaving::when_duplicate(context, &directory) => Err(fault),
+        fault = second_store::when_called(context, &directory) => Err(fault),
         ended = prepare_and_serve(&running, &directory, listen_for_clients, stop, &mut faults) => ended,
     };
 

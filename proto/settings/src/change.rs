@@ -56,7 +56,7 @@ impl Settings {
     }
 
     /// Whether this member's peer URLs are set, directly or through METASTORE_INITIAL_CLUSTER.
-    fn sets_peer_urls(&self) -> bool {
+    pub fn sets_peer_urls(&self) -> bool {
         let is_set =
             |it: &Effective| it.variable.name == ADVERTISE_PEER_URLS && !it.text.is_empty();
         self.member.is_listed || self.effective.iter().any(is_set)

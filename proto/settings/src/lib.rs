@@ -64,6 +64,7 @@ pub use settings::auth::{
 pub use settings::backup::BackupSettings;
 pub use settings::discovery::DiscoverySettings;
 pub use settings::follow::{FollowSettings, Login, source_urls};
+pub use settings::fresh_start::FreshStart;
 pub use settings::http::{Allowed, HttpSettings};
 pub use settings::leader::{LeaderSettings, Priority};
 pub use settings::log::{LogOutput, LogRotation, LogSettings};
@@ -72,7 +73,7 @@ pub use settings::quotas::{PrefixQuota, QuotaSettings};
 pub use settings::rates::{Exempt, Limited, RateRule, Unit};
 pub use settings::restore::RestoreSettings;
 pub use settings::sidecar::{
-    CompactionChoice, CompactionSettings, DiskSettings, FreshStart, HealthSettings, SidecarSettings,
+    CompactionChoice, CompactionSettings, DiskSettings, HealthSettings, SidecarSettings,
 };
 pub use settings::tls::{PortTlsSettings, TlsFile, TlsSettings};
 pub use settings::traces::TraceSettings;

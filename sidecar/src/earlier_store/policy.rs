@@ -44,7 +44,7 @@ pub(super) fn objection(
         Evidence::Pending => Some("the sidecar looks for an earlier store".to_owned()),
         Evidence::Unreadable(why) => Some(why.clone()),
         Evidence::Found { cluster_id, .. }
-            if fresh_start == Some(FreshStart::After(*cluster_id)) =>
+            if fresh_start.is_some_and(|it| it.gives_up(*cluster_id)) =>
         {
             None
         }

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use metastore_messages::etcdserverpb as pb;
 use metastore_tests::bucket::Bucket;
 use metastore_tests::client::requests::key;
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
-use metastore_tests::eventually::eventually;
+use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::{ANY_DISK, Core, Sidecar, free_port};
 
 use crate::changes::add_next;
@@ -88,6 +89,92 @@ async fn a_member_that_was_called_once_creates_no_store_after_the_caller_has_sto
     fs::remove_file(first.data().join("JOINING")).unwrap();
     first.ready().await;
     assert_eq!(first.client().range(key("a")).await.unwrap().count, 0);
+}
+
+/// After a power cut, the member without data may be the first to start.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_began_while_the_others_were_down_stops_when_they_call() {
+    let mut members = grown(1, 3).await;
+    let id = cluster_id(&members.cores[0]).await;
+    let (first, others) = members.cores.split_first_mut().unwrap();
+    others.iter_mut().for_each(Core::kill);
+    lose_volume(first);
+    first.ready().await;
+    first.client().set("b", "2").await;
+    first.kill();
+    first.restart().await;
+    others.iter_mut().for_each(Core::launch_again);
+    let ended = eventually("the second store ends", LIMIT, async || first.process().has_ended());
+    assert_eq!(ended.await.code(), Some(65));
+
+    others.iter_mut().for_each(Core::kill);
+    first.launch_again();
+    assert_eq!(first.settled().await.and_then(|it| it.code()), Some(65));
+    assert_eq!(first.output().matches("start core again to join that cluster").count(), 2);
+    fs::remove_file(first.data().join("DUPLICATE")).unwrap();
+    first.restart().await;
+    assert_eq!(first.client().value("b").await, "2");
+
+    first.kill();
+    others.iter_mut().for_each(Core::launch_again);
+    for other in others {
+        other.ready().await;
+    }
+    lose_volume(first);
+    first.ready().await;
+    assert_eq!(cluster_id(first).await, id);
+    assert_eq!(first.client().value("a").await, "1");
+}
+
+/// A cluster of two whose first member has begun again by itself, while the second is down.
+async fn begun_again(fresh_start: bool) -> Members {
+    let mut members = grown(1, 2).await;
+    let [first, second] = &mut members.cores[..] else { panic!() };
+    if fresh_start {
+        first.set("METASTORE_FRESH_START", &format!("{:x}", cluster_id(first).await));
+    }
+    second.kill();
+    lose_volume(first);
+    first.ready().await;
+    members
+}
+
+async fn keeps_serving(core: &mut Core) {
+    let runs = async || core.process().has_ended().is_none();
+    throughout("the new store runs", Duration::from_secs(15), runs).await;
+    core.client().set("b", "2").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fresh_start_is_not_stopped_by_the_cluster_that_it_names() {
+    let mut members = begun_again(true).await;
+    members.cores[1].launch_again();
+    keeps_serving(&mut members.cores[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_is_not_stopped_after_its_first_day() {
+    let mut members = begun_again(false).await;
+    let [first, second] = &mut members.cores[..] else { panic!() };
+    first.kill();
+    let marker = fs::File::open(first.data().join("BEGAN-EMPTY")).unwrap();
+    marker.set_modified(SystemTime::now() - Duration::from_hours(25)).unwrap();
+    first.restart().await;
+    second.launch_again();
+    keeps_serving(first).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_missed_a_removal_does_not_stop_the_store_that_replaces_it() {
+    let mut members = grown(1, 4).await;
+    let status = members.client(0).status(pb::StatusRequest {}).await.unwrap();
+    let id = status.header.unwrap().member_id;
+    members.cores[3].stop().await;
+    members.client(1).member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
+    lose_volume(&mut members.cores[0]);
+    members.cores[0].ready().await;
+    members.cores[3].restart().await;
+    keeps_serving(&mut members.cores[0]).await;
 }
 
 /// Writes a key, and waits until the cluster has a backup. Returns the cluster's id.

@@ -15,8 +15,14 @@ pub(super) enum Call {
     None,
     /// The RPC `Meet` names the `host:port` that the caller has dialled.
     To(String),
-    /// The handshake message `Hello` names the peer URLs of the caller.
-    From(Vec<String>),
+    /// The handshake message `Hello` names the caller.
+    From(CallingMember),
+}
+
+#[derive(Debug, Clone)]
+pub struct CallingMember {
+    pub cluster_id: u64,
+    pub peer_urls: Vec<String>,
 }
 
 impl LatestCall {
@@ -24,13 +30,15 @@ impl LatestCall {
         self.0.send_replace(call);
     }
 
-    /// Returns the peer URLs of a member once one has called.
-    pub async fn caller(&self) -> Vec<String> {
+    /// Waits for the next call of a member.
+    pub async fn next_caller(&self) -> CallingMember {
         let mut calls = self.0.subscribe();
-        match calls.wait_for(|it| matches!(it, Call::From(_))).await.as_deref() {
-            Ok(Call::From(urls)) => urls.clone(),
-            // Waiting fails only without a sender, and `self` is one.
-            _ => Vec::new(),
+        loop {
+            // This fails only without a sender, and `self` is one.
+            let _changed = calls.changed().await;
+            if let Call::From(caller) = &*calls.borrow_and_update() {
+                return caller.clone();
+            }
         }
     }
 
@@ -40,7 +48,7 @@ impl LatestCall {
         let is_expected = |call: &Call| match call {
             Call::None => false,
             Call::To(dialled) => is_among(dialled, own),
-            Call::From(urls) => shares_place(urls, others),
+            Call::From(caller) => shares_place(&caller.peer_urls, others),
         };
         // This fails only without a sender, and `self` is one.
         drop(self.0.subscribe().wait_for(is_expected).await);

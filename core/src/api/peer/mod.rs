@@ -23,7 +23,7 @@ mod snapshot_checks;
 
 pub use disks::watch as watch_disks;
 pub use hashes::hash_at;
-pub use latest_call::LatestCall;
+pub use latest_call::{CallingMember, LatestCall};
 pub use link::{ask_if_removed, keep_link};
 pub use moves::reach_at;
 pub use service::PeerService;

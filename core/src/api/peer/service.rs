@@ -30,7 +30,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::callers;
-use super::latest_call::{Call, LatestCall};
+use super::latest_call::{Call, CallingMember, LatestCall};
 use super::packet_streams::{self, PacketStreams};
 use super::snapshot::Transfers;
 use super::{hashes, inspection, introduction, snapshot_checks};
@@ -240,7 +240,9 @@ impl Peers for PeerService {
         // The URLs are recorded even if the caller is refused below: a member that may be a copy
         // refuses all callers until a call has shown that it runs at the right address.
         if !hello.peer_urls.is_empty() {
-            self.latest_call.record(Call::From(hello.peer_urls.clone()));
+            let cluster_id = hello.cluster_id;
+            let peer_urls = hello.peer_urls.clone();
+            self.latest_call.record(Call::From(CallingMember { cluster_id, peer_urls }));
         }
         let context = &self.worker()?.context;
         packet_streams::check_hello(context, &hello)?;

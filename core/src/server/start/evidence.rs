@@ -11,9 +11,8 @@ use metastore_messages::failpoints;
 use metastore_settings::{ListenUrl, Settings, escape_unprintable};
 use tokio::time::timeout;
 
-use crate::api::peer::{LatestCall, PeerService};
+use crate::api::peer::{CallingMember, LatestCall, PeerService};
 use crate::replica::{MemberStatus, Waiting};
-use crate::server::net::sockets;
 use crate::server::open::Opening;
 use crate::server::peer_port;
 use crate::store::directory::{Directory, Name};
@@ -26,40 +25,43 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const CALLER_URLS_MAX: usize = 4;
 const URL_BYTES_MAX: usize = 1024;
 
-/// Opens the peer port until a member calls, or the time is over. The caller's peer URLs are
-/// stored in `JOINING`, so that this member never creates a cluster, even if the caller stops.
+/// Listens until a member calls, or the time is over. The caller's peer URLs are stored in
+/// `JOINING`, so that this member never creates a cluster, even if the caller stops.
 pub(super) async fn await_calls(opening: &Opening) -> Result<(), Fault> {
     let Opening { settings, directory, status, .. } = opening;
     // The sidecar searches meanwhile.
     status.sidecar.want_evidence(true);
-    if failpoints::ignores_calls() {
-        return Ok(());
-    }
-    let listen = &settings.listen;
-    // No member can call at a port that is taken, and a single member does not need that port.
-    let Ok(sockets) = sockets::bind(&listen.peer_urls, "METASTORE_LISTEN_PEER_URLS", listen) else {
-        return Ok(());
-    };
-    let mut addresses = listen.peer_urls.iter().flat_map(ListenUrl::addresses);
+    let mut addresses = settings.listen.peer_urls.iter().flat_map(ListenUrl::addresses);
     let is_local = addresses.all(|it| it.ip().is_loopback());
     let limit = if is_local { CALL_TIMEOUT_ON_LOOPBACK } else { CALL_TIMEOUT };
-    // This service never gets a store, so a connection that outlasts it has no rights.
-    let calls = LatestCall::default();
-    let called = async {
-        tokio::select! {
-            urls = calls.caller() => urls,
-            () = peer_port::serve(PeerService::new(calls.clone()), sockets) => Vec::new(),
-        }
-    };
-    let mut urls = timeout(limit, called).await.unwrap_or_default();
-    urls.retain(|url| url.len() <= URL_BYTES_MAX && !url.contains(char::is_control));
-    urls.truncate(CALLER_URLS_MAX);
-    if urls.is_empty() {
-        return Ok(());
-    }
+    let Some(urls) = listen(settings, limit, LatestCall::next_caller).await else { return Ok(()) };
     directory.record(Name::Joining).write(urls.join("\n"))?;
     tracing::info!(caller = urls.join(","), "this member has no data, and its cluster calls it");
     Ok(())
+}
+
+/// Opens the peer port until `wait` returns a caller, or `limit` is over. Returns the caller's peer
+/// URLs.
+pub(super) async fn listen(
+    settings: &Settings,
+    limit: Duration,
+    wait: impl AsyncFnOnce(&LatestCall) -> CallingMember,
+) -> Option<Vec<String>> {
+    if failpoints::ignores_calls() {
+        return None;
+    }
+    // No member can call at a port that is taken, and a single member does not need that port.
+    let sockets = peer_port::bind(settings).ok()?;
+    // This service never gets a store, so it reveals nothing, and its callers have no rights.
+    let calls = LatestCall::default();
+    let mut urls = tokio::select! {
+        biased;
+        caller = timeout(limit, wait(&calls)) => caller.ok()?.peer_urls,
+        () = peer_port::serve(PeerService::new(calls.clone()), sockets) => return None,
+    };
+    urls.retain(|url| url.len() <= URL_BYTES_MAX && !url.contains(char::is_control));
+    urls.truncate(CALLER_URLS_MAX);
+    (!urls.is_empty()).then_some(urls)
 }
 
 /// The peer URLs of the member that has called this one. Empty if none has.

@@ -1,12 +1,14 @@
 //! Describes what a start would do without performing it, and builds the messages with which a
 //! start warns or refuses to continue.
 
+use std::fs;
+
 use metastore_domain::Fault;
 use metastore_domain::cluster::start::{self, Data, Facts, Refusal, StartProgress, StartStep};
 use metastore_messages::data_dir::{unconverted_etcd_data, why_foreign};
 use metastore_settings::{Finding, Settings, escape_unprintable, omitted_peers};
 
-use super::facts;
+use super::{facts, second_store};
 use crate::server::cluster::{force, leaving};
 use crate::store::directory::{Name, cluster_id};
 use crate::store::snapshot::flushed_revision;
@@ -107,9 +109,11 @@ pub(super) fn fault(settings: &Settings, refusal: Refusal) -> Fault {
             Some(error) => Fault::setting(error.to_string()),
             None => unusable(CHANGED),
         },
-        Refusal::Duplicate => {
-            leaving::duplicate_refusal(path, "another process has run as this member")
-        }
+        // The marker of a second store names the member that has called it.
+        Refusal::Duplicate => match fs::read_to_string(path.join(Name::Duplicate)) {
+            Ok(caller) if !caller.is_empty() => second_store::refusal(path, &caller),
+            _ => leaving::duplicate_refusal(path, "another process has run as this member"),
+        },
         Refusal::BesideEtcd => Fault::corrupt(beside_etcd(settings)),
         Refusal::UnfinishedRestore => unusable(
             "a restore has not finished; run `metastore-core restore` again, or delete the \

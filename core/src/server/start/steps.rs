@@ -8,30 +8,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use metastore_domain::Fault;
 use metastore_domain::cluster::siblings::Replicas;
 use metastore_domain::cluster::start::{self, Data, Disk, Facts, StartProgress, StartStep};
-use metastore_domain::{Fault, FaultKind};
 use metastore_messages::peer::Introduction;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::restores::Attempts;
-use super::{evidence, explain, facts, local_steps, waits};
+use super::{evidence, explain, facts, local_steps, second_store, waits};
 use crate::replica::{Phase, Waiting};
 use crate::server::cluster::bootstrap::{self, Responses};
 use crate::server::cluster::{join, repair, restored, resync};
+use crate::server::in_use::retry_while_in_use;
 use crate::server::limits;
-use crate::server::net::{sockets, srv};
+use crate::server::net::srv;
 use crate::server::open::{self, FirstMembers, Opened, Opening};
+use crate::server::peer_port;
 use crate::server::peers::{self, PeerThread};
 use crate::server::pod::{discovery, rejoin, set_aside};
 use crate::store::directory::{Aside, Incarnation};
 
 /// The pause before a member on a host asks the others again.
 const ROUND: Duration = Duration::from_millis(250);
-/// How long core waits for another process to release a port or the data directory.
-const IN_USE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two attempts during that wait.
-const IN_USE_RETRY: Duration = Duration::from_millis(50);
 
 /// The state of a start, from its first step until the data is open.
 pub(crate) struct Start {
@@ -81,10 +79,14 @@ impl Start {
                 StartStep::Open => break self.opening.blocking(open::open).await?,
                 StartStep::Create(list) => {
                     let first_members = self.first_members.clone();
-                    break self
-                        .opening
-                        .blocking(move |it| open::create(it, &first_members, &list))
-                        .await?;
+                    let create = move |opening: &Opening| {
+                        let opened = open::create(opening, &first_members, &list)?;
+                        if list.is_empty() {
+                            second_store::mark_empty_start(opening)?;
+                        }
+                        Ok(opened)
+                    };
+                    break self.opening.blocking(create).await?;
                 }
                 // If the previous step has changed no fact, the loop would never end. A failed
                 // restore or join is the exception: it is repeated after a pause.
@@ -198,12 +200,14 @@ impl Start {
         // may be a copy of the real member's. The snapshot is then fetched only after another
         // member has called this one at those URLs, so the peer port must be open.
         let awaits_call = settings.has_stored_peer_urls() && needs_snapshot;
-        let listen = &settings.listen;
         let has_peers = self.first_members.members.len() > 1 || awaits_call || disk.is_joining;
         // A lone member on a host binds no peer URL here.
-        let urls = if has_peers || settings.pod.is_some() { &listen.peer_urls[..] } else { &[] };
-        let bind = || sockets::bind(urls, "METASTORE_LISTEN_PEER_URLS", listen);
-        self.peers = Some(peers::start(settings, calls.clone(), retry_while_in_use(bind).await?)?);
+        let sockets = if has_peers || settings.pod.is_some() {
+            retry_while_in_use(|| peer_port::bind(settings)).await?
+        } else {
+            Vec::new()
+        };
+        self.peers = Some(peers::start(settings, calls.clone(), sockets)?);
         Ok(())
     }
 
@@ -308,21 +312,5 @@ impl Start {
             open::free_ballast(&self.opening);
         }
         repair::prepare_restart(fault, &self.opening).or_else(rejoin)
-    }
-}
-
-/// Calls `acquire`, and repeats it for two seconds while the port or the directory is in use. A
-/// process that was killed a moment ago may still hold them.
-pub(crate) async fn retry_while_in_use<T>(
-    acquire: impl Fn() -> Result<T, Fault>,
-) -> Result<T, Fault> {
-    let until = Instant::now() + IN_USE_TIMEOUT;
-    loop {
-        match acquire() {
-            Err(fault) if fault.kind == FaultKind::InUse && Instant::now() < until => {
-                sleep(IN_USE_RETRY).await;
-            }
-            result => return result,
-        }
     }
 }

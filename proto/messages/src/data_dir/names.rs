@@ -54,6 +54,7 @@ names! {
     Creating "CREATING" Member,
     Volume "VOLUME" Member,
     Duplicate "DUPLICATE" Member,
+    BeganEmpty "BEGAN-EMPTY" Member,
     Forced "FORCED" Member,
     State "state/" Member,
     Log "log/" Member,

@@ -5,6 +5,7 @@ pub(super) mod auth;
 pub(super) mod backup;
 pub(super) mod discovery;
 pub(super) mod follow;
+pub(super) mod fresh_start;
 pub(super) mod http;
 pub(super) mod leader;
 mod list;

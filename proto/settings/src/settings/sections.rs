@@ -11,6 +11,7 @@ use super::auth::AuthSettings;
 use super::backup::BackupSettings;
 use super::discovery::DiscoverySettings;
 use super::follow::FollowSettings;
+use super::fresh_start::FreshStart;
 use super::http::HttpSettings;
 use super::leader::LeaderSettings;
 use super::log::LogSettings;
@@ -135,6 +136,7 @@ pub struct MemberSettings {
     /// If not 0, makes this member the only member of its cluster after a majority is permanently
     /// lost. The value numbers the recovery (`true` is 1), and each number takes effect only once.
     pub force_new_cluster: u32,
+    pub fresh_start: Option<FreshStart>,
 }
 
 /// How clients are served.
@@ -445,6 +447,7 @@ impl MemberSettings {
             initial_cluster_token: fields.initial_cluster_token.take(errors, parse::text),
             initial_cluster_state: fields.initial_cluster_state.take(errors, ClusterState::parse),
             force_new_cluster: fields.force_new_cluster.take(errors, parse::recovery),
+            fresh_start: fields.fresh_start.take_optional(errors, FreshStart::parse),
         }
     }
 }

@@ -22,25 +22,6 @@ pub struct SidecarSettings {
     pub health: HealthSettings,
     pub disk: DiskSettings,
     pub compaction: CompactionSettings,
-    pub fresh_start: Option<FreshStart>,
-}
-
-/// The operator's permission to create an empty store in place of an earlier one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FreshStart {
-    /// It applies only to the cluster with this id.
-    After(u64),
-    Always,
-}
-
-impl FreshStart {
-    fn parse(text: &str) -> parse::Parsed<Self> {
-        if text.eq_ignore_ascii_case("always") {
-            return Ok(Self::Always);
-        }
-        let remedy = "write the id of the earlier cluster, which the waiting member logs";
-        parse::cluster_id(text, remedy).map(Self::After)
-    }
 }
 
 /// When a probe fails.
@@ -114,7 +95,6 @@ impl SidecarSettings {
                 .take(errors, parse::duration_at_least(Duration::from_millis(10))),
             health: HealthSettings::parse(fields, errors),
             disk: DiskSettings::parse(fields, capacity_bytes, errors),
-            fresh_start: fields.fresh_start.take_optional(errors, FreshStart::parse),
             compaction: CompactionSettings::parse(fields, errors),
         }
     }

@@ -146,7 +146,7 @@ variables! {
     listen_peer_urls "METASTORE_LISTEN_PEER_URLS" Core Urls = ""
     "The URLs on which core serves other members. The host is an IP address or `localhost`. Default: this member's \
     peer URLs; if such a URL contains a host name, core listens on all addresses at that port. Core listens only if \
-    there are other members."
+    there are other members, or may have been: before it creates a store, and for a day if its peer URLs are set."
 
     initial_advertise_peer_urls "METASTORE_INITIAL_ADVERTISE_PEER_URLS" Core Urls = ""
     "The URLs at which other members reach this one. Default: this member's entry in METASTORE_INITIAL_CLUSTER, or \
@@ -164,7 +164,7 @@ variables! {
     "What core does if the data directory is empty. With `new`, core joins the cluster of the listed members if that \
     cluster already exists, and otherwise bootstraps it with them. With `existing`, it never bootstraps a cluster."
 
-    fresh_start "METASTORE_FRESH_START" Sidecar Text = ""
+    fresh_start "METASTORE_FRESH_START" Both Text = ""
     "Allows members without data to create an empty store, although backups or the chart's record show an earlier \
     cluster. The value is the id of that cluster, which the waiting members log, so it works only once. `always` is \
     for a store whose data need not survive a restart."

@@ -52,7 +52,7 @@ pub struct Disk {
     pub has_guard: bool,
     /// A subdirectory contains data of etcd, as `member.old` does.
     pub has_etcd_data: bool,
-    /// `DUPLICATE` exists: another process has run with this member's id.
+    /// `DUPLICATE` exists: another process has had this member's id, or this is a second store.
     pub is_duplicate: bool,
     /// The number of the last forced recovery that was used, from `FORCED`. It is 0 without that
     /// file.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use metastore_messages::etcdserverpb::RangeRequest;
+use metastore_tests::backups::remote::report;
 use metastore_tests::client::Client;
 use metastore_tests::client::requests::key;
 use metastore_tests::cluster;
@@ -110,7 +111,7 @@ const EAGER: [(&str, &str); 3] = [
 
 async fn until_compaction_is(sidecar: &Sidecar, is_enabled: bool) {
     let is_reported = async || {
-        let report = sidecar.probe("/report.json").await.json();
+        let report = report(sidecar).await;
         (report["healthy"] == true && report["compaction"]["enabled"] == is_enabled).then_some(())
     };
     eventually("the sidecar reports its policy", START_LIMIT, is_reported).await;

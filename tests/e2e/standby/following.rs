@@ -208,7 +208,12 @@ async fn a_change_of_users_ends_only_the_tokens_that_it_concerns() {
     root.user_grant_role(pb::AuthUserGrantRoleRequest { user: name(), role: "root".into() })
         .await
         .unwrap();
-    eventually("auth is on", LIMIT, async || client.range(serializable("a")).await.err()).await;
+    // Until the users are copied, the standby refuses every call with another error.
+    eventually("auth is on", LIMIT, async || {
+        let refusal = client.range(serializable("a")).await.err()?;
+        refusal.message().contains("user name is empty").then_some(())
+    })
+    .await;
     let ann = eventually("ann may read", LIMIT, async || {
         let token = login(&client, "ann", "old").await?;
         read_as(&client, &token).await.ok().map(|()| token)

@@ -111,11 +111,14 @@ def test_disk_full_to_the_last_byte(at: Release) -> None:
 
 def test_volume_lost(at: Release) -> None:
     serving(at)
+    lost = f"{at.cluster_id:x}"
     load, at.load, at.cluster_id = at.load, None, None
     load.stop()
     assert at.stored_writes(0, load) >= load.acknowledged() != set()
-    with at.step("the only member's claim and pod are deleted; the store is empty"):
-        at.wipe(0, force=False)
+    at.wipe(0, force=False)
+    until(lambda: f"freshStart to {lost}" in at.pod().logs("core"), "the pod names the remedy")
+    with at.step("the only member's claim and pod are deleted; with `freshStart`, the store is empty"):
+        at.apply({"freshStart": lost})
     assert count(at, "") == 0 and at.ask(0, "get", "a")["header"]["revision"] == 1
     assert not at.stored_writes(0, load)
 

@@ -10,6 +10,7 @@ use metastore_tests::client::requests::key;
 use metastore_tests::cluster::{LIMIT, Members, launch, list};
 use metastore_tests::eventually::{eventually, throughout};
 use metastore_tests::member::{ANY_DISK, Core, Sidecar, free_port};
+use metastore_tests::operator::logged;
 
 use crate::changes::add_next;
 
@@ -150,6 +151,24 @@ async fn a_fresh_start_is_not_stopped_by_the_cluster_that_it_names() {
     let mut members = begun_again(true).await;
     members.cores[1].launch_again();
     keeps_serving(&mut members.cores[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_without_the_peer_port_does_not_end_the_listening() {
+    let mut members = begun_again(false).await;
+    let address = members.urls()[0].replace("http://", "");
+    let [first, second] = &mut members.cores[..] else { panic!() };
+    first.kill();
+    let taken = std::net::TcpListener::bind(address).unwrap();
+    first.restart().await;
+    logged(first, "listens at its peer URLs for an earlier cluster").await;
+    first.client().set("b", "2").await;
+    first.stop().await;
+    drop(taken);
+    first.restart().await;
+    second.launch_again();
+    let ended = eventually("the second store ends", LIMIT, async || first.process().has_ended());
+    assert_eq!(ended.await.code(), Some(65));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

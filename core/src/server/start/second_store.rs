@@ -50,7 +50,11 @@ pub(crate) async fn when_called(context: &Context, directory: &Directory) -> Fau
         biased;
         // The thread `peers` needs the port from then on.
         () = context.until(|state| state.members.len() > 1) => None,
-        urls = listening => urls,
+        urls = listening => match urls {
+            // The port may be taken, so the marker stays for the next start.
+            None if began.elapsed().unwrap_or_default() < AGE_MAX => return pending().await,
+            urls => urls,
+        },
     };
     let caller = urls.map(|urls| urls.join(","));
     let stopped = caller.as_ref().map_or(Ok(()), |it| directory.record(Name::Duplicate).write(it));

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use h2::Reason;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use metastore_messages::cause;
@@ -32,6 +33,8 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest response to a single call, for example a part of a file.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
+const NOT_GRPC: &str = "the other side does not speak gRPC over HTTP/2; a proxy between members must \
+    pass TCP or gRPC, and have a running member behind it";
 
 /// Connects to the member at `url`.
 pub async fn dial(url: &str) -> Result<PeersClient<Channel>, DialError> {
@@ -96,12 +99,26 @@ pub async fn call_with_timeout<T>(
     response.map(Response::into_inner).map_err(with_cause)
 }
 
-/// Replaces tonic's generic text "transport error" with the root cause.
+/// Replaces tonic's generic text "transport error" with the root cause, and explains a response in
+/// another protocol.
 pub(crate) fn with_cause(status: Status) -> Status {
+    if is_other_protocol(&status) {
+        return Status::unavailable(NOT_GRPC);
+    }
     match status.source() {
         Some(source) => Status::new(status.code(), cause::root(source).to_string()),
         None => status,
     }
+}
+
+/// Whether the response was not HTTP/2, or was the error page of a proxy that accepts HTTP/2 but
+/// forwards HTTP/1.1. tonic reports such a page only as text.
+fn is_other_protocol(status: &Status) -> bool {
+    let error = cause::root(status).downcast_ref::<h2::Error>();
+    // The text "HTTP/1.1" reads as the header of an oversized frame.
+    let is_text = |it: &h2::Error| it.is_library() && it.reason() == Some(Reason::FRAME_SIZE_ERROR);
+    let signs_of_page = ["invalid compression flag", "grpc-status header missing"];
+    error.is_some_and(is_text) || signs_of_page.iter().any(|it| status.message().contains(it))
 }
 
 /// Opens the connections of a channel, including those after a reconnect.

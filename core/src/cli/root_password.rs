@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use metastore_core::api::auth::new_hash;
 use metastore_messages::admin::SetRootPasswordRequest;
-use metastore_settings::{invisible_in_password, read_password};
+use metastore_settings::{PASSWORD_BYTES_MAX, invisible_in_password, read_password};
 
 use crate::cli::admin_call::{self, settings};
 use crate::cli::execution::warn;
@@ -62,10 +62,11 @@ fn set_password(file: Option<&Path>) -> Result<(), Failure> {
 fn read_and_hash(file: Option<&Path>, cost: u32) -> Result<Bytes, String> {
     let password = match file {
         Some(path) => {
-            read_password(File::open(path).map_err(|it| format!("{}: {it}", path.display()))?)
+            let file = File::open(path).map_err(|it| format!("{}: {it}", path.display()))?;
+            read_password(file, PASSWORD_BYTES_MAX)
         }
         None if stdin().is_terminal() => Err("a terminal would show the password".to_owned()),
-        None => read_password(stdin()),
+        None => read_password(stdin(), PASSWORD_BYTES_MAX),
     }?;
     // A password with invisible characters gets a warning, but is used as it is.
     warn("root-password", invisible_in_password(&password).as_slice());

@@ -12,7 +12,8 @@ use metastore_domain::role::AuthVersion;
 use metastore_domain::standby::Outcome;
 use metastore_messages::{etcdserverpb as pb, mvccpb};
 use metastore_settings::{
-    Login, Password, escape_unprintable, invisible_in_password, password_text,
+    LOGIN_PASSWORD_BYTES_MAX, Login, Password, escape_unprintable, invisible_in_password,
+    password_text,
 };
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
@@ -219,6 +220,34 @@ impl SourceClient {
         Ok(SourceHash { hash: response.hash, revision, compacted: response.compact_revision })
     }
 
+    /// The hash at `revision`, or `None` if that is compacted.
+    pub async fn hash_at(&self, revision: i64) -> Result<Option<SourceHash>, SourceError> {
+        let send = async |channel, request| MaintenanceClient::new(channel).hash_kv(request).await;
+        match self.try_call(LONG_TIMEOUT, pb::HashKvRequest { revision }, send).await? {
+            Ok(pb::HashKvResponse { hash, compact_revision: compacted, .. }) => {
+                Ok(Some(SourceHash { hash, revision, compacted }))
+            }
+            Err(status) if CallFailure::of(&status) == CallFailure::Refused(Refusal::Compacted) => {
+                Ok(None)
+            }
+            Err(status) => Err(self.explain(&status)),
+        }
+    }
+
+    /// Whether any key was live at `revision`. A compacted revision has none.
+    pub async fn has_keys_at(&self, revision: i64) -> Result<bool, SourceError> {
+        let all = pb::RangeRequest { range_end: ANY_KEY, ..self.range_request(ANY_KEY) };
+        let request = pb::RangeRequest { revision, count_only: true, ..all };
+        let send = async |channel, request| KvClient::new(channel).range(request).await;
+        match self.try_call(LONG_TIMEOUT, request, send).await? {
+            Ok(range) => Ok(range.count > 0),
+            Err(status) if CallFailure::of(&status) == CallFailure::Refused(Refusal::Compacted) => {
+                Ok(false)
+            }
+            Err(status) => Err(self.explain(&status)),
+        }
+    }
+
     /// Makes a call, and converts a failure into a sentence for the operator.
     pub(super) async fn call<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
@@ -314,7 +343,7 @@ impl SourceClient {
         &self,
         Login { user, password }: &Login,
     ) -> Result<Option<AsciiMetadataValue>, SourceError> {
-        let password = password_text(password).map_err(|why| {
+        let password = password_text(password, LOGIN_PASSWORD_BYTES_MAX).map_err(|why| {
             let file = match password {
                 Password::File(path) => path.display().to_string(),
                 Password::Text(_) => String::new(),

@@ -47,19 +47,22 @@ pub use check::first_start::{
 pub use check::rules::sidecar_conflict;
 pub use check::stores::data_dir_errors;
 pub use check::units::{
-    ETCD_DROP_IN, SETTINGS_FILE, paths_in, runs_without_unit_settings, unit_warnings,
+    BLOCKING_DROP_IN, ETCD_DROP_IN, SETTINGS_FILE, paths_in, runs_without_unit_settings,
+    unit_warnings,
 };
 pub use completions::completions;
 pub use docs::markdown;
 pub use effective::{Effective, ValueSource};
 pub use etcd::flags::{is_flag, split_arguments};
 pub use file::read_file;
+pub use file::syntax::quoted as quoted_value;
 pub use finding::{ConfigError, Finding, Warning};
 pub use help::{HELP_WIDTH, MORE_HELP, help, version, wrapping};
 pub use password::{invisible_in_password, password_text, read_password};
 pub use read::{Input, Review, read, read_with, review};
 pub use settings::auth::{
-    AuthSettings, JwtSettings, PASSWORD_BYTES_MAX, Password, Secret, SignMethod,
+    AuthSettings, JwtSettings, LOGIN_PASSWORD_BYTES_MAX, PASSWORD_BYTES_MAX, Password, Secret,
+    SignMethod,
 };
 pub use settings::backup::BackupSettings;
 pub use settings::discovery::DiscoverySettings;

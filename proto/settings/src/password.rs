@@ -8,32 +8,32 @@ use icu_properties::props::{
     GeneralCategoryGroup,
 };
 
-use crate::{PASSWORD_BYTES_MAX, Password, Secret};
+use crate::{Password, Secret};
 
 /// Returns the password, reading it from its file if necessary. The error says why the file cannot
 /// be used.
-pub fn password_text(password: &Password) -> Result<Secret, String> {
+pub fn password_text(password: &Password, bytes_max: usize) -> Result<Secret, String> {
     match password {
         Password::Text(text) => Ok(text.clone()),
-        Password::File(path) => read_password(File::open(path).map_err(|it| it.to_string())?),
+        Password::File(path) => {
+            read_password(File::open(path).map_err(|it| it.to_string())?, bytes_max)
+        }
     }
 }
 
 /// Reads a password to the end of `source`. Line breaks at its end are not part of it.
-pub fn read_password(source: impl Read) -> Result<Secret, String> {
+pub fn read_password(source: impl Read, bytes_max: usize) -> Result<Secret, String> {
     let mut bytes = Vec::new();
     // The limit leaves room for trailing line breaks, and ends the read of an endless source.
-    let most = 2 * PASSWORD_BYTES_MAX as u64;
+    let most = 2 * bytes_max as u64;
     source.take(most).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
     let text = str::from_utf8(&bytes).map_err(|_invalid| match bytes[..] {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "the password is in UTF-16, and must be in UTF-8",
         _ => "the password is not valid UTF-8",
     })?;
     match text.trim_end_matches(['\r', '\n']) {
-        password if (1..=PASSWORD_BYTES_MAX).contains(&password.len()) => {
-            Ok(password.to_owned().into())
-        }
-        _ => Err(format!("a password must have 1 to {PASSWORD_BYTES_MAX} bytes")),
+        password if (1..=bytes_max).contains(&password.len()) => Ok(password.to_owned().into()),
+        _ => Err(format!("a password must have 1 to {bytes_max} bytes")),
     }
 }
 
@@ -89,13 +89,13 @@ mod tests {
     fn a_password_is_its_file_without_the_last_line_break() {
         let longest = "x".repeat(72);
         for text in ["a b ", "a b \n", "a b \r\n", &format!("{longest}\r\n")] {
-            let password = read_password(text.as_bytes()).unwrap();
+            let password = read_password(text.as_bytes(), 72).unwrap();
             assert_eq!(password.expose(), text.trim_end_matches(['\r', '\n']));
         }
         for text in [&b""[..], b"\n", b"\xff", format!("{longest}x").as_bytes()] {
-            assert!(read_password(text).is_err(), "{text:?}");
+            assert!(read_password(text, 72).is_err(), "{text:?}");
         }
-        assert!(read_password(&b"\xff\xfea\0"[..]).unwrap_err().contains("UTF-16"));
-        assert!(read_password(std::io::repeat(b'x')).is_err());
+        assert!(read_password(&b"\xff\xfea\0"[..], 72).unwrap_err().contains("UTF-16"));
+        assert!(read_password(std::io::repeat(b'x'), 72).is_err());
     }
 }

@@ -124,7 +124,8 @@ impl Passwords {
         hash.and_then(|hash| hash.ok_or(BUSY)).map_err(PasswordError::TooMany)
     }
 
-    /// Whether the password is right. An unknown user takes as long as a wrong password.
+    /// Whether the password is right. An unknown user takes as long as a wrong password. As in
+    /// etcd, only the first 72 bytes count, so a longer password that etcd once accepted works.
     pub async fn verify(&self, login: Login) -> Result<bool, PasswordError> {
         self.verify_in_turn(login).await.map_err(PasswordError::TooMany)
     }
@@ -134,12 +135,8 @@ impl Passwords {
         let throttle_deadline = Instant::now() + DELAY_MAX;
         let Login { user, address, password, hash } = login;
         let caller = Caller { user: self.digest(&[user.as_bytes()]), address };
-        // bcrypt ignores the end of an overlong password, and could accept it. Such a login
-        // continues with an empty hash, which matches nothing.
-        let (password, hash) = match password.len() {
-            0..=PASSWORD_BYTES_MAX => (password, hash.unwrap_or_default()),
-            _ => (String::new(), Bytes::new()),
-        };
+        // An empty hash matches nothing.
+        let hash = hash.unwrap_or_default();
         let login_digest = self.digest(&[user.as_bytes(), hash.as_ref(), password.as_bytes()]);
         let digest_with_address = self.add_address(login_digest, address);
 

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use metastore_settings::{
-    ConfigError, Password, Secret, Settings, Warning, invisible_in_password, password_text,
+    ConfigError, LOGIN_PASSWORD_BYTES_MAX, PASSWORD_BYTES_MAX, Password, Secret, Settings, Warning,
+    invisible_in_password, password_text,
 };
 
 use super::authenticator::Authenticator;
@@ -14,17 +15,20 @@ use crate::tls::Outgoing;
 /// A setting that contains a password. With the suffix `_FILE`, its variable names a file instead.
 struct PasswordSetting {
     variable: &'static str,
+    bytes_max: usize,
     /// What to do if the password contains an invisible character.
     remedy: &'static str,
 }
 
 const ROOT_PASSWORD: PasswordSetting = PasswordSetting {
     variable: "METASTORE_ROOT_PASSWORD",
+    bytes_max: PASSWORD_BYTES_MAX,
     remedy: "unless that is intended, remove the character, and if root already exists, run \
         `metastore-core root-password`",
 };
 const FOLLOW_PASSWORD: PasswordSetting = PasswordSetting {
     variable: "METASTORE_FOLLOW_PASSWORD",
+    bytes_max: LOGIN_PASSWORD_BYTES_MAX,
     remedy: "unless that is intended, remove the character",
 };
 
@@ -85,7 +89,7 @@ impl PasswordSetting {
         let Some(password) = password else { return Ok(None) };
         let suffix = if matches!(password, Password::File(_)) { "_FILE" } else { "" };
         let variable = format!("{}{suffix}", self.variable);
-        let text = password_text(password).map_err(|why| {
+        let text = password_text(password, self.bytes_max).map_err(|why| {
             settings.finding(&variable, why, "name a file that has only the password")
         })?;
         if let Some(why) = invisible_in_password(&text) {

@@ -26,6 +26,8 @@ const CREDENTIALS_FILE: &str = "/etc/default/metastore-backup";
 const STATE_DIRECTORY: &str = "/var/lib/metastore";
 /// The drop-in that makes `etcd.service` run core instead of etcd (docs/deploy/replace.md).
 pub const ETCD_DROP_IN: &str = "/etc/systemd/system/etcd.service.d/metastore.conf";
+/// The name of the drop-in with which `metastore-migrate` prevents a unit from starting.
+pub const BLOCKING_DROP_IN: &str = "retired.conf";
 /// The variables of Debian's unit for etcd.
 const ETCD_SETTINGS_FILE: &str = "/etc/default/etcd";
 const SYSTEMD_RUN: &str = "sudo systemd-run --pipe --wait --collect";
@@ -173,7 +175,8 @@ fn etcd_unit_warning(settings: &Settings) -> Option<Warning> {
 /// Warns if `unit` has a drop-in file, which may change its settings.
 fn drop_in_warning(unit: &str) -> Option<Warning> {
     let directory = PathBuf::from(format!("/etc/systemd/system/{unit}.service.d"));
-    let mut files = directory.read_dir().ok()?.flatten().map(|entry| entry.path());
+    let files = directory.read_dir().ok()?.flatten().map(|entry| entry.path());
+    let mut files = files.filter(|file| !file.ends_with(BLOCKING_DROP_IN));
     let file = files.find(|it| it.extension().is_some_and(|end| end == "conf"))?;
     let reason = format!("its drop-in {} was not checked", file.display());
     let remedy = format!("give this command any settings that `systemctl cat {unit}` adds");

@@ -232,7 +232,7 @@ fn begins_expansion(text: &str) -> bool {
 }
 
 /// Quotes the text so that both the settings file and a shell read it literally.
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     if !text.contains('\'') {
         return format!("'{text}'");
     }

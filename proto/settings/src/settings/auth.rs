@@ -21,8 +21,11 @@ const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(300);
 const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 const DEFAULT_BCRYPT_COST: u32 = 10;
-/// The longest password. bcrypt would ignore any further bytes.
+/// The longest new password. bcrypt ignores any further bytes.
 pub const PASSWORD_BYTES_MAX: usize = 72;
+/// The longest password in a setting for a login. Older releases of etcd accept new passwords of
+/// any length.
+pub const LOGIN_PASSWORD_BYTES_MAX: usize = 4096;
 const JWT_EXAMPLE: &str = "jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +154,12 @@ impl AuthSettings {
                 .bcrypt_cost
                 .take(errors, bcrypt_cost)
                 .unwrap_or(DEFAULT_BCRYPT_COST),
-            root_password: password_of(&fields.root_password, &fields.root_password_file, errors),
+            root_password: password_of(
+                &fields.root_password,
+                &fields.root_password_file,
+                PASSWORD_BYTES_MAX,
+                errors,
+            ),
         }
     }
 }
@@ -187,6 +195,7 @@ fn token_ttl(text: &str) -> Parsed<Duration> {
 pub(super) fn password_of(
     text: &Field,
     file: &Field,
+    bytes_max: usize,
     errors: &mut Vec<ConfigError>,
 ) -> Option<Password> {
     if text.is_given() && file.is_given() {
@@ -195,12 +204,13 @@ pub(super) fn password_of(
         return None;
     }
     let file = file.take_optional(errors, parse::text).map(PathBuf::from);
-    text.take_optional(errors, password).map(Password::Text).or(file.map(Password::File))
+    let text = text.take_optional(errors, |text| password(text, bytes_max));
+    text.map(Password::Text).or(file.map(Password::File))
 }
 
-fn password(text: &str) -> Parsed<Secret> {
-    if text.len() > PASSWORD_BYTES_MAX {
-        let reason = format!("longer than the {PASSWORD_BYTES_MAX} bytes that bcrypt takes");
+fn password(text: &str, bytes_max: usize) -> Parsed<Secret> {
+    if text.len() > bytes_max {
+        let reason = format!("longer than {bytes_max} bytes");
         return Err(refusal(reason, "choose a shorter password"));
     }
     Ok(Secret(text.to_owned()))

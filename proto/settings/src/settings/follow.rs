@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::auth::{Password, password_of};
+use super::auth::{LOGIN_PASSWORD_BYTES_MAX, Password, password_of};
 use super::tls::{PortTlsSettings, file};
 use crate::finding::ConfigError;
 use crate::table::Fields;
@@ -93,7 +93,7 @@ fn parse_login(fields: &Fields, errors: &mut Vec<ConfigError>) -> Option<Login> 
     let user = &fields.follow_user;
     let inline_password = &fields.follow_password;
     let password_file = &fields.follow_password_file;
-    let password = password_of(inline_password, password_file, errors);
+    let password = password_of(inline_password, password_file, LOGIN_PASSWORD_BYTES_MAX, errors);
     if user.text().contains(':') {
         let remedy = "write only the name, and set METASTORE_FOLLOW_PASSWORD_FILE";
         errors.push(user.finding("it contains a colon", remedy));

@@ -309,7 +309,7 @@ async fn a_hash_is_taken_for_a_change_of_password_and_not_for_a_new_user() {
 }
 
 #[tokio::test]
-async fn a_password_has_at_most_72_bytes() {
+async fn a_new_password_has_at_most_72_bytes_and_a_login_compares_as_many() {
     let (server, root) = closed().await;
     let [longest, too_long] = [72, 73].map(|len| "p".repeat(len));
     let exceeds = (Code::Unknown, "bcrypt: password length exceeds 72 bytes");
@@ -318,8 +318,17 @@ async fn a_password_has_at_most_72_bytes() {
     refused(root.ask("UserChangePassword", new_password("alice", &too_long)).await, exceeds);
     server.caller().try_login("alice", &longest).await.unwrap();
     refused(server.caller().try_login("alice", &longest[1..]).await, LOGIN_FAILED);
-    // A difference: etcd compares only the first 72 bytes.
-    assert_eq!(server.caller().try_login("alice", &too_long).await.is_ok(), is_etcd());
+    server.caller().try_login("alice", &too_long).await.unwrap();
+
+    // The 72nd byte is the first one of a letter.
+    let long = format!("{}é{}", &longest[1..], "p".repeat(5000));
+    let hashed_password =
+        BASE64_STANDARD.encode("$2b$04$metastoremetastoremeteEzwb1B0QmXJHll.8Wb5GlV13v/unVum");
+    let request =
+        pb::AuthUserChangePasswordRequest { hashed_password, ..new_password("alice", "") };
+    root.ask("UserChangePassword", request).await.unwrap();
+    server.caller().try_login("alice", &long).await.unwrap();
+    refused(server.caller().try_login("alice", &long.replace('é', "e")).await, LOGIN_FAILED);
 }
 
 #[tokio::test]

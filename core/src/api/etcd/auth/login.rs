@@ -61,9 +61,9 @@ pub async fn authenticate(
     Ok(EncodedResponse::of(&pb::AuthenticateResponse { header: Some(header::now(context)), token }))
 }
 
-/// Returns the name and the password, each truncated to just over its maximum length, so that an
-/// overlong value stays invalid. This bounds memory: a login may wait for seconds, and any client
-/// can start many.
+/// Returns the name and the password, each truncated to just over its maximum length, which does
+/// not change the outcome. This bounds memory: a login may wait for seconds, and any client can
+/// start many.
 fn truncated_credentials(request: pb::AuthenticateRequest) -> (String, String) {
     let cut = |text: String, bytes_max: usize| {
         let (start, _rest) = text.split_at(text.ceil_char_boundary(bytes_max + 1));
